@@ -1,13 +1,15 @@
-//! Departures that this process has not witnessed. It reads them from its snapshot (`restoration`), or receives them from
-//! other members (`wire/departures.rs`), so that all agents list the same failed and left members.
+//! Merges the failures, leaves and removals (*departures*) that this process has not observed itself. They come from
+//! the snapshot (`restoration`) or from other members (`wire/departures.rs`), so that all agents list the same failed
+//! and left members.
 //!
-//! Such a member gets a *secondhand* row. Users see it like any other row, and the agent tries to reconnect to it if it
-//! has failed. But the member may be running by now, so the protocol treats the row as absent: syncs do not send it, and
-//! any alive message replaces it. Adding the row causes no member event, because the handlers have either run already,
-//! or belong to a host that was not there.
+//! Such a member gets a *secondhand* row. Users see it like any other row, and the agent tries to reconnect to the
+//! member if it has failed. But the member may be running again, so the protocol treats the row as absent: syncs do not
+//! send it, and any alive message replaces it. Adding the row causes no member event, because the handlers have either
+//! run already, or this host was not a member at the time.
 //!
-//! Among the departures of one member, the later one wins. Removals are departures too (`removal`), but **only prunes
-//! are passed on**: an agent that was cut off has reaped running members, and its reaps would hide their later failures.
+//! Of two departures of the same member, the later one wins. Removals are departures too (`removal`), but **only prunes
+//! are sent to other members**: an agent that was cut off has reaped running members, and sending these reaps would
+//! hide later failures of those members.
 
 use super::delta::{bucket_index, num_buckets};
 use super::effects::Effects;
@@ -27,8 +29,8 @@ use std::time::Duration;
 /// Maximum number of departures: the failed and left members, and the removed ones.
 pub const MAX_DEPARTURES: usize = MAX_TOMBSTONES + MAX_REMOVALS;
 
-/// Returns the values by which two departures of one member are ordered. They are Lamport times and incarnations rather
-/// than ages, because an age omits the time in which its agent was stopped.
+/// Returns the sort key that decides which of two departures of the same member is later. It uses Lamport times and
+/// incarnations rather than ages, because an age does not include the time for which an agent was stopped.
 fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
     let (rank, incarnation) = match &departure.fate {
         Fate::Failed(member) => (0, member.incarnation),
@@ -75,7 +77,8 @@ impl Members {
         Some((Departure { node, ltime: row.status_ltime, fate }, row.state_since))
     }
 
-    /// Returns the names of the departures that are passed on and that follow `after`, in no particular order.
+    /// Returns the names of the failed, left and pruned members that sort after `after`, in no particular order. Reaped
+    /// members are omitted, because reaps are not sent to other members.
     fn departed_names(&self, after: Option<&NodeName>) -> Vec<&NodeName> {
         let removals = &self.removed.removals;
         let removed = removals.iter().filter(|(_, removal)| removal.cause == RemovalCause::Pruned);
@@ -99,7 +102,8 @@ impl Members {
         self.sum_departures(&names, salt, num_buckets(names.len()))
     }
 
-    /// Compares the departures with those of a request, whose number of checksums has to be a power of two.
+    /// Compares this agent's departures with the checksums in `request`. The number of checksums has to be a power of
+    /// two.
     pub(crate) fn compare_departures(&self, request: &DepartureRequest, now: Moment) -> Comparison {
         let theirs = &request.sums;
         let mut names = self.departed_names(request.after.as_ref());
@@ -152,7 +156,8 @@ impl Members {
             Fate::Failed(_) | Fate::Left(_) => return false,
             Fate::Reaped | Fate::Pruned => {
                 if self.witnessed_row(&node).is_some_and(|row| !row.is_active()) {
-                    // The members that were cut off together with this agent have missed the broadcast as well.
+                    // Handle the prune as a leave intent, which also rebroadcasts it. Members that were cut off
+                    // together with this agent have missed the original broadcast too.
                     self.handle_leave_intent(
                         &LeaveIntent { ltime, node: node.clone(), prune: true },
                         now,
@@ -161,7 +166,7 @@ impl Members {
                 }
                 let cause = if fate == Fate::Pruned { RemovalCause::Pruned } else { RemovalCause::Reaped };
                 self.record_removal(&node, Removal { ltime, cause }, since, now, effects);
-                // A removal that is older than all others is displaced at once.
+                // If the list of removals is full and this removal is the oldest, it has been evicted immediately.
                 return self.removed.removals.get(&node).is_some();
             }
         };
@@ -186,7 +191,8 @@ impl Members {
             let LastKnown { addr, versions, incarnation, .. } = *member;
             let meta = member.meta.as_bytes().to_vec();
             let alive = Alive { incarnation, node: node.clone(), addr, meta, versions };
-            // An incarnation that was lowered to the rising ceiling would make the departure news again and again.
+            // Refuse an incarnation above the ceiling instead of lowering it. The ceiling rises with time, so a lowered
+            // incarnation would make the same departure look new in every sync.
             let is_plausible = incarnation <= self.config.ceilings.max_incarnation(now);
             if !is_plausible || !self.is_valid_alive(&alive, addr, now) {
                 return false;
@@ -205,8 +211,9 @@ impl Members {
         is_applicable && known.is_none_or(|(known, _)| precedence(departure) > precedence(&known))
     }
 
-    /// Adds a secondhand row, or replaces an earlier one. Returns false if the table has no room. Nothing is evicted for
-    /// such a row, because members with full tables would keep replacing each other's tombstones.
+    /// Adds or replaces the row of a failed or left member that another member or the snapshot has reported. Returns
+    /// false if the table is full. No row is evicted to make room, because members with full tables would keep
+    /// replacing each other's tombstones.
     fn store_secondhand_row(&mut self, row: Row, effects: &mut Effects) -> bool {
         let name = row.name.clone();
         if !self.has_room_for_tombstone(&row) {

@@ -75,7 +75,8 @@ impl Members {
         if !self.witness_intent_time("leave", &msg.node, msg.ltime, now) {
             return false;
         }
-        // The change from failed to left must not begin the delay again.
+        // Check the prune delay before applying the intent, because the change from failed to left would restart the
+        // delay.
         let may_go = self.protected_until(&msg.node, now).is_none();
         let is_new = self.record_leave_intent(msg, now, effects);
         if is_new && msg.prune && msg.node != self.me {
@@ -203,8 +204,8 @@ impl Members {
         self.announce_leave(Message::from(msg), effects);
     }
 
-    /// Broadcasts a message of this agent's leave, unless its name is contested. The message has no address, so the
-    /// other members would apply it to the other holder of the name.
+    /// Broadcasts a message that announces this agent's leave, unless another process claims the same name. The message
+    /// contains no address, so the other members would apply it to that process too.
     fn announce_leave(&self, message: Message, effects: &mut Effects) {
         if !self.is_name_contested() {
             effects.broadcasts.push(message);

@@ -20,10 +20,10 @@ pub struct DatedDeparture {
     pub date: Duration,
 }
 
-/// Whether the list has all members that are stopped and have not been removed.
+/// Whether the member list includes every member that has stopped and has not been removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Completeness {
-    /// Nothing shows since when the list has been kept.
+    /// It is unknown since when the list has been maintained.
     #[default]
     Unknown,
     /// The list may lack members that have stopped before this date.
@@ -41,14 +41,14 @@ pub struct PreviousMembers {
     pub completeness: Completeness,
 }
 
-/// Progress of the restoration. By default, there is nothing to restore.
+/// Progress of restoring the member list from the snapshot. By default, there is nothing to restore.
 #[derive(Debug, Default)]
 pub(super) struct Restoration {
     pub(super) awaited: BTreeMap<NodeName, ActiveMember>,
-    /// Whether the departures during the restart have yet to be requested from another member.
+    /// Whether this agent still has to ask another member which members have failed or left during the restart.
     pub(super) lacks_departures: bool,
     pub(super) started_at: Moment,
-    /// Date of the moment `started_at`.
+    /// Snapshot date that corresponds to `started_at`.
     pub(super) start_date: Duration,
     pub(super) completeness: Completeness,
 }

@@ -218,7 +218,8 @@ impl Prober {
         }
     }
 
-    /// Returns whether a probe without an ack justifies a suspicion, or a second, longer probe has to fail first.
+    /// Returns whether a probe without an ack is enough to suspect the member. If not, a second, longer probe has to
+    /// fail first.
     fn is_conclusive(&self, round: &ProbeRound, now: Moment) -> bool {
         match self.stalls.caution(now) {
             Caution::None => true,
@@ -537,7 +538,8 @@ impl Prober {
         let Some(peer) = round.indirect_peers.iter_mut().find(is_sender) else { return };
         peer.has_nacked = true;
         if round.kind == ProbeKind::Retry && caution == Caution::AfterOneStall && round.has_all_nacks() {
-            // The nacks count only if they would have been in time for a regular probe.
+            // All nacks have arrived, so end the retry at the deadline of a regular probe, provided that deadline has
+            // not passed.
             let regular_end = round.sent + ProbeKind::Regular.duration(members, Duration::ZERO);
             if now <= regular_end {
                 round.deadline = round.deadline.min(regular_end);

@@ -263,7 +263,8 @@ impl Members {
     }
 
     /// Requests a sync with a member whose ack has no digest. A native member omits the digest if it does not list this
-    /// agent, as after a restart without a snapshot and without seeds. Its events would be lost until a sync finds it.
+    /// agent, for example after a restart without a snapshot and without seeds. Until a sync, the events of that member
+    /// would reach nobody.
     pub(super) fn sync_with_forgetful_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(row) = self.rows.get(node).filter(|row| row.is_active() && row.versions.supports_stamps())
             && self.name_reclaims.try_start_verification(node, now)
@@ -282,8 +283,8 @@ impl Members {
         self.random_rows(1, rng, Row::is_alive).first().map(|row| row.push_pull_request())
     }
 
-    /// Returns a sync with the member at `preferred` if it has the clocks of the cluster, or else with a random member
-    /// that has them.
+    /// Returns a request for a sync that fetches the cluster clocks: with the member at `preferred` if it supports
+    /// stamps, or else with a random member that does.
     pub fn clock_sync_request(&self, preferred: SocketAddr, rng: &mut Rng) -> Option<StreamRequest> {
         let has_clocks = |row: &Row| row.is_alive() && row.name != self.me && row.versions.supports_stamps();
         let row = self.active_row_at(preferred).filter(|row| has_clocks(row));

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// Average number of reconnect intervals between two attempts to contact a member that has left.
 const LEFT_RETRY_INTERVALS: u32 = 10;
-/// Number of the latest failures that get an additional attempt.
+/// Number of most recently failed members among which an additional reconnect attempt is made.
 const LATEST_FAILURES: usize = 10;
 /// Time between a leave and the check whether the member has really left. By then, such a member has either exited, or
 /// signals that it has left by omitting the digest from its TCP acks.
@@ -68,8 +68,8 @@ impl ReconnectSchedule {
             |row: &Row| members.rows_at(row.addr).any(|at| at.is_active() && at.probes.last_ping_acked);
         let failed: Vec<&Row> = members.failed_rows().rev().filter(|row| !is_replaced(row)).collect();
         let mut requests = Vec::new();
-        // Hosts that are gone for good would otherwise take nearly all attempts after a partition. The later a failure,
-        // the more likely it is chosen.
+        // Make an extra attempt for a recently failed member, preferring the most recent ones. Otherwise hosts that are
+        // permanently gone would use up nearly all attempts after a partition.
         if failed.len() > LATEST_FAILURES && rng.usize(..members.num_active()) < LATEST_FAILURES {
             let last = rng.usize(..LATEST_FAILURES);
             requests.push(reconnect_request(failed[rng.usize(..=last)], members, rng));

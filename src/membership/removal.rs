@@ -1,10 +1,11 @@
 //! Removal of failed and left members from the table, by a prune or by a timeout (a *reap*).
 //!
-//! **A removal is remembered until the member acks a probe or joins again**, or until [`MAX_REMOVALS`] later ones have
-//! displaced it. Time does not end it, because a host that was off or asleep can bring an old list at any time.
+//! **A removal is remembered until the member acks a probe or joins again**, or until [`MAX_REMOVALS`] later removals
+//! have evicted it. A removal never expires, because a host that was off or suspended can bring back an old member list
+//! at any time.
 //!
-//! An alive message is no proof of a return, because such a host may be its source. The member is listed again, so that
-//! it is probed, and its row goes as soon as it has failed.
+//! An alive message does not prove that the member has returned, because it may come from such a host. The member is
+//! listed again so that it is probed, and its row is deleted as soon as it has failed.
 
 use super::effects::Effects;
 use super::removed_members::{MAX_REMOVALS, Removal, RemovalCause};
@@ -13,7 +14,7 @@ use crate::model::{LamportTime, Moment, NodeName};
 use crate::wire::message::JoinIntent;
 use std::time::Duration;
 
-/// Minimum time for which a member has to be inactive before a removal takes its row. The delay lets the member leave or
+/// Minimum time for which a member has to be inactive before its row is removed. The delay lets the member leave or
 /// refute. Serf has the same delay (5 s broadcast timeout plus 1 s propagation delay), but keeps the table locked
 /// meanwhile, and removes failed or left members immediately. Here the delay applies to all members, because a prune
 /// request can be forged, and a member that all others have removed is never found again.
@@ -39,7 +40,7 @@ impl Members {
         }
     }
 
-    /// Removes the row of a member that has a removal, once the member has been inactive for [`PRUNE_DELAY`]. Until then,
+    /// Deletes the row of a pruned or reaped member, once the member has been inactive for [`PRUNE_DELAY`]. Until then,
     /// [`Members::tick`] calls this function again.
     pub(super) fn apply_removal(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         if self.removed.removals.get(name).is_none() {
@@ -59,11 +60,12 @@ impl Members {
         Some(last_active_at + PRUNE_DELAY).filter(|due| *due > now)
     }
 
-    /// Removes the row of a member that has a removal, without a delay.
+    /// Deletes the row of a pruned or reaped member immediately.
     pub(super) fn remove_row(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         let Some(row) = self.remove_member(name, effects) else { return };
         let Some(removal) = self.removed.removals.get_mut(name) else { return };
-        // HashiCorp's agents keep raising the time of a leave.
+        // Take the latest Lamport time, because HashiCorp's agents keep raising the time of a leave in their
+        // push/pulls.
         removal.ltime = removal.ltime.max(row.status_ltime);
         let cause = removal.cause;
         let expires = match cause {
@@ -92,7 +94,7 @@ impl Members {
         }
     }
 
-    /// Ends the removal of a member if the member has joined again since, at the Lamport time `joined`.
+    /// Cancels the removal of a member if `joined`, the Lamport time of its join, is later than the removal.
     pub(super) fn end_removal(
         &mut self,
         name: &NodeName,
@@ -109,7 +111,8 @@ impl Members {
     }
 
     /// Broadcasts a join intent for a removed member that has acked a probe. A member that returns after a partition
-    /// sends none itself, and the other members would omit its next failure.
+    /// sends no join intent itself. Without one, the other members would keep the removal, and would not list the
+    /// member's next failure.
     pub(super) fn confirm_return(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(removal) = self.removed.removals.get(name)
             && let Some(row) = self.row(name).filter(|row| row.is_active() && !row.leaving)

@@ -22,9 +22,10 @@ const REDISCOVERY_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct RemovedMembers {
-    /// Removals, ordered by the time of the prune, or of the departure whose timeout has expired.
+    /// Removed members, ordered by the time of the prune or, for a reaped member, the time at which it failed or left.
     pub(super) removals: TimeIndexedMap<Removal>,
-    /// Members that are listed despite their removal, ordered by the earliest time at which their rows may go.
+    /// Members that have been removed but still have a row, ordered by the earliest time at which the row may be
+    /// deleted.
     pub(super) pending: TimeIndexedMap<()>,
     /// Tombstones, ordered by the time at which they expire.
     pub(super) tombstones: TimeIndexedMap<Tombstone>,
@@ -36,7 +37,7 @@ pub(super) struct RemovedMembers {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Removal {
-    /// Lamport time of the last intent about the member. A join with a later time begins another life of the member.
+    /// Lamport time of the last intent about the member. A join intent with a later time cancels the removal.
     pub(super) ltime: LamportTime,
     pub(super) cause: RemovalCause,
 }
@@ -64,7 +65,7 @@ pub(super) struct RecentIntent {
 }
 
 impl RemovedMembers {
-    /// Returns the Lamport time of the last intent about a member that has a removal or a tombstone.
+    /// Returns the Lamport time of the last intent about a removed member, from its removal record or its tombstone.
     pub(super) fn removal_time(&self, name: &NodeName) -> Option<LamportTime> {
         let tombstone = self.tombstones.get(name).map(|tombstone| tombstone.row.status_ltime);
         self.removals.get(name).map(|removal| removal.ltime).or(tombstone)
@@ -109,7 +110,8 @@ impl RemovedMembers {
         self.tombstones.insert(row.name.clone(), expires, Tombstone { row, cause, ignored_alive: None });
     }
 
-    /// Forgets that a member was removed. Returns the alive message that its tombstone has held back, if any.
+    /// Forgets that a member was removed. Returns the alive message that was ignored because of the member's tombstone,
+    /// if any.
     pub(super) fn forget(&mut self, name: &NodeName) -> Option<Box<Alive>> {
         self.removals.remove(name);
         self.pending.remove(name);

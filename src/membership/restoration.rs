@@ -1,11 +1,13 @@
-//! Restores the list of members from the snapshot of the previous process, and tracks whether that list is complete.
+//! Restores the member list from the snapshot of the previous process, and tracks whether that list is complete.
 //!
-//! Failed, left and removed members are restored at once (see `departures`). Members that were active are *awaited*: most
-//! of them are still running, and appear with the first sync. Those about which nothing is heard have failed while this
-//! agent was stopped, possibly together with all others. They are then listed as failed, so that no rollout omits them.
+//! Failed, left and removed members are restored immediately (see `departures`). Members that were active are
+//! *awaited*: most of them are still running, and appear with the first sync. An awaited member that does not appear
+//! has failed while this agent was stopped, possibly together with the whole cluster. It is then listed as failed, so
+//! that no rollout omits it.
 //!
 //! **A list is complete** if the agent has founded its cluster with a new snapshot, has copied a complete list, or has
-//! kept its own for as long as departed members stay listed. Otherwise a change of the key could lock out a stopped host.
+//! maintained its own list for as long as departed members stay listed. With an incomplete list, a key rotation could
+//! overlook a stopped host and lock it out.
 
 use super::effects::Effects;
 use super::previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
@@ -16,8 +18,9 @@ use crate::wire::departures::{Departure, Fate, LastKnown};
 use crate::wire::message::{PeerRow, PeerState};
 use std::time::Duration;
 
-/// Maximum time for which a restarted agent awaits the members of its snapshot. A rejoin takes milliseconds, and RPC
-/// clients wait meanwhile. A member that appears later is listed as failed until then.
+/// Maximum time for which a restarted agent waits for the active members from its snapshot to reappear. A rejoin takes
+/// milliseconds, and RPC clients wait meanwhile. After this time, the missing members are listed as failed until they
+/// appear.
 pub const RESTORATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Entry that the snapshot needs for another member.
@@ -63,8 +66,9 @@ impl Members {
         }
     }
 
-    /// Adds the time for which the cluster has run without this agent to the ages of the restored members. The expired
-    /// ones are dropped without a removal, because they may have returned and failed again since.
+    /// Adds `absence`, the time for which the cluster has run without this agent, to the ages of the restored members.
+    /// Members that expire as a result are dropped without announcing a removal, because they may have returned and
+    /// failed again in the meantime.
     pub(crate) fn catch_up(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
         self.restoration.start_date = self.restoration.start_date.saturating_add(absence);
         if absence >= self.config.listing_time() {
@@ -75,7 +79,8 @@ impl Members {
                 State::Left => self.config.tombstone_timeout,
                 _ => self.config.reconnect_timeout,
             };
-            // An assumed failure can have happened at the very end of the absence.
+            // If this agent has only assumed the failure, the member may have failed just before this agent restarted,
+            // so its age does not increase.
             let is_assumed = self.row(&name).is_some_and(|row| row.incarnation == Incarnation::default());
             let absence = if is_assumed { Duration::ZERO } else { absence };
             if self.row(&name).is_some_and(|row| now.since(row.state_since) + absence >= timeout(row)) {
@@ -125,19 +130,21 @@ impl Members {
         }
     }
 
-    /// Records that members which have stopped until now may be missing from the list.
+    /// Marks the member list as incomplete: members that stopped before `now` may be missing from it.
     pub(crate) fn mark_incomplete(&mut self, now: Moment, effects: &mut Effects) {
         self.set_completeness(Completeness::KeptSince(self.date(now)), effects);
     }
 
     pub(crate) fn set_completeness(&mut self, completeness: Completeness, effects: &mut Effects) {
         if std::mem::replace(&mut self.restoration.completeness, completeness) != completeness {
-            // The event protocol passes the completeness to the snapshot whenever a member is relisted.
+            // Report this member as relisted, because that makes the event protocol pass the new completeness to the
+            // snapshot.
             effects.relisted.push(self.me.clone());
         }
     }
 
-    /// Returns for how long the list has been kept, or `None` if a copy of its departures would be complete.
+    /// Returns for how long this agent has maintained its incomplete member list. Returns `None` if the list is
+    /// complete and no member from the snapshot is still awaited.
     pub(super) fn age_of_incomplete_list(&self, now: Moment) -> Option<Duration> {
         match self.completeness(now) {
             Completeness::Complete if self.restoration.awaited.is_empty() => None,
@@ -151,15 +158,17 @@ impl Members {
         self.config.ceilings.unix_time(now)
     }
 
-    /// Returns the date for the snapshot, which continues from the last date of the previous process. The difference of
-    /// two dates is therefore an age that does not depend on the wall clock, and in which a stop of the agent counts
-    /// as zero until [`Members::catch_up`]. Only the first date of a snapshot is a Unix time, because release 1.3.0
-    /// reads dates as such.
+    /// Returns the current date for the snapshot, which continues from the last date of the previous process.
+    ///
+    /// The difference between two dates is therefore independent of the wall clock. Time during which the agent was
+    /// stopped is not counted until [`Members::catch_up`] adds it. A new snapshot starts at the Unix time, because
+    /// release 1.3.0 reads dates as Unix times.
     pub fn date(&self, now: Moment) -> Duration {
         self.restoration.start_date.saturating_add(now.since(self.restoration.started_at))
     }
 
-    /// Returns what the snapshot has to store about a member, or `None` if the member is this one or is awaited.
+    /// Returns the entry that the snapshot has to store for a member. Returns `None` for the local member, and for a
+    /// member from the snapshot that has not reappeared yet.
     pub fn listing(&self, name: &NodeName, now: Moment) -> Option<Listing<'_>> {
         if let Some((departure, since)) = self.departure(name) {
             // The snapshot stores whole milliseconds, and an unchanged date needs no new line.
@@ -173,23 +182,24 @@ impl Members {
         Some(self.row(name).map_or(Listing::Absent, Listing::Active))
     }
 
-    /// Records that another member has sent its departures, or that none can.
+    /// Records that another member has sent its list of failed and left members, or that no member is able to send one.
     pub(crate) fn record_departures_received(&mut self) {
         self.restoration.lacks_departures = false;
     }
 
-    /// Returns whether the previous process has seen a member return after the intent with this Lamport time.
+    /// Returns whether the previous process saw the member rejoin after the leave intent with the Lamport time `ltime`.
     pub(super) fn has_returned_since(&self, name: &NodeName, ltime: LamportTime) -> bool {
         self.restoration.awaited.get(name).is_some_and(|awaited| ltime < awaited.ltime)
     }
 
-    /// Returns whether the member was awaited.
+    /// Stops waiting for a member from the snapshot. Returns whether the agent was waiting for that member.
     pub(super) fn stop_awaiting(&mut self, name: &NodeName) -> bool {
         self.restoration.awaited.remove(name).is_some()
     }
 
-    /// Lists an awaited member at once if a sync reports it as failed or left. Earlier releases and HashiCorp's agents
-    /// send no departures, so their rows are the only source for that state.
+    /// Stops waiting for a member from the snapshot if a sync reports it as failed or left, and lists it in that state.
+    /// Earlier releases and HashiCorp's agents send no departure records, so their member rows are the only source of
+    /// this state.
     pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
         let fate = match row.state {
             PeerState::Alive | PeerState::Suspect => return,
@@ -206,7 +216,8 @@ impl Members {
         self.is_restoring().then_some(self.restoration.started_at + RESTORATION_TIMEOUT)
     }
 
-    /// Lists up to `limit` awaited members as failed, if the time for them has expired.
+    /// After [`RESTORATION_TIMEOUT`], lists up to `limit` members from the snapshot as failed because they have not
+    /// reappeared.
     pub(super) fn end_restoration_if_due(&mut self, limit: usize, now: Moment, effects: &mut Effects) {
         if now < self.restoration.started_at + RESTORATION_TIMEOUT {
             return;
@@ -218,7 +229,8 @@ impl Members {
         }
     }
 
-    /// Lists the departure of an awaited member. It has no incarnation, so that the record of a witness replaces it.
+    /// Lists a member from the snapshot as failed or left. The record has no incarnation number, so that a record from
+    /// a member that observed the departure replaces it.
     fn assume_departure(
         &mut self,
         node: NodeName,

@@ -56,8 +56,8 @@ pub struct Row {
     /// Whether the member was added shortly after a tombstone was evicted from the full table. If so, its name may
     /// really belong to the evicted member.
     pub may_have_taken_name: bool,
-    /// Whether this process knows the member only as failed or left, from its snapshot or from another member. The
-    /// protocol treats such a row as absent, see `departures`.
+    /// Whether the row only records a failure or leave that this process has not observed itself, but has read from its
+    /// snapshot or received from another member. The protocol treats such a row as absent, see `departures`.
     pub is_secondhand: bool,
     /// Results of this agent's probes of the member.
     pub probes: ProbeRecord,

@@ -114,7 +114,8 @@ impl Seeds {
         }
     }
 
-    /// Returns whether a configured seed may stand for another agent. A seed that has not been looked up does.
+    /// Returns whether any configured seed may refer to another agent. A seed that has not been resolved yet counts as
+    /// another agent.
     pub fn names_other_agents(&self) -> bool {
         !self.malformed.is_empty()
             || self.known.iter().any(|seed| seed.origin == SeedOrigin::Configured && !seed.is_own)

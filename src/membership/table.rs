@@ -186,7 +186,7 @@ impl Members {
         Some(kind)
     }
 
-    /// Adds an active member to the table in place of any secondhand row, and emits its join event.
+    /// Adds an active member to the table, and emits its join event. Replaces any secondhand row for the member.
     pub(super) fn insert(&mut self, row: Row, effects: &mut Effects) {
         let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
         self.remove_silently(&row.name);

@@ -13,7 +13,8 @@ pub(super) enum ProbeKind {
     Regular,
     /// A second probe, which is made only after this process has stalled.
     Retry,
-    /// One of the simultaneous probes that follow a failed or refused probe.
+    /// One of the simultaneous probes of neighbouring members that are started after a probe has failed or was refused,
+    /// because hosts often fail together.
     RollCall,
 }
 
@@ -28,13 +29,13 @@ impl ProbeKind {
         match self {
             ProbeKind::Regular => members.awareness().scale_timeout(interval),
             ProbeKind::Retry => members.awareness().scale_timeout(interval).max(retry_timeout),
-            // This agent was healthy before the probe that has caused the roll call.
+            // Do not scale by the local health, which was good before the failed probe that has started the roll call.
             ProbeKind::RollCall => interval,
         }
     }
 
-    /// Returns whether a bad local health delays the TCP ping, and whether a failure of the probe worsens the local
-    /// health. A roll call would count one fault many times.
+    /// Returns whether the local health score (Lifeguard) delays the TCP ping of this probe, and whether a failure of
+    /// the probe worsens the score. A roll call is exempt, because its probes would count one network fault many times.
     pub(super) fn uses_local_health(self) -> bool {
         !self.is_roll_call()
     }
@@ -59,7 +60,7 @@ impl ProbeKind {
     pub(super) fn failure_starts_roll_call(self, probed: &Row, health_score: u32) -> bool {
         match self {
             ProbeKind::Regular | ProbeKind::Retry => health_score == 0,
-            // A roll call that finds further failures continues with the members behind them.
+            // If a roll call finds a new failure, it continues with the next members on the ring.
             ProbeKind::RollCall => probed.is_alive(),
         }
     }

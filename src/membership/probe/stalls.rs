@@ -19,14 +19,16 @@ const MAX_RETRY_TIMEOUT: u32 = 80;
 /// probe intervals tolerate stalls anyway.
 const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Evidence that this agent needs before it suspects a member whose probe has failed.
+/// Additional evidence that this agent requires before it suspects a member whose probe has failed. It depends on the
+/// recent stalls of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Caution {
     /// This process has not stalled recently, so the failed probe is sufficient.
     None,
-    /// This process has stalled once. A second, longer probe has to fail, unless all members that were asked have sent
-    /// their nacks in time, which shows that the others are not slow. The exception matters because a member gets most
-    /// probes from one neighbour: a pause of this neighbour would otherwise delay the detection.
+    /// This process has stalled once. A second, longer probe has to fail, unless all members that were asked for
+    /// indirect pings have sent their nacks in time, which shows that other members are not slow. Without this
+    /// exception, one pause of this agent would delay the detection, because most probes of a member come from a single
+    /// neighbour.
     AfterOneStall,
     /// This process keeps stalling, so its host is probably overloaded. A second, longer probe always has to fail,
     /// because on such a host some members respond in time while others wait for seconds.

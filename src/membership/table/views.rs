@@ -48,7 +48,8 @@ impl Members {
         self.rows.get(name)
     }
 
-    /// Returns the row of a member unless it is secondhand.
+    /// Returns the row of a member, unless the row is only a secondhand record of a failure or leave that this process
+    /// has not observed.
     pub(in crate::membership) fn witnessed_row(&self, name: &NodeName) -> Option<&Row> {
         self.row(name).filter(|row| !row.is_secondhand)
     }
