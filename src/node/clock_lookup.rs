@@ -1,5 +1,5 @@
-//! Syncs with a member that uses a clock by which this agent cannot date events yet. Two clusters may have merged, all
-//! members may have restarted, or a join of this agent may still be under way.
+//! Requests a sync when this agent receives a stamp for which it has no running cluster clock. This happens after two
+//! clusters have merged, after all members have restarted, and while a join of this agent is in progress.
 
 use crate::membership::{Members, StreamRequest};
 use crate::model::Moment;
@@ -7,20 +7,20 @@ use fastrand::Rng;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Minimum time between two syncs. It limits the work that invented stamps can cause.
+/// Minimum time between two of these syncs. It limits the load that forged stamps can cause.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct ClockLookup {
-    /// Address from which the latest unknown clock has arrived.
+    /// Address from which the latest stamp with an unknown clock has arrived. `None` if no sync is pending.
     source: Option<SocketAddr>,
     /// Earliest time for the next sync.
     next_at: Moment,
 }
 
 impl ClockLookup {
-    /// Plans a sync with `source`. It takes place even if the clock arrives in the meantime, because it also delivers a
-    /// repaired event that this agent has not stored.
+    /// Schedules a sync with `source`. The sync takes place even if the clock arrives in the meantime, because it also
+    /// delivers any event that this agent has dropped for lack of the clock.
     pub(super) fn request(&mut self, source: SocketAddr) {
         self.source = Some(source);
     }

@@ -35,7 +35,8 @@ pub struct DatagramProtocol {
 pub struct PendingUpdates {
     messages: Vec<(SocketAddr, Message)>,
     tcp_ping_results: Vec<(u32, TcpPingResult)>,
-    /// Members whose ping is their first direct contact with this agent, or the first since its name was contested.
+    /// Members that have pinged this agent for the first time, or for the first time since another process claimed this
+    /// agent's name.
     pinged_by: Vec<NodeName>,
 }
 
@@ -67,8 +68,8 @@ impl DatagramProtocol {
         }
     }
 
-    /// Returns whether a ping of another member has reached this process while it listed other active members.
-    /// That proves that it has joined a cluster, and that the advertised address works.
+    /// Returns whether this process has received a ping while it listed other active members. Such a ping proves that
+    /// the agent has joined a cluster, and that its advertised address works.
     pub fn has_been_reached(&self) -> bool {
         self.has_been_reached
     }
@@ -174,9 +175,10 @@ impl DatagramProtocol {
     /// Stores and judges an event from a datagram, if it is new. The event thread cannot judge it, because a sync may
     /// have raised the minimum Lamport time by then.
     ///
-    /// If this agent cannot date the event, it stores a broadcast without the stamp, because it could not pass the clock
-    /// on. A repaired event may be from long ago, so it waits for a sync. So does an event that would be skipped without
-    /// its stamp, because the sync can still show that it is new.
+    /// If this agent lacks the running clock that the stamp refers to, it requests a sync. A broadcast is then stored
+    /// without its stamp, because this agent could not pass the clock on. Two kinds of events are dropped until the
+    /// sync delivers them: an event from a repair, which may be very old, and an event that would be skipped without
+    /// its stamp, because the stamp can still show that it is new.
     fn store_event(
         &mut self,
         mut event: UserEvent,
@@ -200,7 +202,8 @@ impl DatagramProtocol {
         Some(EventInput::UserEvent(event, verdict))
     }
 
-    /// Handles the time that another member has added to an ack.
+    /// Handles the cluster time that another member has added to an ack. Requests a sync if this agent lacks that
+    /// clock.
     fn compare_cluster_clock(
         &mut self,
         from: SocketAddr,

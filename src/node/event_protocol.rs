@@ -55,7 +55,7 @@ pub struct EventSettings {
     pub resolve_names: bool,
     /// Keyring for responses to the query that lists the keys. `None` if encryption is disabled.
     pub keyring: Option<SharedKeyring>,
-    /// Place where the owner keeps changes of the keyring.
+    /// Place where changes of the keyring are stored.
     pub key_storage: KeyStorage,
     /// Lamport clocks from the snapshot of the previous process.
     pub restored_clocks: Clocks,
@@ -82,7 +82,7 @@ enum QueryOwner {
     NameVote,
 }
 
-/// Survey, with the request of its client.
+/// History survey of `serf jobs`, with the id of the RPC request that has started it.
 #[derive(Debug)]
 struct ClientSurvey {
     request_id: RequestId,
@@ -132,12 +132,12 @@ struct QueryAdmission {
     early: Vec<(Moment, Query)>,
 }
 
-/// Component that records in the snapshot that a user event for an event handler was handled.
+/// Component that marks a user event as handled in the snapshot, if the event matches an event handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EventRecorder {
     /// This state machine, when it delivers the event.
     Protocol,
-    /// The owner of the scripts, when it starts them.
+    /// The script executor, when it queues the event for the handlers.
     Scripts,
 }
 
@@ -203,8 +203,8 @@ impl EventProtocol {
         self.update_event_receivers();
     }
 
-    /// Leaves it to the owner to record the user events that match the filters of the event handlers. An event that
-    /// waits for its handler must not count as handled yet.
+    /// Lets the script executor record the user events that match an event handler, instead of this state machine. An
+    /// event that still waits for its handler would otherwise be lost in a restart.
     pub fn let_scripts_record_user_events(&mut self) {
         self.recorder = EventRecorder::Scripts;
     }
@@ -288,7 +288,8 @@ impl EventProtocol {
         claimant: Option<SocketAddr>,
         ctx: &mut EventContext,
     ) {
-        // A snapshot with members but without this record would look like that of an earlier release.
+        // Write the cluster record first. A snapshot that has members but no cluster record would be read as if an
+        // earlier release had written it.
         self.record_cluster(ctx);
         ctx.output.snapshot_lines.push(Line::Completeness(ctx.members.completeness(ctx.now)));
         ctx.output.snapshot_lines.push(Line::Date(ctx.members.date(ctx.now)));
@@ -309,7 +310,7 @@ impl EventProtocol {
         }
     }
 
-    /// Passes the members whose entry has changed without a member event to the snapshot. Call this after
+    /// Updates the snapshot for members whose entries have changed without a member event. Call this after
     /// [`EventProtocol::handle_member_events`].
     pub fn handle_relisted_members(&self, names: impl IntoIterator<Item = NodeName>, ctx: &mut EventContext) {
         names.into_iter().for_each(|name| record_listing(&name, ctx));
@@ -376,7 +377,7 @@ impl EventProtocol {
         counters::USER_EVENTS.inc();
         metrics::USER_EVENTS_BY_NAME.inc(&event.name.to_lossy());
         let Coalesced { due, replaced } = self.user_coalescer.coalesce(event, ctx.now);
-        // Otherwise a sync after a restart would deliver the replaced events.
+        // Mark the events that coalescing has replaced as handled. Otherwise a sync after a restart would deliver them.
         replaced.iter().for_each(|event| self.record_handled(event, ctx));
         for event in due {
             self.emit_user_event(event, ctx);
@@ -396,7 +397,8 @@ impl EventProtocol {
     }
 
     fn record_handled(&self, event: &UserEvent, ctx: &mut EventContext) {
-        // Without receivers nobody can miss an event, so the snapshot is spared a line for each of them.
+        // If no handler or RPC stream receives user events, skipping an event does no harm. Only raise the floor then,
+        // which saves one snapshot line per event.
         let line = if self.events.has_receivers() {
             Line::Handled(event.key())
         } else {
@@ -419,7 +421,8 @@ impl EventProtocol {
     ) -> Result<(), EventTooLarge> {
         let event = self.events.create_event(name, payload, coalesce, ctx.now)?;
         self.deliver_user_event(event.clone(), ctx);
-        // The members that a lone agent meets in a moment could not date the broadcast. A sync also brings the clock.
+        // Do not broadcast while this agent is alone. Members that join soon afterwards would receive the event without
+        // the clock of its stamp. They get both from a sync instead.
         if ctx.members.num_active() > 1 {
             request_broadcast(event, ctx);
         }
@@ -477,8 +480,8 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
             Some(Line::Active(member.name.clone(), member.addr, description))
         }
         MemberEventKind::Leave | MemberEventKind::Failed => Some(Line::from_event(event)),
-        // A member that has not responded since a restart stays an address to rejoin. This host may be the one that is
-        // cut off.
+        // Keep the address of a reaped member that has not responded since this agent restarted. This host may be the
+        // one that is cut off, and needs the address to rejoin.
         MemberEventKind::Reap => None,
     };
     ctx.output.snapshot_lines.extend(line);

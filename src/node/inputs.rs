@@ -166,7 +166,8 @@ pub enum HistorySource {
     Request,
     /// The other member has responded to a push/pull or delta sync of this agent.
     Response,
-    /// The other member was unknown, and has responded to a join that this agent began while it was alone.
+    /// The other member was unknown to this agent, and has responded to a join that this agent began while it was
+    /// alone.
     Join,
     /// The Lamport clocks come from a ping or an ack, which carries no events.
     Ping,

@@ -41,9 +41,9 @@ pub enum NextAttempt {
 
 /// Returns the members to rejoin: those that were `alive` according to the snapshot.
 ///
-/// If all other members had left before this agent stopped, it tries their addresses, because they may be running
-/// again. It does so only in a cluster with a key. Without a key, it could join a host that has moved, and thereby merge
-/// two clusters.
+/// If all other members had left before this agent stopped, returns those members too, because they may be running
+/// again. This applies only to an encrypted cluster. Without a key, the agent could join a host that has moved to
+/// another cluster, and thereby merge the two clusters.
 pub fn choose_former_members(
     mut alive: Vec<(NodeName, SocketAddr)>,
     members: &Members,
@@ -55,8 +55,8 @@ pub fn choose_former_members(
     alive
 }
 
-/// Returns whether `addr` is the address of this agent, or the one that it had while it accepted only local connections.
-/// The snapshot of a renamed host lists its former name at such an address.
+/// Returns whether `addr` is the address of this agent, or a loopback address with the same port, which the agent had
+/// before it was opened to the network. The snapshot of a renamed host lists its former name at such an address.
 fn is_own_address(addr: SocketAddr, own: SocketAddr) -> bool {
     let was_closed = addr.ip().is_loopback() && !own.ip().is_loopback() && addr.port() == own.port();
     addr == own || was_closed

@@ -70,9 +70,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct StreamProtocol {
     pub push_pull_schedule: PushPullSchedule,
     reconnect: ReconnectSchedule,
-    /// Whether the next sync is accompanied by a request for departures.
+    /// Whether the next sync also requests the failed, left and pruned members.
     is_departure_request_due: bool,
-    /// Time from which the next invitation to request departures is accepted.
+    /// Earliest time at which this agent sends a departure request in reaction to another member's request.
     next_invitation: Moment,
     /// Whether this process has synced with another member. Until then, it cannot tell whether the members of its
     /// snapshot belong to the cluster that it joins.
@@ -323,7 +323,8 @@ impl StreamProtocol {
             PendingSync::OpenPushPull { to, purpose } => {
                 let is_join = matches!(purpose, StreamPurpose::Join(_) | StreamPurpose::JoinAddress(_));
                 if is_join && to.dialect == Dialect::NativeWithoutStamps {
-                    // The receiver may support stamps after all, and should get the events with them in a later sync.
+                    // Omit the events, because this dialect would strip their stamps. The receiver may support stamps
+                    // after all, and then gets the events with their stamps in a later sync.
                     event_history.events.clear();
                 }
                 let state = match purpose {
@@ -418,7 +419,8 @@ impl StreamProtocol {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
-                // A seed behind address translation is contacted again and again, although it is a member.
+                // Classify the join only if this agent was alone. A seed behind NAT is contacted repeatedly although it
+                // is a member, and would count as a stranger each time.
                 let occasion = if was_alone {
                     self.classify_join(peer, &remote_state.rows, ctx)
                 } else {

@@ -19,7 +19,8 @@ use std::ops::DerefMut;
 /// the events share their memory with the table.
 pub const MAX_WAITING_EVENTS: usize = 30_000;
 
-/// Maximum number of relisted members that wait for `EventProtocol`. All members of a snapshot fit.
+/// Maximum number of members whose snapshot entries wait for an update by `EventProtocol`. It is large enough for all
+/// members of a snapshot.
 const MAX_RELISTED: usize = MAX_ACTIVE + MAX_DEPARTURES;
 
 /// Maximum total size of the waiting broadcasts, in bytes. The outbox only fills up if the host is overloaded, or if
@@ -68,7 +69,8 @@ pub struct Table {
     pub broadcasts: BroadcastOutbox,
     /// Member events to deliver to event handlers, RPC streams and the log, oldest first.
     pub events: VecDeque<MemberEvent>,
-    /// Members whose departure or latest intent has changed without a member event, for the snapshot.
+    /// Members whose snapshot entries have to be updated, because their departure or latest intent has changed without
+    /// a member event.
     pub relisted: VecDeque<NodeName>,
     /// Address of another process that claims the name of this agent, if `EventProtocol` has not handled the conflict
     /// yet. Only the latest address is kept.

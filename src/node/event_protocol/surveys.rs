@@ -8,8 +8,8 @@ use crate::node::inputs::RequestId;
 use crate::runs::{MAX_HISTORY_BYTES, Survey, SurveyParams};
 use crate::wire::message::{Message, Query, QueryResponse};
 
-/// Maximum number of concurrent surveys. It applies separately to the clients that may only read, so that they cannot
-/// lock out the others.
+/// Maximum number of concurrent `serf jobs` requests. Read-only clients are counted separately, so that they cannot
+/// lock out the other clients.
 const MAX_SURVEYS: usize = 8;
 /// Maximum size of a response, in bytes. It leaves room for entries that have grown since the limits were applied.
 const MAX_RESPONSE_BYTES: usize = 2 * MAX_HISTORY_BYTES;
@@ -81,7 +81,7 @@ impl EventProtocol {
         }
     }
 
-    /// Passes the history to its file, if it has changed.
+    /// Outputs the new content of the history file, if the history has changed.
     pub(super) fn store_history(&mut self, ctx: &mut EventContext) {
         if let Some(content) = self.runs.history.flush() {
             ctx.output.history_file = Some(content);

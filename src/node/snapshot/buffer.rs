@@ -17,27 +17,27 @@ pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 /// Maximum total size of the lines that wait to be written, in bytes. The limit is reached only if the cluster changes
 /// faster than the disk can write.
 const MAX_WAITING_BYTES: usize = 64 * 1024;
-/// Interval after which the time of the cluster is written again, if other lines are written anyway.
+/// Interval after which the line with the cluster clocks is written again, if other lines are being written anyway.
 const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum interval between two date lines. After a power failure, the ages of failed and left members continue from
 /// the last one.
 const DATE_INTERVAL: Duration = Duration::from_secs(3600);
 /// Minimum interval between two writes of changed tags. A tag can change far more often than flash memory tolerates.
 const TAGS_INTERVAL: Duration = Duration::from_secs(60);
-/// Minimum interval between two warnings about events for which there is no room.
+/// Minimum interval between two warnings about waiting events that do not fit into the snapshot.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Reason to write the cluster line.
+/// Condition under which the line with the cluster record is written next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClusterWrite {
-    /// This process has not written the line yet. The line precedes those of members and events, which would
-    /// otherwise look like the work of an older program.
+    /// The line is written with the first lines of this process. It has to precede the member and event lines, which
+    /// would otherwise be read as if an older release had written them.
     WithFirstLines,
-    /// The record has changed, or this agent has left.
+    /// The line is written immediately, because the record has changed or this agent has left.
     Required,
-    /// Only the time has advanced. The line accompanies other lines from this moment on.
+    /// Only the cluster time has advanced. From this moment on, the line is written whenever other lines are written.
     WithLinesFrom(Moment),
-    /// Only the time has advanced, but the process stops.
+    /// Only the cluster time has advanced, but the line is written because the process is stopping.
     AtStop,
 }
 
@@ -49,7 +49,7 @@ pub struct SnapshotBuffer {
     lines: Vec<u8>,
     /// Members whose new tags have not been written.
     retagged: BTreeSet<NodeName>,
-    /// Time from which new tags are written.
+    /// Earliest time at which changed tags may be written again.
     tags_due: Moment,
     /// Lamport times that were last written to the file. The clocks can advance hundreds of times per second, so only
     /// their latest values are written.
@@ -66,7 +66,8 @@ pub struct SnapshotBuffer {
     reported_date: Option<(Duration, Moment)>,
     /// Time from which the date is written even if no member has changed.
     date_due: Moment,
-    /// Whether this process has written a line by which older programs recognize a snapshot.
+    /// Whether this process has written a `query-clock` line. Earlier releases need such a line to accept the file as a
+    /// snapshot.
     is_recognizable: bool,
     update_at: Moment,
     /// Whether lines were dropped because too many were waiting. The whole file then has to be replaced.
@@ -83,7 +84,8 @@ impl SnapshotBuffer {
             retagged: BTreeSet::new(),
             tags_due: Moment::ZERO,
             unwritten_events: HandledEvents::default(),
-            // The floor may have been derived from the clock of an older program, so it is written again.
+            // Start at zero, so that the floor of the handled events is written again. The loaded floor may only have
+            // been derived from the event clock of an older release.
             written_floor: LamportTime::ZERO,
             unwritten_waiting: UnwrittenChanges::default(),
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
@@ -200,8 +202,8 @@ impl SnapshotBuffer {
 
     /// Removes and returns the lines for all changes since the last call.
     ///
-    /// A crash can cut the text off anywhere. The order of the lines ensures that `event-clock` is never ahead of the
-    /// memory even then, and that a waiting event is stored before it counts as handled.
+    /// A crash can truncate the written text anywhere. Even then, the order of the lines ensures that `event-clock` is
+    /// never ahead of the record of handled events, and that a waiting event is stored before it counts as handled.
     pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
         self.append_tags_if_due(now);
         self.append_date_if_due(now);
@@ -211,7 +213,8 @@ impl SnapshotBuffer {
         let waiting = self.unwritten_waiting.take_lines(&self.state.waiting);
         let has_lines =
             clocks != written || !waiting.is_empty() || !events.is_empty() || !self.lines.is_empty();
-        // A compaction may have written another event clock for a record that has been replaced since.
+        // Write the event clock again with a changed cluster record, because a compaction may have written a different
+        // value for the previous record.
         let repeats_event_clock = self.cluster_write == ClusterWrite::Required;
         let cluster = self.take_cluster_line(has_lines, now);
 
@@ -265,7 +268,8 @@ impl SnapshotBuffer {
             return;
         }
         self.date_due = Moment::NEVER;
-        // Lines about members without a date after them would look like the work of an older program.
+        // Member lines must be followed by a date line. Otherwise they would be read as if an older release had written
+        // them.
         let is_needed = !self.lines.is_empty() || self.state.members.has_list();
         if let Some((date, arrived_at)) = self.reported_date.filter(|_| is_needed) {
             let line = Line::Date(date.saturating_add(now.since(arrived_at)));
@@ -275,7 +279,8 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Returns the lines for the floor, if it has risen, and for the unwritten events that are still above it.
+    /// Returns the `HandledBefore` line if the floor of the handled events has risen, and a `Handled` line for each
+    /// unwritten event at or above the floor.
     fn take_event_lines(&mut self) -> Vec<Line> {
         let floor = self.state.handled().floor();
         let mut lines = Vec::new();

@@ -22,7 +22,7 @@ const ACCURACIES: [(Accuracy, &str); 3] =
     [(Accuracy::Running, "r"), (Accuracy::Resumed, "s"), (Accuracy::Borrowed, "b")];
 pub(super) const PREFIXES: [&[u8]; 3] = [CLUSTER.as_bytes(), HANDLED.as_bytes(), HANDLED_BEFORE.as_bytes()];
 
-/// Meaning of a comment.
+/// Snapshot data that is stored in a comment line.
 pub(super) enum Comment {
     Cluster(ClusterRecord),
     Handled(EventKey),

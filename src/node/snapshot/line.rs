@@ -36,7 +36,7 @@ pub struct Description {
     pub ltime: LamportTime,
 }
 
-/// Meaning of a line, or of a line with the tags that follow it.
+/// Parsed snapshot line. Some variants are written as two lines, the second of which has the tags of the member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
     /// The member is alive, and has this address.
@@ -47,7 +47,7 @@ pub enum Line {
     Active(NodeName, SocketAddr, Description),
     /// The member is listed as failed or left, or was removed.
     Departed(Box<DatedDeparture>),
-    /// The member is not listed, although its address may still serve to rejoin.
+    /// The member is no longer in the member list, but its address may still be used to rejoin.
     Unlisted(NodeName),
     /// The agent was running at this date.
     Date(Duration),

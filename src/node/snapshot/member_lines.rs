@@ -80,8 +80,9 @@ pub(super) fn encode_completeness(completeness: Completeness) -> String {
     match completeness {
         Completeness::Unknown => format!("{FORGOT}{UNDATED}\n"),
         Completeness::KeptSince(date) => format!("{FORGOT}{}\n", to_millis(date)),
-        // Without the first line, the file would count as complete by the rule of release 1.3.0, even if the second one
-        // were lost. That release also needs the warning, because it drops members whose dates seem too old.
+        // Write a `forgot` line before the `complete` line. Release 1.3.0 treats a file without `forgot` as complete,
+        // and that rule would apply if the `complete` line were lost. Release 1.3.0 itself also has to treat the list
+        // as incomplete, because it drops members whose dates seem too old.
         Completeness::Complete => format!("{FORGOT}{UNDATED}\n{COMPLETE}yes\n"),
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 #[derive(Debug)]
 enum Subject {
     Active(NodeName, SocketAddr),
-    /// The Lamport time, the versions and the tags of the departure are still empty.
+    /// A failed or left member. Its Lamport time, versions and tags are empty until the next line fills them in.
     Departed(Box<DatedDeparture>),
 }
 

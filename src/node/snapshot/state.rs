@@ -1,4 +1,4 @@
-//! State that a snapshot stores: the members, the Lamport clocks and the memory of user events. Also decides
+//! State that a snapshot stores: the members, the Lamport clocks and the record of handled user events. Also decides
 //! which changes need a new line.
 
 use super::line::{ClockKind, Clocks, Line};
@@ -11,21 +11,23 @@ use crate::model::{LamportTime, NodeName, WaitingEvent};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Members, Lamport clocks and memory of user events, as stored in a snapshot.
+/// Members, Lamport clocks and record of handled user events, as stored in a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotState {
     pub(super) members: StoredMembers,
-    /// Last date at which the agent is known to have run. It outlasts a leave.
+    /// Last date at which the agent is known to have run. It is kept after a leave.
     date: Option<Duration>,
-    /// `None` until a line has stated whether the list of members is complete.
+    /// Whether the member list is complete. `None` until a line about this has been read or recorded.
     completeness: Option<Completeness>,
-    /// Whether the replay has met a line about a member since the last date. An older program has then written last.
+    /// Whether a member line was read after the last date line. If the file ends that way, an older release has written
+    /// to it last.
     has_undated_members: bool,
     clocks: Clocks,
     /// `None` until a cluster line has been read or recorded.
     cluster: Option<ClusterRecord>,
     handled: HandledEvents,
-    /// Events that wait for handlers. They have been delivered, so they outlast a leave.
+    /// User events that wait for event handlers. They are kept after a leave, because the member has already accepted
+    /// them.
     pub(super) waiting: WaitingEvents,
     /// Whether the members are kept after a leave, because the agent is configured to rejoin (`rejoin_after_leave`).
     rejoin: bool,
@@ -81,8 +83,8 @@ impl SnapshotState {
         self.members.num_alive()
     }
 
-    /// Returns the `event-clock` that follows from the memory. Older programs ignore the memory, and repeat no event up
-    /// to this time.
+    /// Returns the value for the `event-clock` line, derived from the handled events and the cluster record. Older
+    /// releases read only that line, and skip all events up to its time.
     fn derive_event_clock(&self) -> LamportTime {
         let min_time = self.cluster.as_ref().map_or(LamportTime::ZERO, |cluster| cluster.min_time);
         let latest = self.handled.keys().next_back().map_or(LamportTime::ZERO, |key| key.ltime);
@@ -91,9 +93,9 @@ impl SnapshotState {
 
     /// Applies a line that was read from the file. Returns `false` if the maximum number of members is reached.
     ///
-    /// Unless `rejoin_after_leave` is set, a `leave` line also resets the memory and, as in Serf, the Lamport clocks. The
-    /// agent may next join a cluster with lower clocks. If it kept its old clocks, it would ignore that cluster's events
-    /// as outdated.
+    /// Unless `rejoin_after_leave` is set, a `leave` line also resets the handled events, the cluster record and, as in
+    /// Serf, the Lamport clocks. The agent may next join a cluster with lower clocks. If it kept its old clocks, it
+    /// would ignore that cluster's events as outdated.
     pub fn replay_line(&mut self, line: Line) -> bool {
         match line {
             _ if self.members.lacks_room_for(&line) => return false,
@@ -105,7 +107,8 @@ impl SnapshotState {
             Line::Date(date) => {
                 self.has_undated_members = false;
                 self.date = Some(date);
-                // Release 1.3.0 writes a line only if its list is incomplete.
+                // Release 1.3.0 writes a completeness line only for an incomplete list, so a date without such a line
+                // means that the list is complete.
                 self.completeness.get_or_insert(Completeness::Complete);
             }
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
@@ -125,8 +128,8 @@ impl SnapshotState {
 
     /// Completes the state after the last line of the file.
     ///
-    /// An older program advances `event-clock` without the memory, and drops the memory when it compacts the file. If
-    /// such a program wrote last, only the clock shows which events have run.
+    /// An older release advances `event-clock` without listing the handled events, and drops that list when it compacts
+    /// the file. If such a release wrote last, only `event-clock` shows which events have run.
     pub(super) fn finish_replay(&mut self) {
         if std::mem::take(&mut self.has_undated_members) {
             self.completeness = Some(Completeness::Unknown);
@@ -144,8 +147,8 @@ impl SnapshotState {
     /// Applies a new change, and returns whether to append its line to the file. Returns false if the change is already
     /// recorded or outdated, or if the line cannot be encoded.
     ///
-    /// After a leave, only the memory still changes, and only if the agent will rejoin: handlers run until the process
-    /// exits, and the next process must not repeat their events.
+    /// After a leave, changes of members and Lamport clocks are ignored. Handled events are still recorded if the agent
+    /// will rejoin, because handlers run until the process exits, and the next process must not repeat their events.
     pub fn record_change(&mut self, line: &Line) -> bool {
         if self.has_left_permanently() || !line.is_writable() {
             return false;
@@ -159,7 +162,8 @@ impl SnapshotState {
                 self.completeness.replace(*completeness) != Some(*completeness)
             }
             _ if self.left || self.members.lacks_room_for(line) => false,
-            // An event clock that the memory does not explain would look like the work of an older program.
+            // Raise the floor of the handled events instead of setting the clock. An event clock that is ahead of the
+            // handled events would be read as if an older release had written it.
             Line::Clock(ClockKind::Event, time) => {
                 *time > self.clocks.event && self.handled.raise_floor(time.next())
             }
@@ -219,13 +223,13 @@ impl SnapshotState {
         text
     }
 
-    /// Returns the Lamport time that follows all handled events.
+    /// Returns the lowest Lamport time that is later than all handled events.
     pub fn floor_above_handled(&self) -> LamportTime {
         self.handled.keys().next_back().map_or(self.handled.floor(), |key| key.ltime.next())
     }
 
-    /// Returns what a restart needs most: the clocks, a floor in place of the handled events, the leave, and as many
-    /// addresses as fit if the encoding may take `room` bytes.
+    /// Returns a reduced state for a full disk. It has the clocks, the cluster record, the leave, a floor instead of
+    /// the list of handled events, and as many member addresses as fit into `room` bytes in total.
     pub fn minimum(&self, room: usize) -> SnapshotState {
         let SnapshotState { clocks, rejoin, left, .. } = *self;
         let cluster = self.cluster.clone();

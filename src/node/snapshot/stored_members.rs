@@ -10,7 +10,8 @@ use std::net::SocketAddr;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredMembers {
-    /// The entries are boxed, because names often arrive in order, which leaves the nodes of the map half empty.
+    /// Members that are recorded as alive. The entries are boxed to save memory, because names often arrive in sorted
+    /// order, which leaves the nodes of the B-tree half empty.
     alive: BTreeMap<NodeName, Box<AliveMember>>,
     /// Departures of members. A member that has not responded since a restart is also in `alive`, without a description.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
@@ -19,7 +20,8 @@ pub(super) struct StoredMembers {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AliveMember {
     addr: SocketAddr,
-    /// `None` if the member is not to be restored as active, or if an older program has recorded it.
+    /// Tags, versions and Lamport time of the member. `None` if the member must not be restored as active, or if an
+    /// older release has recorded it.
     description: Option<Description>,
 }
 
@@ -54,7 +56,8 @@ impl StoredMembers {
             Line::Alive(name, _) | Line::Active(name, ..) => {
                 self.alive.len() >= MAX_ACTIVE && !self.alive.contains_key(name)
             }
-            // A new departure can evict an old departure, whose `unlisted` line is written later.
+            // Allow twice the limit, because a new departure can be written before the `unlisted` line of the departure
+            // that it has evicted.
             Line::Departed(dated) => {
                 self.departed.len() >= 2 * MAX_DEPARTURES
                     && !self.departed.contains_key(&dated.departure.node)

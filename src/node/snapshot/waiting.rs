@@ -19,7 +19,8 @@ pub(super) enum Refusal {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
-    /// Key of the delivered copy. It is compared exactly, because the member delivers only one copy of each event.
+    /// Key of the copy of the event that was delivered. Keys are compared including their stamp, because the member
+    /// delivers only one copy of each event.
     key: EventKey,
     waiting: WaitingEvent,
 }

@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 pub(super) struct UnwrittenChanges {
     /// Events that have to be appended.
     queued: BTreeSet<EventKey>,
-    /// Events in `queued` that no compaction can have written either.
+    /// Events in `queued` that are certainly not in the file, because no compaction has started since they were queued.
     absent: BTreeSet<EventKey>,
-    /// Handlers for which events in the file no longer wait.
+    /// Pairs of an event and a handler for which a `dequeued` line has to be written.
     dequeued: Vec<(EventKey, HandlerKey)>,
 }
 
@@ -57,7 +57,7 @@ impl UnwrittenChanges {
     pub(super) fn take_lines(&mut self, events: &WaitingEvents) -> Vec<u8> {
         let UnwrittenChanges { queued, dequeued, .. } = std::mem::take(self);
         let mut text = Vec::new();
-        // The dequeued events come first, because they make room in the reader for the new events.
+        // Write the `dequeued` lines first, so that a reader has room for the new events that follow.
         for (key, handler) in dequeued {
             encode_dequeued(key, handler, &mut text);
         }

@@ -27,7 +27,8 @@ pub(super) const PREFIXES: [&[u8]; 4] =
 
 /// Maximum length of the part of a body in one line, in bytes.
 const MAX_PART_BYTES: usize = 900;
-/// Maximum length of a body, in bytes. The keys of handlers grow most when they are encoded, from 8 to 17 bytes.
+/// Maximum length of an encoded event body, in bytes. The factor 3 covers the handler keys, which grow most in the
+/// encoding: from 8 to 17 bytes.
 const MAX_BODY_BYTES: usize = 3 * MAX_EVENT_BYTES;
 
 pub(super) fn encode_event(key: EventKey, waiting: &WaitingEvent, text: &mut Vec<u8>) {
@@ -67,7 +68,6 @@ struct PartialEvent {
     body: String,
 }
 
-/// Parser for the lines of waiting events.
 #[derive(Debug, Default)]
 pub(super) struct WaitingParser {
     partial: Option<PartialEvent>,

@@ -389,7 +389,8 @@ fn hash_events(history: &EventHistory) -> u64 {
             current_time = *ltime;
             hashes_at_current_time.clear();
         }
-        // An earlier release stores events that differ only in their stamps as one event.
+        // Count equal hashes only once, because an earlier release stores events that differ only in their stamps as
+        // one event.
         if !hashes_at_current_time.contains(&hash) {
             hashes_at_current_time.push(hash);
             digest ^= hash;

@@ -1,7 +1,8 @@
-//! Requests for the departures that this agent has not witnessed (`wire/departures.rs`, `membership/departures.rs`).
+//! Requests for the failures, leaves and prunes (*departures*) that this agent has not observed itself
+//! (`wire/departures.rs`, `membership/departures.rs`).
 //!
-//! A request follows the first sync, and each join or reconnect. It also accompanies each delta sync for as long as the
-//! agent lists a failed or left member, because an agent cannot tell whether it has missed a prune.
+//! A request is sent after the first sync, and after each join or reconnect. While the agent lists a failed or left
+//! member, a request is also sent with each delta sync, because an agent cannot tell whether it has missed a prune.
 
 use super::StreamProtocol;
 use super::effects::{StreamContext, StreamEffect, StreamId, StreamPurpose};
@@ -14,22 +15,25 @@ use crate::wire::departures::{AgedDeparture, DeparturePage, DepartureRequest};
 use crate::wire::stream::StreamMessage;
 use std::time::Duration;
 
-/// Maximum number of pages in a row. They suffice for the maximum number of departures with the longest names and tags.
+/// Maximum number of consecutive pages requested from one member. It is enough for the maximum number of departures
+/// with the longest names and tags.
 const MAX_PAGES: u32 = 256;
-/// Minimum time between two requests that other members have invited.
+/// Minimum time between two departure requests that this agent sends in reaction to requests from other members.
 const INVITATION_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Reason for a request.
+/// Reason why this agent sends a departure request.
 enum RequestCause {
-    /// This agent has begun the comparison. The other member may then ask in turn.
+    /// This agent has started the comparison. The other member may then send a request of its own.
     Sync,
     Invitation,
-    /// The member has sent this number of full pages, of which the last one ended with this name.
+    /// The previous page was full. The fields are the number of pages received so far, and the last name on the last
+    /// page.
     FullPage(u32, NodeName),
 }
 
 impl StreamProtocol {
-    /// Sends a request if one is due. It goes to `peer`, with which this agent is syncing, if that member supports it.
+    /// Sends a departure request if one is due. The request goes to `peer`, with which this agent is syncing, or to a
+    /// random member if `peer` does not support it.
     pub(super) fn request_due_departures(&mut self, peer: Option<&NodeName>, ctx: &mut StreamContext) {
         if !std::mem::take(&mut self.is_departure_request_due) {
             return;
@@ -43,13 +47,15 @@ impl StreamProtocol {
         }
     }
 
-    /// Accompanies a delta sync with a request, if the list of `peer` could change that of this agent.
+    /// Sends a departure request along with a delta sync, if the departures of `peer` could change this agent's member
+    /// list.
     pub(super) fn compare_departures(&mut self, peer: &NodeName, ctx: &mut StreamContext) {
         let members = &ctx.table.members;
         let lists_departures = members.num_active() < members.len();
-        // Only a change of the key needs a complete list.
+        // Only a key rotation needs a complete member list, so an agent without keys does not ask for one.
         let needs_copy = self.keyring.is_some() && members.completeness(ctx.now) != Completeness::Complete;
-        // Release 1.3.0 forgets old prunes, so its checksums would differ each time.
+        // Skip members of release 1.3.0. That release drops old prunes, so its checksums would differ in every
+        // comparison.
         self.is_departure_request_due |=
             (lists_departures || needs_copy) && supports_complete_lists(peer, ctx);
         self.request_due_departures(Some(peer), ctx);
@@ -62,20 +68,23 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         let is_valid = request.sums.len().is_power_of_two() && request.sums.len() <= MAX_BUCKETS;
-        // A request can overtake the response to the join of a moved host, which still lists its previous cluster.
+        // Refuse requests before the first sync. A host that has moved still lists its previous cluster until the
+        // response to its join arrives, and a request can arrive before that response.
         if !is_valid || !self.has_synced {
             return ctx.effects.push(StreamEffect::Close(stream));
         }
         let comparison = ctx.table.members.compare_departures(&request, ctx.now);
         ctx.effects.push(StreamEffect::Response(stream, StreamMessage::DeparturePage(comparison.page)));
-        // The other member may be the only one whose snapshot has a departure.
+        // Ask the other member for its departures too, because it may be the only member whose snapshot has some of
+        // them.
         if comparison.may_lack_departures && request.invites_request && ctx.now >= self.next_invitation {
             self.next_invitation = ctx.now + INVITATION_INTERVAL;
             send_request(request.node, RequestCause::Invitation, ctx);
         }
     }
 
-    /// Merges a page of `peer`, which has sent `earlier_pages` before it.
+    /// Merges a page of departures from `peer`. `earlier_pages` is the number of pages that `peer` has sent before this
+    /// one.
     pub(super) fn handle_departure_page(
         &mut self,
         peer: NodeName,
@@ -94,7 +103,8 @@ impl StreamProtocol {
             });
         });
         if has_learned {
-            // Further members may lack the same departures. The next request invites one of them to ask this agent.
+            // Other members may lack the same departures. Schedule another request, whose receiver can then fetch them
+            // from this agent.
             self.is_departure_request_due = true;
             self.push_pull_schedule.schedule_after_join(now, ctx.rng);
         }
@@ -130,7 +140,7 @@ fn send_request(peer: NodeName, cause: RequestCause, ctx: &mut StreamContext) {
     });
 }
 
-/// Returns whether a member can be asked for departures.
+/// Returns whether a member is alive and supports departure requests.
 fn has_departures(row: &Row) -> bool {
     row.is_alive() && row.target().dialect == Dialect::Native
 }

@@ -11,8 +11,8 @@ use crate::wire::message::{EventHistory, PeerRow, PeerState};
 use std::net::SocketAddr;
 
 impl StreamProtocol {
-    /// Compares the clocks with those of the member `sender`. Call this before the rows of the sync are merged, and
-    /// before the response is built.
+    /// Compares this agent's cluster clocks with those of `sender`, and updates the restored member list if the sync
+    /// shows a change of cluster. Call this before the rows of the sync are merged, and before the response is built.
     pub(super) fn meet(
         &mut self,
         sender: Option<&NodeName>,
@@ -43,7 +43,8 @@ impl StreamProtocol {
             } else if is_first {
                 members.catch_up(meeting.lag, now, effects);
             } else if standing == Standing::Connected && meeting.has_changed_cluster {
-                // New hosts that start together can found a cluster of their own before they reach the older one.
+                // The member list may now be incomplete: new hosts that start together can found a cluster of their own
+                // before they reach the older cluster.
                 members.mark_incomplete(now, effects);
             }
         });
@@ -60,12 +61,13 @@ impl StreamProtocol {
         }
     }
 
-    /// Returns the occasion of a join, given the address that has responded and the rows in its response.
+    /// Returns whether a join has reached a known member or a stranger. `peer` is the address that has responded, and
+    /// `rows` are the rows in its response.
     pub(super) fn classify_join(&self, peer: SocketAddr, rows: &[PeerRow], ctx: &StreamContext) -> Occasion {
         let members = &ctx.table.members;
         let was_former = |addr: &SocketAddr| self.former_addrs.contains(addr);
-        // A seed can have another address than the one it advertises. The rows are evidence only while this agent is alone,
-        // because a response repeats the rows of the request.
+        // Also look for former members in the rows, because a seed can advertise another address than the one that was
+        // contacted. Do so only while this agent is alone, because a response repeats the rows of the request.
         let lists_former = || members.has_witnessed_nobody() && rows.iter().any(|row| was_former(&row.addr));
         if members.lists_address(peer) || was_former(&peer) || lists_former() {
             Occasion::Other
@@ -78,7 +80,8 @@ impl StreamProtocol {
 /// Returns whether the first sync shows that this host has entered a cluster which its snapshot does not describe.
 /// `standing` is that of this agent before the sync.
 fn has_entered_cluster(standing: Standing, encounter: &Encounter<'_>, meeting: Meeting) -> bool {
-    // A new host that has met nobody joins this agent's cluster, whichever of the two has opened the stream.
+    // If the other host has never met a member, it joins this agent's cluster rather than the reverse, no matter which
+    // side has opened the stream.
     let is_in_cluster = encounter.cluster.is_none_or(|theirs| theirs.standing != Standing::Alone);
     let has_joined_stranger = encounter.occasion == Occasion::JoinOfStranger && is_in_cluster;
     match standing {

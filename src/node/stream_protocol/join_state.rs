@@ -42,7 +42,7 @@ impl JoinError {
 pub(super) struct Join {
     pub began: Moment,
     pending: usize,
-    /// Addresses that have not been tried yet, by the address whose failure they wait for.
+    /// Fallback addresses that have not been tried yet, keyed by the address that has to fail first.
     fallbacks: BTreeMap<SocketAddr, SocketAddr>,
     joined: usize,
     errors: Vec<String>,

@@ -4,13 +4,14 @@ use crate::membership::Members;
 use crate::model::SeedAddress;
 use std::net::{IpAddr, SocketAddr};
 
-/// Ports of this agent, which are the guesses for the port of another member. They differ behind address translation,
-/// as in a container.
+/// Ports of this agent, which are tried for a member whose address has no port. The two ports differ behind NAT, for
+/// example in a container.
 #[derive(Clone, Copy, Debug)]
 pub struct OwnPorts {
-    /// First guess, as in HashiCorp's Serf.
+    /// Port on which this agent listens. It is tried first, as in HashiCorp's Serf.
     pub bound: u16,
-    /// Second guess, which is right if all hosts publish their agents under the same port.
+    /// Port that this agent advertises. It is tried second, and is right if all hosts publish their agents on the same
+    /// port.
     pub advertised: u16,
 }
 
@@ -41,22 +42,24 @@ impl From<SocketAddr> for JoinTarget {
 
 impl JoinTarget {
     /// Returns whether the target is this agent, which listens at `bound` and announces `advertised`. `host_ips` are
-    /// the addresses of its host. The fallback does not count, because another agent may answer at the first guess.
+    /// the addresses of its host. The fallback address is ignored, because another agent may be listening at the first
+    /// address.
     pub fn is_own(self, bound: SocketAddr, advertised: SocketAddr, host_ips: &[IpAddr]) -> bool {
         // Many hosts resolve their own name to a loopback address that no interface lists.
         let is_this_host = self.addr.ip().is_loopback() || host_ips.contains(&self.addr.ip());
         is_this_host && self.may_be_other_address_of(bound) || [bound, advertised].contains(&self.addr)
     }
 
-    /// Returns whether the target stands for the agent at `bound` if it is on the same host. That is so for a wildcard
-    /// address, and for the other IP version, because the name of a host usually has addresses of both.
+    /// Returns whether the target refers to the agent at `bound`, provided that both are on the same host. This is the
+    /// case if the ports are equal, and `bound` is a wildcard address or has the other IP version. The latter counts
+    /// because a host name usually resolves to addresses of both versions.
     pub fn may_be_other_address_of(self, bound: SocketAddr) -> bool {
         self.addr.port() == bound.port()
             && (bound.ip().is_unspecified() || self.addr.is_ipv6() != bound.is_ipv6())
     }
 
-    /// Returns the addresses that a seed stands for. If a member is known at one of them, the other one is left out,
-    /// because the seed would otherwise count as missing for good.
+    /// Returns the addresses to record for a seed. If an active member has one of them, only that address is returned,
+    /// because the other address would make the seed count as missing forever.
     pub fn seed_addrs(self, members: &Members) -> Vec<SocketAddr> {
         let guesses: Vec<SocketAddr> = [self.addr].into_iter().chain(self.fallback).collect();
         match guesses.iter().find(|addr| members.active_row_at(**addr).is_some()) {

@@ -23,7 +23,7 @@ impl StreamProtocol {
         // cluster.
         let me = ctx.table.members.local_row();
         let is_own = |row: &PeerRow| row.node == me.name && row.addr == me.addr;
-        // An agent that has clocks sends its own row first.
+        // An agent that sends cluster clocks always puts its own row first, which identifies the sender.
         let sender = rows.first().filter(|_| event_history.cluster.is_some());
         let is_from_myself = sender.is_some_and(is_own) || matches!(&rows[..], [only] if is_own(only));
         if !is_from_myself {
@@ -33,7 +33,8 @@ impl StreamProtocol {
                 is_lone && source == HistorySource::Request && self.user_events.standing() == Standing::Alone;
             let completeness = ctx.table.members.completeness(now);
             self.meet(sender.map(|row| &row.node), &event_history, occasion, ctx);
-            // An agent that another lone one joins has entered no cluster whose stopped members it could lack.
+            // If two lone agents meet, they found a new cluster, which has no stopped members that this agent could
+            // lack. So restore the completeness that `meet` may have reset.
             if founds_cluster {
                 change_table(ctx, |members, _, effects| members.set_completeness(completeness, effects));
             }
@@ -49,7 +50,8 @@ impl StreamProtocol {
             change_table(ctx, |members, _, effects| members.merge_intents(intents, now, effects));
         });
         if !is_from_myself {
-            // A delta sync follows a partial state, and avoids a seed that many joins have overloaded.
+            // Request the departures now only if no delta sync follows. After a partial state, the delta sync sends the
+            // request, and avoids a seed that many joins have overloaded.
             if sender.is_none() || rows.len() <= PARTIAL_PUSH_PULL_ROWS {
                 self.request_due_departures(sender.map(|row| &row.node), ctx);
             }
