@@ -76,7 +76,8 @@ pub struct ScriptConfig {
     pub maintenance: BTreeSet<Text>,
     /// Whether the agent is leaving or stopping. It then ends its elections and starts no job, even after a reload.
     pub is_stopping: bool,
-    /// Once the agent has been unprotected, it stays so until it restarts.
+    /// Whether scripts may use `serf as-root`. Once the agent has been unprotected, it stays unprotected until it
+    /// restarts.
     pub protection: Protection,
 }
 
@@ -85,7 +86,7 @@ pub struct ScriptConfig {
 pub enum ScriptInput {
     Event(Arc<Event>),
     Job(JobEvent),
-    /// The owner has tried to store a result of [`Scripts::drains`], and has then announced the tags.
+    /// Result of the attempt to store [`Scripts::drains`]. It is sent after the tags have been announced.
     DrainsWritten(DrainWrite),
     /// An operator has deleted the tag of this check.
     EndDrain(Text),
@@ -210,7 +211,8 @@ impl Scripts {
         }
     }
 
-    /// Starts a job that waits for a check. If the job gets more time than its caller has granted, reports that.
+    /// Starts a job that waits for a check to pass. If the check needs a longer deadline than the caller's default,
+    /// reports the extended deadline.
     fn await_check(&mut self, id: JobId, check: Text, deadline: CheckDeadline, now: Moment) {
         let extension = self.checks.get(&check).map_or(Duration::ZERO, CheckSchedule::time_for_successes);
         let deadline = match deadline {
@@ -265,7 +267,8 @@ impl Scripts {
             ScriptId::Job(job, part) => {
                 if self.jobs.belongs_to_rollout(*job) {
                     self.elections.values_mut().for_each(|election| election.retest_from = now);
-                    // The caller asks for the seats as soon as it has the outcome.
+                    // Report the state of the elections before the outcome, because the caller asks for that state as
+                    // soon as it receives the outcome.
                     let report = self.report_seats();
                     self.actions.extend(report);
                 }
@@ -354,7 +357,7 @@ impl Scripts {
         }
     }
 
-    /// Returns a report of the seats if they have changed.
+    /// Returns a report of this member's state in its elections, if that state has changed since the last report.
     fn report_seats(&mut self) -> Option<Action> {
         let seats: Vec<Seat> = self.elections.values().filter_map(ElectionSchedule::seat).collect();
         (self.reported_seats.as_ref() != Some(&seats)).then(|| {
@@ -388,8 +391,8 @@ impl Scripts {
         checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value)).collect_map()
     }
 
-    /// Returns the drains for the next agent. The owner stores them as [`DrainFile`] requests, announces the tags, and
-    /// then reports the write with [`ScriptInput::DrainsWritten`].
+    /// Returns the drains that have to survive a restart of the agent. The caller stores them when [`DrainFile`]
+    /// requests it, announces the tags, and then reports the write with [`ScriptInput::DrainsWritten`].
     pub fn drains(&self) -> &DrainMap {
         self.jobs.drains()
     }

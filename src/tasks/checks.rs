@@ -32,14 +32,14 @@ pub struct Check {
     pub successes: u32,
 }
 
-/// Result of a check, as far as only the executions since a certain time count.
+/// Result of a check, counting only the executions that began after a given time.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RecentResult {
-    /// No execution that counts has ended yet.
+    /// No such execution has produced a result yet.
     Pending,
-    /// As many executions in a row have passed as the setting `successes` says.
+    /// The check has passed as many times in a row as the setting `successes` requires.
     Passing,
-    /// The last execution has passed, but too few in a row.
+    /// The last execution has passed, but the check has not yet passed often enough in a row.
     Unconfirmed {
         passed: usize,
         needed: u32,
@@ -70,7 +70,7 @@ pub(super) struct CheckSchedule {
     is_good: bool,
     /// Number of consecutive good results or consecutive bad results, including the last result.
     streak: u32,
-    /// Start times of the latest consecutive executions that have passed, at most as many as `successes` says.
+    /// Start times of the latest consecutive executions that have passed. At most `successes` times are kept.
     good_starts: VecDeque<Moment>,
     /// Time until which a rollout watches the check.
     watched_until: Moment,
@@ -162,7 +162,7 @@ impl CheckSchedule {
         }
     }
 
-    /// Returns the maximum time that a job needs for the good results after the first one.
+    /// Returns the maximum time that the check needs after its first pass to reach the number of `successes`.
     pub(super) fn time_for_successes(&self) -> Duration {
         let Some(check) = &self.config else { return Duration::ZERO };
         check

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Reason why a host is out of the tag of a check. It is stored as JSON, beside the snapshot.
+/// Record that `serf run -drain` has taken this host out of service, by setting the tag of a check to `drained`. It is
+/// stored as JSON beside the snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     /// Name of the handlers for which the host was drained.
@@ -14,20 +15,22 @@ pub struct Drain {
     /// Job whose success ends the drain.
     job: JobId,
     awaits: Awaits,
-    /// Time that the caller has given the check. The next agent allows it once more, unless the caller asks again.
+    /// Time for which the caller waits for the check to pass. After a restart, the agent grants this time again, unless
+    /// the caller repeats its request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     check_time: Option<Duration>,
 }
 
-/// Next event that a drain waits for before it ends.
+/// Condition that has to be met next before a drain can end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Awaits {
     /// The job has to succeed, including its reboot.
     Job,
-    /// The check has to pass as often as its setting `successes` says, after the success of the job.
+    /// The job has succeeded. The check now has to pass as often as its setting `successes` requires.
     Check,
-    /// The check has not passed in time. The caller has reported a failure, so only a later job counts.
+    /// The check has not passed in time, and the caller has reported a failure. Only a later job or an operator can end
+    /// the drain.
     Repair,
 }
 
@@ -52,7 +55,8 @@ pub(super) struct DrainRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DrainProgress {
     NotBegun,
-    /// The agent has not stored and announced the drain yet, so it has no effect and its time does not count.
+    /// The agent has not stored and announced the drain yet. The drain has no effect, and the delay before the script
+    /// has not begun.
     Unpublished,
     /// The script may start at this time.
     Until(Moment),
@@ -70,7 +74,7 @@ struct Preparation {
     previous: Option<Drain>,
 }
 
-/// Last job that has succeeded while a check was drained for it.
+/// Latest successful job for which a check was drained, and the time of its success.
 #[derive(Clone, Copy, Debug)]
 struct Success {
     job: JobId,
@@ -79,18 +83,22 @@ struct Success {
 
 /// All drains of this host.
 ///
-/// A drain that belongs to a waiting or running job must not end or pass to another job, because the host would then
-/// serve while its script runs. The methods for which this matters get these jobs as `unfinished`.
+/// The drain of a waiting or running job must not end or pass to another job, because the host would then receive
+/// traffic while the script runs. Methods that could end or move a drain therefore receive the ids of these jobs as
+/// `unfinished`.
 #[derive(Debug, Default)]
 pub(super) struct Drains {
-    /// Part of the state that the agent announces, and stores for its successor.
+    /// Current drains. The agent announces them as tags, and stores them for the next agent process.
     current: DrainMap,
     preparations: Vec<Preparation>,
-    /// Successes by the name of the check. A success outlasts its drain, because the caller may ask for the check later.
+    /// Latest success for each check, by the name of the check. The entry is kept after the drain has ended, because
+    /// the caller may ask for the check later.
     successes: BTreeMap<Text, Success>,
-    /// Jobs of an earlier agent whose callers have not asked this agent for the check.
+    /// Jobs whose drains were restored from an earlier agent process, and whose callers have not asked the current
+    /// process to wait for the check.
     inherited: Vec<JobId>,
-    /// Time of the first poll, from which the checks of these jobs get their time.
+    /// Time of the first call of `fail_inherited_checks`. The check timeouts of the `inherited` jobs count from this
+    /// time.
     resumed_at: Option<Moment>,
 }
 
@@ -105,8 +113,8 @@ impl Drains {
         &self.current
     }
 
-    /// Returns whether a check is drained. A new drain takes effect only when it has been stored, so that a job that is
-    /// refused has not taken its host out.
+    /// Returns whether a check is drained. A new drain takes effect only after it has been stored, so that a job that
+    /// is refused because of a write error never takes its host out of service.
     pub(super) fn is_in_effect(&self, check: &Text) -> bool {
         let is_new =
             |it: &Preparation| it.request.check == *check && it.until.is_none() && it.previous.is_none();
@@ -137,12 +145,13 @@ impl Drains {
         preparation.until.map_or(DrainProgress::Unpublished, DrainProgress::Until)
     }
 
-    /// Returns the time at which a job that has drained this check has succeeded, if that was in this process.
+    /// Returns the time at which `job` succeeded, if the job has drained `check` and has succeeded in the current
+    /// process.
     pub(super) fn time_of_success(&self, check: &Text, job: JobId) -> Option<Moment> {
         self.successes.get(check).filter(|success| success.job == job).map(|success| success.at)
     }
 
-    /// Takes the host out of the tag of a check. The drain must not be held by another job.
+    /// Begins to drain a check for a job. The check must not be drained for another unfinished job.
     pub(super) fn begin(&mut self, request: DrainRequest) {
         log::info!(target: "agent", "Check '{}' is drained for the run of '{:.128}'", request.check, request.handler);
         let drain = Drain {
@@ -155,7 +164,7 @@ impl Drains {
         self.preparations.push(Preparation { request, until: None, previous });
     }
 
-    /// Starts the time of the drains that the agent has stored and announced.
+    /// Starts the delay before the script for each drain that the agent has now stored and announced.
     pub(super) fn confirm_published(&mut self, published: &DrainMap, now: Moment) {
         for Preparation { request, until, .. } in &mut self.preparations {
             if until.is_none() && published.values().any(|drain| drain.job == request.job) {
@@ -180,8 +189,9 @@ impl Drains {
         }
     }
 
-    /// Records that the script of a job starts. From now on, the job decides about the drains that earlier runs of its
-    /// handler or with its check have left, so that a rollback returns the host to service.
+    /// Records that the script of a job starts. The job takes over the drains that earlier runs have left for the same
+    /// handler or the same check, so that a successful rollback returns the host to service. Returns the replaced
+    /// drains.
     pub(super) fn adopt(
         &mut self,
         job: JobId,
@@ -235,8 +245,8 @@ impl Drains {
         }
     }
 
-    /// Gives up on the checks that an earlier agent has waited for, and whose time is over. Their callers have reported
-    /// a failure while no agent was running.
+    /// Marks the drains of an earlier agent process as failed once their check timeout has expired. The callers of
+    /// those jobs have already reported a failure while no agent was running.
     pub(super) fn fail_inherited_checks(&mut self, now: Moment) {
         let waited = now.since(*self.resumed_at.get_or_insert(now));
         for drain in self.current.values_mut().filter(|drain| self.inherited.contains(&drain.job)) {

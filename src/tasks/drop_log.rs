@@ -12,7 +12,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 /// Reason why an event does not reach a handler. It is displayed as a part of the log line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DropReason {
-    /// The channel to the owner of the scripts was full.
+    /// The channel to the thread `serf-handlers` was full.
     ChannelFull,
     /// The queue of the handler with this command was full.
     QueueFull(Text),

@@ -87,7 +87,7 @@ pub(super) struct ElectionSchedule {
     execution: ExecutionState,
     address: AddressSchedule,
     tenure: Tenure,
-    /// Questions for the addresses. `None` in an election without an address.
+    /// Schedule of the ARP requests that test the floating addresses. `None` in an election without an address.
     questions: Option<Segments>,
     /// Time at which the `start` script runs next.
     due: Moment,
@@ -189,8 +189,8 @@ impl ElectionSchedule {
         if has_stop || self.config.address.is_none() { TermLimit::Lease } else { TermLimit::Address }
     }
 
-    /// Returns the maximum time for which the `start` script or the address waits for more recent votes. The wait must
-    /// not end a term in a pause that the term would outlast.
+    /// Returns the maximum time for which the `start` script or the address waits for more recent votes. The limit is
+    /// long enough that the wait does not end a term during a pause that the term would otherwise survive.
     fn max_postponement(&self) -> Duration {
         match self.term_limit() {
             TermLimit::Lease => self.election_result.lease,
@@ -315,13 +315,14 @@ impl ElectionSchedule {
         task
     }
 
-    /// Updates the questions for the addresses, and returns them. A member asks even if it cannot lead, because the
-    /// leader needs its sighting.
+    /// Updates and returns the schedule of the ARP requests for the floating addresses. A member sends these requests
+    /// even if it cannot lead, because the leader needs its results.
     pub(super) fn update_questions(&mut self, budget: &ArpBudget, now: Moment) -> Option<&mut Segments> {
         if self.questions.as_ref().map(|questions| &questions.config) != self.config.address.as_ref() {
             self.questions =
                 self.config.address.clone().map(|it| Segments::new(self.config.name.clone(), it));
-            // Prometheus sees no increase in a counter that begins at 1.
+            // Create the counter with the value 0, because Prometheus detects no increase in a counter that first
+            // appears as 1.
             ADDRESS_LAPSES.add(&self.config.name.to_lossy(), 0);
         }
         let questions = self.questions.as_mut()?;
@@ -524,8 +525,9 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns this member's place in the election, or `None` if the election was removed. In contrast to the tag, it
-    /// shows in every role whether the member's votes are known to get through.
+    /// Returns this member's state in the election for a rollout, or `None` if the election was removed. Unlike the
+    /// tag, the result is `starting` or `isolated` whenever the member's votes are not known to get through, even in
+    /// maintenance or after a failure.
     pub(super) fn seat(&self) -> Option<Seat> {
         let result = &self.election_result;
         let role = match result.reach.filter(|reach| reach.since == self.retest_from && result.grants_votes) {

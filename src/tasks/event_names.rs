@@ -16,7 +16,7 @@ pub struct EventSummary(BTreeMap<&'static str, KindSummary>);
 #[derive(Debug, Default)]
 struct KindSummary {
     count: usize,
-    /// Distinct names. One name more than is logged shows that the list is incomplete.
+    /// Distinct names. One name more than [`MAX_LOGGED_NAMES`] is kept, to detect that the logged list is incomplete.
     names: Vec<Text>,
 }
 
@@ -63,7 +63,7 @@ impl EventSummary {
     }
 }
 
-/// Names of user events for a log line, by their positions. An event in several queues therefore counts once.
+/// Names of user events for a log line, keyed by the event's position, so that an event in several queues counts once.
 #[derive(Debug, Default)]
 pub(super) struct EventNames(BTreeMap<u64, Text>);
 

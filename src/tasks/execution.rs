@@ -40,7 +40,7 @@ pub struct JobStorage {
     pub if_unstored: IfUnstored,
 }
 
-/// Fate of a script whose record cannot be stored.
+/// What to do with the script of a job if the job cannot be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfUnstored {
     /// The script runs with a warning, because it may be the one that makes room on the disk.
@@ -49,7 +49,7 @@ pub enum IfUnstored {
     Refuse,
 }
 
-/// Job whose result is final, with everything that its files have to contain.
+/// Job whose result is final, with all data that has to be written to its files.
 #[derive(Debug)]
 pub struct EndedJob {
     pub record: JobRecord,

@@ -45,9 +45,10 @@ impl EventScript {
     }
 }
 
-/// Returns the key of a handler. `num_equal` is the number of equal handlers before it in the configuration.
+/// Returns the hash that identifies a handler in the snapshot. `num_equal` is the number of identical handlers that
+/// precede it in the configuration.
 ///
-/// Snapshots contain the key, so it has to be the same in all releases.
+/// The hash must not change between releases, because a release reads the snapshots of earlier ones.
 pub(super) fn handler_key(script: &EventScript, num_equal: usize) -> HandlerKey {
     let mut hash = fnv1a(FNV_START, &(num_equal as u64).to_le_bytes());
     let mut add_field = |field: &[u8]| {
@@ -68,7 +69,7 @@ pub(super) fn handler_key(script: &EventScript, num_equal: usize) -> HandlerKey 
     HandlerKey(hash)
 }
 
-/// State of the handler of a queue.
+/// State of the event handler that a queue feeds.
 #[derive(Debug)]
 enum Activity {
     Idle,
@@ -160,7 +161,7 @@ impl Queue {
     }
 }
 
-/// Returns the time from which no handler starts for the event. Only queries have a deadline.
+/// Returns the deadline after which no handler is started for the event. Only queries have a deadline.
 fn event_deadline(event: &Event) -> Moment {
     if let Event::Query(query) = event { query.deadline } else { Moment::NEVER }
 }
@@ -174,14 +175,15 @@ pub(super) struct HandlerQueues {
     queues: Vec<Queue>,
     responses: Responses,
     unreported: UnreportedEvents,
-    /// Reports that were created ahead of time, because their events were about to be postponed.
+    /// Progress reports that `postpone_user_events` has collected before it removed the user events from the queues.
+    /// `take_progress` returns them first.
     early_reports: Vec<EventProgress>,
     pub(super) drop_log: DropLog,
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
     last_position: u64,
-    /// Position of the last event that has arrived at an unprotected agent. It is the maximum once this agent has been
-    /// unprotected, because events from that time can still be on their way.
+    /// Position of the last event that arrived while the agent was [`Protection::Unprotected`]. It is `u64::MAX` once
+    /// the current process has been unprotected, because events from that time may still be in transit.
     pub(super) last_unprotected: u64,
     timeout: Option<Duration>,
     /// Number of events that handlers have missed. An event counts once for each script that has missed it.
@@ -266,7 +268,8 @@ impl HandlerQueues {
         );
     }
 
-    /// Queues events of the previous process for the handlers that had not started for them.
+    /// Queues the user events that the previous process left in the snapshot. Each event is queued only for the
+    /// handlers that had not started for it.
     pub(super) fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
         let mut restored = EventNames::default();
         let mut orphaned = EventNames::default();
@@ -327,7 +330,7 @@ impl HandlerQueues {
         reports
     }
 
-    /// Returns the protection of a script that is about to start.
+    /// Returns whether the script that is about to start is protected, which allows it to use `serf as-root`.
     pub(super) fn protection(&self, id: &ScriptId) -> Protection {
         let queue = self.queues.iter().find(|queue| ScriptId::Handler(queue.id) == *id);
         match queue.map(|queue| &queue.activity) {
@@ -336,7 +339,7 @@ impl HandlerQueues {
         }
     }
 
-    /// Returns the position of a new event or job.
+    /// Returns the next position: a sequence number that orders all events and jobs by their arrival.
     pub(super) fn next_position(&mut self) -> u64 {
         self.last_position += 1;
         self.last_position
@@ -350,7 +353,7 @@ impl HandlerQueues {
         let matches =
             |queue: &Queue| is_valid && !queue.is_removed && any_matches(&queue.script.filters, event);
         if is_valid && !self.queues.iter().any(matches) {
-            // The event matched a handler when it was sent, but a reload has overtaken the event.
+            // The event matched a handler when it was sent to this thread, but a reload has removed that handler since.
             self.drop_log.add(DropReason::HandlerRemoved, event);
         }
         if let Event::Query(query) = &**event {
@@ -401,8 +404,9 @@ impl HandlerQueues {
         queues.map(|queue| queue.script.script.clone()).collect()
     }
 
-    /// Returns whether nothing runs or waits before the job at `position` in the handlers of this name, including those
-    /// that a reload has replaced. `first_job` returns the position of the first job of a handler.
+    /// Returns whether the job at `position` can start: all handlers for `name` are idle, and none has an earlier event
+    /// or job queued. Handlers that a reload has replaced count too. `first_job` returns the position of a handler's
+    /// first job.
     pub(super) fn is_free_for_job(
         &self,
         name: &Text,
@@ -425,7 +429,7 @@ impl HandlerQueues {
         for queue in &mut self.queues {
             let mut late_queries = Vec::new();
             if let Activity::AwaitingRetry(retry_at) = queue.activity {
-                // The event at the front can stay there indefinitely, so queries expire behind it.
+                // The first event can block the queue indefinitely, so also remove the expired queries behind it.
                 late_queries.extend(std::iter::from_fn(|| queue.remove_late_query(now)));
                 if now >= retry_at {
                     queue.activity = Activity::Idle;
@@ -468,8 +472,9 @@ impl HandlerQueues {
         self.queues.iter().map(Queue::next_deadline).fold(earliest, Moment::min)
     }
 
-    /// Records that the process of a handler could not be created. If the error is temporary, the event returns to the
-    /// front of the queue. A query never returns, because its sender notices the missing response and can ask again.
+    /// Records that the process of a handler could not be created. If the error is temporary, the event is put back at
+    /// the front of the queue. A query is not put back, because its sender notices the missing response and can repeat
+    /// it.
     pub(super) fn fail_start(
         &mut self,
         id: usize,
@@ -507,7 +512,8 @@ impl HandlerQueues {
         }
     }
 
-    /// Records the end of a handler. If it has succeeded and has printed something, that is its response to a query.
+    /// Records that a handler has ended. If the event is a query and the handler has succeeded, its output is the
+    /// response, unless the output is empty.
     pub(super) fn finish_execution(&mut self, id: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
             && let Activity::Running { position, .. } = queue.activity

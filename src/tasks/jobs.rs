@@ -1,5 +1,5 @@
-//! Jobs of `serf run`. A job runs all handlers with its name at once, after their earlier events and before their later
-//! ones. Other jobs wait until new executions of a health check have passed.
+//! Jobs of `serf run` on a target. A script job starts all handlers with its name at the same time, in order with the
+//! events in their queues. A check job waits until new executions of a health check have passed.
 
 use super::checks::{Check, CheckSchedule, RecentResult};
 use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains, ReplacedDrains};
@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum time by which a script may start after the end of its drain. An agent that wakes up later was frozen, and
-/// its caller may have given up without the agent knowing it yet.
+/// Maximum delay between the end of the drain time and the start of the script. A longer delay means that the agent was
+/// frozen, and the caller may have given up on the job meanwhile.
 const MAX_START_DELAY: Duration = Duration::from_secs(3);
 
 /// Job whose handlers have not started.
@@ -23,15 +23,14 @@ const MAX_START_DELAY: Duration = Duration::from_secs(3);
 struct WaitingJob {
     id: JobId,
     job: Job,
-    /// Position among the events of the handlers.
+    /// Sequence number that orders the job among the events in the handlers' queues.
     position: u64,
 }
 
-/// Next step of a waiting job.
 #[derive(Debug)]
 enum NextStep {
     Wait,
-    /// The job takes its host out of the tag of this check.
+    /// The job sets the tag of this check to `drained`.
     Drain(Text),
     /// The job starts the handlers with these commands.
     Start(Vec<Text>),
@@ -44,7 +43,8 @@ struct RunningJob {
     deadline: Moment,
     /// Outcome of each handler that has ended, in the order of the configuration.
     outcomes: Vec<Option<JobOutcome>>,
-    /// Drains that apply again if no handler starts. `None` once a handler may have run.
+    /// Drains of earlier jobs that this job has replaced. They are restored if no handler starts. `None` once a handler
+    /// may have run.
     replaced_drains: Option<ReplacedDrains>,
     /// Whether the files of the job have to be completed when its result is in the log.
     needs_archiving: bool,
@@ -66,12 +66,12 @@ pub(super) struct ScriptJobs {
     is_stopping: bool,
     waiting: Vec<WaitingJob>,
     running: Vec<RunningJob>,
-    /// Jobs that have ended, until the member has logged their results. If the agent stops before that, its successor
-    /// logs them.
+    /// Ended jobs whose results the member has not logged yet. If the agent stops first, the next agent process logs
+    /// them.
     unlogged: Vec<EndedJob>,
     check_jobs: Vec<CheckJob>,
     drains: Drains,
-    /// Jobs with drains that were last reported to the member.
+    /// Jobs for which the host is drained, as last reported to the member.
     reported_drains: Vec<JobId>,
 }
 
@@ -130,12 +130,13 @@ impl ScriptJobs {
     }
 
     pub(super) fn await_check(&mut self, id: JobId, check: Text, deadline: Moment, now: Moment) {
-        // The caller asks for the check only after it has seen the script and the reboot succeed. This member may not
-        // know that yet: it has no record of the job, or its verdict was `AwaitsBoot` because only the agent restarted.
+        // Mark the job as successful, because the caller asks for the check only after the script and the reboot have
+        // succeeded. This member may not have recorded the success itself: it may have no record of the job, or its
+        // verdict was `AwaitsBoot` because only the agent restarted.
         self.drains.succeed(id.run(), now);
         self.drains.limit_check(id.run(), deadline.since(now));
-        // The execution of the check that ends a drain also ends this job. Otherwise, a host could be back and yet
-        // fail.
+        // Use the same start time as the drain, so that the check execution that ends the drain also ends this job.
+        // Otherwise a host could return to service although its job fails.
         let since = self.drains.time_of_success(&check, id.run()).unwrap_or(now);
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }
@@ -146,14 +147,15 @@ impl ScriptJobs {
         }
     }
 
-    /// Ends a waiting job, and puts its host back as it was.
+    /// Ends a waiting job with `outcome`, and undoes its drain.
     fn give_up(&mut self, at: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         let job = self.waiting.remove(at);
         self.drains.withdraw(job.id);
         actions.push(Action::Report(JobUpdate::Ended(job.id, outcome)));
     }
 
-    /// Starts the time of the new drains that were stored, or refuses their jobs if the write has failed.
+    /// Handles the result of storing the drains. On success, the drain times of the new drains begin. On failure, their
+    /// jobs are refused.
     pub(super) fn handle_drain_write(&mut self, write: &DrainWrite, now: Moment, actions: &mut Vec<Action>) {
         let Err(why) = &write.result else { return self.drains.confirm_published(&write.drains, now) };
         while let Some(at) = self.waiting.iter().position(|job| self.drains.is_new_in(&write.drains, job.id))
@@ -169,7 +171,7 @@ impl ScriptJobs {
         }
     }
 
-    /// Ends a drain for an operator, unless its job is still at work.
+    /// Ends a drain at the request of an operator, unless its job is still waiting or running.
     pub(super) fn end_drain(&mut self, check: &Text) {
         self.drains.end_for_operator(check, &self.unfinished_jobs());
     }
@@ -186,7 +188,8 @@ impl ScriptJobs {
         jobs.find(|(name, _)| script.has_job(name)).map_or(u64::MAX, |(_, position)| position)
     }
 
-    /// Starts the jobs whose turn has come, and ends those that can no longer start.
+    /// Advances the waiting jobs: begins their drains, starts their handlers, or ends the jobs that can no longer
+    /// start.
     pub(super) fn tick(&mut self, handlers: &HandlerQueues, now: Moment, actions: &mut Vec<Action>) {
         let mut at = 0;
         while let Some(waiting) = self.waiting.get(at) {

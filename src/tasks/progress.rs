@@ -33,7 +33,7 @@ impl UnreportedEvents {
     }
 
     /// Removes the oldest change, and returns its report. `handlers_at` returns the handlers whose queues contain the
-    /// event at a position, and `protection_at` the protection of that event.
+    /// event at a position. `protection_at` returns whether the agent was protected when that event arrived.
     pub(super) fn pop_report(
         &mut self,
         handlers_at: impl Fn(u64) -> Vec<HandlerKey>,

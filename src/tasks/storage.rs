@@ -1,5 +1,5 @@
-//! Rules for the files in which an agent keeps its state for its successor. A new drain takes effect only when it is in
-//! its file. All other changes take effect at once, and their write is repeated until it succeeds.
+//! Rules for writing the state files that the next agent process reads. A new drain takes effect only after it has been
+//! written. All other changes take effect immediately, and a failed write is retried until it succeeds.
 
 use super::drains::DrainMap;
 use crate::model::{Moment, Problem, ResultTag, Text, format_duration};
@@ -10,12 +10,12 @@ use std::time::Duration;
 /// Time between two attempts to write a file.
 pub const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time of the next attempt to write a file whose last write has failed.
+/// Retry state of a file whose write can fail.
 #[derive(Debug)]
 pub struct WriteRetry {
-    /// Name of the file's content in the log.
+    /// Name of the file's content, for log messages.
     content: &'static str,
-    /// `None` if the file is up to date.
+    /// Time of the next attempt. `None` if the file is up to date.
     due: Option<Moment>,
 }
 
@@ -91,7 +91,8 @@ impl DrainFile {
         self.retry.record(&write.result, now);
     }
 
-    /// Adds the stored drains to the tags of the scripts, which lack a new drain until its write is confirmed.
+    /// Sets the tag of each stored drain to `drained`. The tags from the scripts do not show a new drain until its
+    /// write has been confirmed to the scripts.
     pub fn add_stored_drains(&self, tags: &mut BTreeMap<Text, ResultTag>) {
         if !self.retry.is_pending() {
             for check in self.drains.iter().flat_map(DrainMap::keys) {
