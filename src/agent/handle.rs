@@ -82,7 +82,7 @@ impl Handle {
         self.0.lamport_times()
     }
 
-    /// Returns whether this member belongs to a cluster, which it may know only from its snapshot.
+    /// Returns whether this member belongs to a cluster, if only according to its snapshot.
     pub(crate) fn has_cluster(&self) -> bool {
         self.0.user_events.standing() != Standing::Alone
     }

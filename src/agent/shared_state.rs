@@ -22,8 +22,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-/// Number of queued broadcasts at which `serf-probe` is woken in any case. They have to fit into one batch of that
-/// thread, or some would miss the next tree broadcast.
+/// Number of queued broadcasts at which `serf-probe` is woken even if a tree broadcast is already scheduled. The queued
+/// broadcasts have to fit into one batch of that thread, or some would miss the next tree broadcast.
 const MAX_UNFETCHED_BROADCASTS: usize = 32;
 
 pub(crate) struct SharedState {
@@ -33,7 +33,7 @@ pub(crate) struct SharedState {
     pub(crate) user_events: UserEvents,
     /// Queue lengths, and the Lamport time of queries.
     pub(crate) gauges: SharedGauges,
-    /// Whether a configured seed may stand for another agent. Updated by `serf-sync`.
+    /// Whether any configured seed may refer to another agent. Updated by `serf-sync`.
     pub(crate) has_other_seeds: AtomicBool,
     /// Whether this member looks for others by multicast DNS.
     pub(crate) discovers_members: bool,
@@ -114,11 +114,12 @@ impl SharedState {
         }
     }
 
-    /// Returns whether `serf-probe` can fetch the queued broadcasts when its next tree broadcast is due. It would not
-    /// send them earlier, and a wake-up for each event of a burst costs more than the event itself.
+    /// Returns whether the queued broadcasts can wait until `serf-probe` wakes up for its next tree broadcast. The
+    /// thread would not send them earlier anyway, and waking it for each event of a burst costs more than the event
+    /// itself.
     ///
-    /// Call this after queueing a broadcast. `serf-probe` checks its channel after it has cleared the flag, so either
-    /// thread sees the change of the other.
+    /// Call this after queueing a broadcast. `serf-probe` checks its channel after it has cleared `delays_broadcasts`,
+    /// so either it finds the broadcast, or this function sees the cleared flag.
     fn can_broadcasts_wait(&self) -> bool {
         let probe = &self.channels.probe;
         self.gauges.delays_broadcasts.load(Ordering::SeqCst)
@@ -157,7 +158,8 @@ pub(crate) struct SharedGauges {
     pub delays_broadcasts: AtomicBool,
     /// Whether the member has joined a cluster and received a ping since its start. Updated by `serf-probe`.
     pub has_been_reached: AtomicBool,
-    /// Whether a vote on the name of this member is ahead. Updated by `serf-events`.
+    /// Whether another process claims the name of this member, and the vote on the conflict is pending. Updated by
+    /// `serf-events`.
     pub is_name_contested: AtomicBool,
     /// Lamport time of queries. Updated by `serf-events`.
     query_time: AtomicU64,

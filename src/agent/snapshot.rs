@@ -78,7 +78,7 @@ impl Snapshot {
         self.state.clocks()
     }
 
-    /// Returns what the previous process remembered about user events.
+    /// Returns the handled user events and the cluster record that the previous process has stored.
     pub(crate) fn event_memory(&self) -> EventMemory {
         self.state.event_memory()
     }
@@ -96,7 +96,8 @@ impl Snapshot {
     /// Returns the members that the previous process has listed.
     pub(crate) fn previous_members(&self) -> PreviousMembers {
         let previous = self.state.previous_members();
-        // The first sync withdraws this, unless the agent founds a cluster.
+        // A new snapshot starts with a complete member list. The first sync marks the list as incomplete, unless this
+        // agent founds the cluster.
         let completeness = if self.file.is_new() { Completeness::Complete } else { previous.completeness };
         PreviousMembers { completeness, ..previous }
     }

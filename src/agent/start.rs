@@ -164,8 +164,8 @@ impl<'a> PreparedMember<'a> {
         self.snapshot.as_ref().map(Snapshot::waiting_events)
     }
 
-    /// Leaves it to the owner to record the user events that match the filters of the event handlers, with
-    /// [`Handle::record_event_progress`]. By default, each event is recorded when it is delivered.
+    /// Lets the caller record the user events that match an event handler, with [`Handle::record_event_progress`]. By
+    /// default, the member records each event in the snapshot when it delivers the event.
     pub(crate) fn let_scripts_record_user_events(&mut self) {
         self.event_protocol.let_scripts_record_user_events();
     }

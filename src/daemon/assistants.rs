@@ -1,11 +1,13 @@
-//! Processes of this program that the agent starts, because their work has to outlive it.
+//! Helper processes that run this same program. The agent starts them for work that has to continue after it has
+//! exited.
 
 use super::executor::{KEEPER_FLAG, run_keeper};
 use super::floating::{SWEEPER_FLAG, run_sweeper};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Runs the assistant that the first argument names. Returns `None` if the arguments are those of a command.
+/// Runs the helper process that the first argument selects. Returns `None` if the arguments are those of an ordinary
+/// command.
 pub(crate) fn run_assistant(arguments: &[OsString]) -> Option<ExitCode> {
     let (flag, rest) = arguments.split_first()?;
     match flag.to_str()? {

@@ -46,7 +46,8 @@ impl Daemon {
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
-        // The scripts have to lose their protection before RPC is opened.
+        // Reconfigure the scripts first, so that they lose access to `serf as-root` before the new settings can open
+        // RPC to other users.
         self.configure_scripts();
         // The members of a group may have changed, even if the settings have not.
         self.services.set_access(&self.config);
@@ -98,14 +99,15 @@ impl Daemon {
     /// Writes the tags file again if that has failed, and the next attempt is due.
     pub(super) fn retry_tags_file(&mut self) {
         if self.tags_retry.is_due(self.handle.clock().now()) {
-            // The client has already received the error.
+            // The error is ignored, because the RPC client has already received the error of the first attempt.
             let _ = self.store_tags();
         }
     }
 
     /// Returns the time of the next attempt to write the tags or the drains.
     pub(super) fn next_write(&self) -> Moment {
-        // Without results there are no drains to write. Their arrival wakes the main thread.
+        // No drains can be written before the first results of the scripts. The main thread is woken when these results
+        // arrive.
         let results = self.services.executor.sender.status().results();
         let drains = results.map_or(Moment::NEVER, |_| self.drain_file.retry.next_deadline());
         drains.min(self.tags_retry.next_deadline())

@@ -99,7 +99,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
 const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
-/// Key in the rate limiter for warnings that concern all scripts.
+/// Key in the rate limiter for warnings that do not concern a particular script.
 const ALL_HANDLERS: usize = 0;
 
 pub(crate) struct ExecutorSettings {
@@ -118,9 +118,9 @@ pub(crate) struct ExecutorSettings {
     pub(crate) on_candidacies: Box<dyn Fn() + Send>,
     pub(crate) is_member_address: IsMemberAddress,
     pub(crate) on_job_update: Box<dyn Fn(JobUpdate) + Send>,
-    /// Number that changes with each boot of the host.
+    /// Boot id of the host: a number that changes with each boot.
     pub(crate) boot: Option<u64>,
-    /// Place for the records of jobs and drains. `None` without a snapshot.
+    /// Folder in which jobs and drains are stored for the next agent process. `None` without a snapshot.
     pub(crate) job_files: Option<JobFiles>,
     /// Store for the user events that wait for handlers. `None` without a snapshot.
     pub(crate) event_store: Option<EventStore>,
@@ -132,9 +132,10 @@ pub(crate) struct ExecutorSettings {
 
 /// Access to the snapshot, in which user events that wait for handlers survive a restart.
 pub(crate) struct EventStore {
-    /// Events of the previous process that have not been queued again yet.
+    /// Events that the previous process left in the snapshot, and that have not been queued again yet.
     pub(crate) stored: Vec<WaitingEvent>,
-    /// Receives the progress of user events, after the handlers have started. It must not block.
+    /// Callback that reports to the snapshot which handlers a user event still waits for. It is called after the
+    /// handlers have started, and must not block.
     pub(crate) on_progress: Box<dyn Fn(Vec<EventProgress>) + Send>,
 }
 
@@ -197,14 +198,14 @@ pub(crate) struct ExecutorActor {
     running: RunningScripts,
     archive: Archive,
     addresses: FloatingAddresses,
-    /// Whether `scripts` or `settings.elections` had an election after the last step.
+    /// Whether `scripts` or `settings.elections` had an election after the last call of `advance_scripts`.
     has_elections: bool,
     /// Latest value that was reported as [`JobUpdate::ShutdownScheduled`].
     is_shutdown_scheduled: bool,
-    /// End of the time that scripts get to finish. `None` until the agent begins to stop.
+    /// Deadline for running scripts to finish while the agent stops. `None` until the agent begins to stop.
     stop_deadline: Option<Moment>,
     settings: ExecutorSettings,
-    /// Limits warnings. For a job, the key is the position of the script among the handlers of the job.
+    /// Rate limiter for warnings. For a job, the key is the index of the script among the handlers of the job.
     warning_limit: RateLimit<usize>,
     clock: Clock,
     rng: Rng,
@@ -225,7 +226,8 @@ impl Actor for ExecutorActor {
         let mut busy = false;
         loop {
             let keep_running = self.wait_for_work(&mut polled, busy, Moment::NEVER) && !stop.is_raised();
-            // The request is taken first, so that the channel has all events that were sent before it.
+            // Take the finish request before reading the channel, so that all events that were sent before the request
+            // are queued when the request is handled.
             let finish_request = self.sender.take_finish_request();
             self.update_config();
             self.enqueue_events();
@@ -246,7 +248,8 @@ impl Actor for ExecutorActor {
 }
 
 impl ExecutorActor {
-    /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not longer than `limit`.
+    /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not beyond `limit`. Does not
+    /// wait if `busy` is set. Returns `false` if the poll has failed.
     fn wait_for_work(&mut self, polled: &mut Events, busy: bool, limit: Moment) -> bool {
         let deadline = limit.min(self.scripts.next_deadline()).min(self.running.deadline());
         let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
@@ -292,7 +295,8 @@ impl ExecutorActor {
 
     fn enqueue_events(&mut self) {
         if let Some(store) = self.settings.event_store.as_mut().filter(|store| !store.stored.is_empty()) {
-            // New events stay in the channel meanwhile, so that they do not overtake the stored ones.
+            // Until the member has started, new events stay in the channel, so that they do not overtake the events
+            // from the snapshot.
             if !self.sender.shared.has_member_started.load(Ordering::Acquire) {
                 return;
             }
@@ -418,7 +422,8 @@ impl ExecutorActor {
         self.running.start(launch.id.clone(), invocation, self.poll.registry(), now)
     }
 
-    /// Gives event handlers [`STOP_TIMEOUT`] to start for all user events, and leaves the rest to the next process.
+    /// Waits up to [`STOP_TIMEOUT`] until the event handlers have started for all queued user events. With a snapshot,
+    /// the remaining events are kept for the next process.
     fn finish_user_events(&mut self, polled: &mut Events) {
         let give_up = self.clock.now() + STOP_TIMEOUT;
         self.wait_for_handlers(polled, give_up, Scripts::has_queued_user_events);
@@ -444,7 +449,8 @@ impl ExecutorActor {
         self.drop_pending_work();
         self.running.detach_or_interrupt(self.clock.now(), STOP_GRACE);
         self.reap_interrupted_scripts(polled);
-        // More events may have arrived meanwhile, and the queries of the interrupted scripts have to be reported.
+        // Events may have arrived while the scripts were being ended, and the queries of the interrupted scripts still
+        // have to be reported as having no response.
         self.drop_pending_work();
     }
 
@@ -466,7 +472,8 @@ impl ExecutorActor {
     /// With a snapshot, user events are kept there instead.
     fn drop_pending_work(&mut self) {
         self.enqueue_events();
-        // The channel may have brought a configuration or a job that would start a script again.
+        // The events from the channel may have applied a new configuration or queued a job. Shut down again, so that
+        // neither starts a script.
         self.scripts.shut_down();
         self.postpone_user_events();
         self.scripts.drop_queued_events();

@@ -58,7 +58,8 @@ impl FloatingAddresses {
         }
     }
 
-    /// Executes a step of the questions for an address. It fails until an inspection has opened the sockets.
+    /// Sends an ARP request for a floating address, or collects the replies. Fails until an [`AddressStep::Inspect`]
+    /// has opened the sockets.
     #[cfg(target_os = "linux")]
     pub(super) fn watch(&mut self, task: &WatchTask) -> WatchResult {
         let (Some(netlink), Some(announcer)) = (&mut self.netlink, &mut self.announcer) else {
@@ -120,7 +121,7 @@ impl FloatingAddresses {
         let all = netlink.addresses()?;
         let named = config.interface.as_ref().and_then(|name| netlink.interface_index(name));
         let is_configured = |found: &&InterfaceAddress| {
-            // On another interface, the same link-local address is another address.
+            // A link-local address is specific to its interface, so ignore the same address on other interfaces.
             let is_in_scope = !found.network.is_ipv6_link_local()
                 || named == Some(found.interface)
                 || self.link_local.contains(config, found.interface);
@@ -193,7 +194,8 @@ impl FloatingAddresses {
     }
 }
 
-/// Opens the announcer, unless it is open. Returns `None` if this process lacks the rights for floating addresses.
+/// Opens the socket for gratuitous ARP and neighbour advertisements, unless it is already open. Returns `None` if this
+/// process lacks the rights for floating addresses.
 fn open_announcer<'a>(
     slot: &'a mut Option<Announcer>,
     netlink: &mut Netlink,
@@ -207,14 +209,15 @@ fn open_announcer<'a>(
     Ok(slot.as_mut())
 }
 
-/// Returns why the addresses must not be added, whatever the state of the links is. `present` contains those that this
-/// host already has.
+/// Returns a reason, other than the state of the links, why the addresses must not be added. `present` contains the
+/// addresses that this host already has.
 fn find_obstacle(
     config: &AddressConfig,
     present: &[&InterfaceAddress],
     is_member_address: &IsMemberAddress,
 ) -> Option<AddressObstacle> {
-    // The user may have configured the host's own address by mistake. If it expired, the host would be cut off.
+    // Refuse an address that the agent has not added itself. The user may have configured the host's own address by
+    // mistake, and the host would be cut off when that address expired.
     if present.iter().any(|found| !found.is_floating) {
         return Some(AddressObstacle::TakenByProgram);
     }
@@ -222,7 +225,8 @@ fn find_obstacle(
     if config.addresses.iter().filter(is_missing).any(|address| is_member_address(address.ip)) {
         return Some(AddressObstacle::TakenByMember);
     }
-    // Without `interface`, an IPv6 address needs another one in its network, which shows that IPv6 works.
+    // This check is needed only with `interface`. Otherwise the host must already have an address in the same IPv6
+    // network, which shows that IPv6 is enabled.
     let lacks_ipv6 = |name| {
         std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6")).is_ok_and(|it| it != b"0\n")
     };

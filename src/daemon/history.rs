@@ -1,11 +1,11 @@
 //! The file `SNAPSHOT.history`, which keeps the history for `serf jobs` across restarts, and the thread `serf-history`,
 //! which writes it.
 //!
-//! The thread starts with the first run. Only the latest content waits for it, and no other thread does, so a blocked
-//! disk delays nothing else.
+//! The thread starts with the first run. Only the latest content is queued for it, and no other thread waits for a
+//! write, so a blocked disk delays nothing else.
 //!
-//! A write that fails is reported to the member, and leaves an empty file as a mark for the next agent. An empty file
-//! takes no block, so a full disk usually has room for it.
+//! A failed write is reported to the member. It also leaves an empty marker file, from which the next agent process
+//! learns that the history is outdated. An empty file needs no block, so it can usually be created on a full disk.
 
 use crate::agent::Handle;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
@@ -38,7 +38,7 @@ pub(super) struct HistoryFile {
 
 #[derive(Default)]
 struct Shared {
-    /// Latest content, unless the thread has taken it.
+    /// Latest content to write. `None` once the writer thread has taken it.
     content: Option<Vec<u8>>,
     writer: Option<Writer>,
 }
@@ -61,7 +61,8 @@ impl HistoryFile {
         })
     }
 
-    /// Returns the history of the previous process. If the file is damaged, the history is empty and says so.
+    /// Returns the history of the previous process. If the file is damaged, returns an empty history that is marked
+    /// [`HistoryStorage::DamagedFile`].
     pub(super) fn read(&self) -> MemberHistory {
         let mut history = read_file(&self.path).unwrap_or_else(|why| {
             let path = self.path.display();
@@ -128,7 +129,7 @@ impl Actor for HistoryActor {
             unwritten = self.file.lock().content.take().or(unwritten);
             if let Some(content) = unwritten.take() {
                 let result = write_file(path, &content).map_err(|why| problem!("{}: {why}", path.display()));
-                // If even the mark fails, the log has the error of the write.
+                // An error of the marker file is ignored, because a failed write of the history is logged anyway.
                 let _ = if result.is_ok() {
                     links::remove_file(mark)
                 } else {

@@ -98,8 +98,9 @@ impl Daemon {
             self.services.executor.thread.stop();
             self.running.announce_shutdown();
         } else if self.running.has_snapshot() {
-            // The snapshot has to record each start of a handler, and has to be free before the reply to `serf leave`.
-            // The running handlers end only afterwards, because one of them may be waiting for that reply.
+            // Start the remaining handlers now, while the snapshot can still record each start. The snapshot has to be
+            // unlocked before the reply to `serf leave`. Running handlers are ended only after that reply, because one
+            // of them may be waiting for it.
             self.services.set_serving(false);
             self.running.stop_protocols();
             self.services.executor.sender.finish_user_events();

@@ -20,7 +20,8 @@ pub(super) enum Stage {
     /// The agent starts its threads, or is busy with `-join`.
     Starting,
     Serving {
-        /// Names of the configured elections. An election has a state only a moment after it has been configured.
+        /// Names of the configured elections. They are listed here because an election has no state until shortly after
+        /// it has been configured.
         elections: Vec<Text>,
     },
     Stopping,
@@ -45,8 +46,8 @@ pub(super) enum NotReady {
     NoVote(Text),
 }
 
-/// Problem of an agent that is ready. It is normal while a whole cluster starts, but not during a rolling restart, and
-/// only the user knows which of the two is going on.
+/// Condition that may be a fault although the agent is ready. It is normal while a whole cluster starts, but not during
+/// a rolling restart, and only the user can tell these apart.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Doubt {
     #[error("This agent lists all other members as failed")]
@@ -124,7 +125,8 @@ impl Facts<'_> {
         {
             return Err(NotReady::AddressTaken(other.name.clone()));
         }
-        // A join needs only an outgoing connection, so it also succeeds with a wrong address or a closed firewall.
+        // The agent is not ready until another member has reached it. A join needs only an outgoing connection, so it
+        // succeeds even with a wrong advertised address or a closed firewall.
         if seeks_cluster {
             return Err(NotReady::Unreached(own.addr));
         }
@@ -139,7 +141,7 @@ impl Facts<'_> {
         if self.members.num_failed() > 0 && !self.members.has_alive_peers() {
             return Some(Doubt::AllOthersFailed);
         }
-        // The roles `failed` and `maintenance` take precedence over `isolated`.
+        // Check `reach` instead of the role, because the roles `failed` and `maintenance` hide the role `isolated`.
         let is_isolated = |result: &&ElectionResult| {
             result.reach.is_some_and(|reach| reach.is_isolated) && !result.role.claims_leadership()
         };
@@ -147,14 +149,15 @@ impl Facts<'_> {
         isolated.map(|result| Doubt::Isolated(result.name.clone()))
     }
 
-    /// Returns whether the agent is past the role `starting`. The role alone does not show this, because `failed` and
-    /// `maintenance` take precedence over it.
+    /// Returns whether the agent grants votes in the election. The role alone does not show this, because `failed` and
+    /// `maintenance` hide the role `starting`.
     fn votes_in(&self, election: &Text) -> bool {
         let result = self.results.iter().find(|result| result.name == *election);
         result.is_some_and(|result| result.grants_votes && result.role != Role::Starting)
     }
 
-    /// Returns an election in which the agent is a witness only by its tag, and grants no vote yet.
+    /// Returns an election in which the agent does not vote yet, and takes part only through a `witness` tag rather
+    /// than through its configuration.
     fn find_starting_witness_tag(&self) -> Option<Text> {
         let own = self.members.local_row();
         if self.now.since(own.known_since) >= TAG_WITNESS_DELAY {

@@ -92,7 +92,8 @@ impl AgentExecutor {
 }
 
 impl RequestExecutor for AgentExecutor {
-    /// Returns false while a restarted agent may lack members, because a command would silently omit them.
+    /// Returns false while a restarted agent is still restoring its member list, because a command would silently omit
+    /// the missing members.
     fn is_ready(&self) -> bool {
         !self.handle.members().is_restoring()
     }

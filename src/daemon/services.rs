@@ -34,7 +34,7 @@ pub(super) struct Services {
     pub(super) readiness: ReadinessCheck,
     pub(super) rpc: Service<RpcSender>,
     pub(super) executor: Service<ExecutorSender>,
-    /// `None` without a snapshot.
+    /// File with the history for `serf jobs`. `None` without a snapshot.
     history: Option<HistoryFile>,
 }
 

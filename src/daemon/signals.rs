@@ -33,8 +33,9 @@ pub(crate) fn ignore_unused_signals() {
     });
 }
 
-/// Catches the signals that the agent acts on, in a process that has to outlive the agent. A shutdown sends SIGTERM to
-/// all processes, and a keeper then still has to record how its script has ended.
+/// Catches and ignores the signals that the agent acts on. Call this in a helper process that has to outlive the agent.
+/// A shutdown sends SIGTERM to all processes, and the keeper of a job then still has to record how its script has
+/// ended.
 pub(crate) fn survive_signals() {
     for (_, signal) in Signal::ALL {
         // Registering fails only for signals that cannot be caught.

@@ -41,14 +41,15 @@ pub(crate) struct Endpoints {
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.describe("-bind", "-advertise"))]
 pub(crate) enum AddressNeeded {
-    /// The address to bind is link-local, and lacks its interface or another address to advertise.
+    /// The bind address is link-local. It needs an interface name, and a separate address to advertise.
     BesideLinkLocal(IpAddr),
     /// The host has no private address to advertise. `others` lists the addresses that it has.
     NoneIsPrivate { others: String },
 }
 
 impl AddressNeeded {
-    /// Returns the message with these names for the two settings, which differ between the agent and the library.
+    /// Returns the error message. `bind` and `advertise` are the names of the two settings, which differ between the
+    /// agent and the library.
     pub(crate) fn describe(&self, bind: &str, advertise: &str) -> String {
         match self {
             AddressNeeded::BesideLinkLocal(ip) => format!(

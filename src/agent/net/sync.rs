@@ -347,7 +347,8 @@ impl SyncActor {
             let why = StreamFailure::Broken("too many outbound streams at once".into());
             return self.report_stream_failure(state, addr, &why);
         }
-        // Seeds and the snapshot can name other hosts, whose events would reach an agent that is meant to be closed.
+        // An agent on a loopback address must not contact other hosts. Its seeds and its snapshot can still name them,
+        // and their events would then reach an agent that is meant to be local.
         let own = self.shared.table.read().members.local_row().addr;
         if let Err(why) = check_is_reachable_from(own, addr) {
             return self.report_stream_failure(state, addr, &StreamFailure::Broken(why.to_string().into()));

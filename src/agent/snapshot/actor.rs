@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Size by which the file may exceed twice the size of its state before it is compacted, in bytes. The manual allows
 /// 64 KiB, which leaves room for the write that causes the compaction.
 const SLACK_BYTES: u64 = 60 * 1024;
-/// Time after a write at which the state is measured again. The state can shrink although the file grows.
+/// Delay after a write until the size of the state is measured again. The state can shrink although the file grows.
 const MEASUREMENT_DELAY: Duration = Duration::from_secs(5);
 /// Interval between attempts to rewrite the file after a disk error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ impl Actor for SnapshotActor {
             if stopping {
                 self.changes.lock().record_stop();
             }
-            // The flag is read before the write, so that the sync covers the `leave` line.
+            // Read the flag before the write, so that the fsync below covers the `leave` line.
             let has_left = self.changes.lock().state().has_left();
             self.write_changes();
             if stopping || has_left && !is_leave_synced {
@@ -104,7 +104,7 @@ impl SnapshotActor {
             }
             match self.file.append(&lines) {
                 Ok(()) => metrics::SNAPSHOT_APPEND_TIME.record_time(self.changes.clock.now().since(start)),
-                // The attempt to replace the file reports a full disk.
+                // Do not log the full disk here, because the following attempt to replace the file reports it.
                 Err(e) if is_disk_full(&e) => self.lacks_space = true,
                 Err(e) => return self.handle_disk_error(&e),
             }
@@ -112,14 +112,16 @@ impl SnapshotActor {
         if self.is_too_large() || self.file.needs_replacement() {
             self.replace_file();
         }
-        // This cannot wait for the next attempt, because a handler may restart the agent.
+        // On a full disk, overwrite the file in place now. Waiting for the next attempt to replace it could lose
+        // changes, because a handler may restart the agent.
         if self.lacks_space && (!self.file.is_open() || self.is_too_large()) {
             self.overwrite_file();
         }
         metrics::SNAPSHOT_BYTES.set(usize::try_from(self.file.size()).unwrap_or(usize::MAX));
     }
 
-    /// Returns whether the file has to be compacted. The state is measured only now and then, because that encodes it.
+    /// Returns whether the file has to be compacted. The size of the state is measured only occasionally, because
+    /// measuring requires encoding the whole state.
     fn is_too_large(&mut self) -> bool {
         let exceeds = |state_size| self.file.size() > 2 * state_size + SLACK_BYTES;
         if exceeds(self.state_size) || self.changes.clock.now() >= self.measure_at {
@@ -137,7 +139,7 @@ impl SnapshotActor {
             return;
         }
         let content = self.changes.lock().state_to_compact(start).to_bytes();
-        // A write that runs out of space would wear out the flash memory, and fill the disk for a moment.
+        // Do not attempt a write that cannot fit. It would wear the flash memory, and fill the disk for a moment.
         if self.lacks_space && self.file.lacks_room_for(content.len() as u64) {
             return self.handle_disk_error(&rustix::io::Errno::NOSPC.into());
         }

@@ -159,7 +159,8 @@ impl SnapshotFile {
                     Writer::Appending(_) => {
                         self.writer = open(&self.path).map_or(Writer::Closed, Writer::Appending)
                     }
-                    // In a directory that is not writable, the attempt empties the file and may fail to restore it.
+                    // If the directory is not writable, the failed replacement has truncated the file in place, so the
+                    // padding may be gone.
                     Writer::Padded(file) if !file.has_original_length() => self.close(),
                     Writer::Padded(_) | Writer::Closed => {}
                 }
@@ -168,7 +169,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Returns whether the file system reports fewer free bytes than this.
+    /// Returns whether the file system reports less than `bytes` of free space.
     pub(crate) fn lacks_room_for(&self, bytes: u64) -> bool {
         let stats = rustix::fs::statvfs(&self.path).ok().filter(|stats| stats.f_blocks > 0);
         stats.is_some_and(|stats| stats.f_bfree.saturating_mul(stats.f_frsize) < bytes)

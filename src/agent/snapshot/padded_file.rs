@@ -1,11 +1,11 @@
-//! A snapshot file on a full disk. The file is overwritten within the blocks that it already has.
+//! A snapshot file on a full disk. The file is overwritten in place, within the blocks that it already has.
 //!
-//! The file keeps some room beyond its content, because another process could take any block that is freed. Comment
-//! lines fill that room, and new lines overwrite these comments.
+//! The file stays longer than its content, because another process could take any block that is freed. Comment lines
+//! pad the unused space, and new lines overwrite this padding.
 //!
-//! A crash can leave the start of the new content in front of the rest of the old content, so that handled events are
-//! missing from both. The content therefore begins with a *guard*: a floor above all handled events, which is disabled
-//! when the content is complete.
+//! A crash can leave the beginning of the new content followed by the rest of the old content, and some handled events
+//! may be in neither part. The content therefore begins with a *guard* line, which marks all events up to the latest
+//! handled one as handled. The guard is disabled once the content is completely written.
 
 use crate::node::snapshot::{ClockKind, Line, SnapshotState};
 use crate::system::links;
@@ -17,11 +17,12 @@ use std::path::Path;
 
 /// Length of a line of padding, in bytes. Readers warn about very long lines.
 const PADDING_LINE_BYTES: usize = 128;
-/// Padding that always remains behind the content. Readers would warn about a line feed without the `#`.
+/// Minimum padding after the content. A line feed without the `#` would be an empty line, about which readers warn.
 const MIN_PADDING: &[u8] = b"#\n";
-/// Maximum size of the padding, in bytes. The file gives all further space back to the other programs.
+/// Maximum size of the padding, in bytes. A longer file is truncated, which frees the space for other programs.
 const MAX_PADDING_BYTES: usize = 32 * 1024;
-/// Text that turns the guard into a comment without a meaning, if it is written at the start of the file.
+/// Bytes that overwrite the start of the file after a complete write. They turn the guard line into an ordinary
+/// comment.
 const DISABLED_GUARD: &[u8] = b"##";
 
 /// Part of the state that fits into the file.
@@ -63,7 +64,8 @@ impl PaddedFile {
 
     /// Overwrites the whole file with the state, or with its minimum if the state does not fit.
     pub(super) fn overwrite(&mut self, state: &SnapshotState) -> io::Result<Extent> {
-        // Readers recognize a snapshot by the clock, even if a crash has torn the lines after it.
+        // Write a clock line right after the guard, so that readers recognize the file as a snapshot even if a crash
+        // damages the later lines.
         let guard = Line::HandledBefore(state.floor_above_handled());
         let mut text =
             [guard.to_bytes(), Line::Clock(ClockKind::Query, state.clocks().query).to_bytes()].concat();
@@ -83,7 +85,8 @@ impl PaddedFile {
         self.file.write_all_at(&text, 0)?;
         self.file.set_len(self.length())?;
         self.file.write_all_at(DISABLED_GUARD, 0)?;
-        // Lines after a minimum could state that its list of members is complete, so each change overwrites it again.
+        // Leave no room for appending after a reduced state, because appended lines could wrongly mark its member list
+        // as complete. Each change then overwrites the whole file.
         self.content_end = if extent == Extent::Everything { content_end } else { self.length };
         Ok(extent)
     }
@@ -93,7 +96,8 @@ impl PaddedFile {
         if self.content_end + lines.len() > self.capacity() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        // The `#` keeps the next line a comment if only its line feed remains.
+        // Append a `#`, so that the partly overwritten padding line is still a comment, even if only its line feed
+        // remains.
         self.file.write_all_at(&[lines, b"#"].concat(), self.content_end as u64)?;
         self.content_end += lines.len();
         Ok(())

@@ -1,5 +1,5 @@
-//! The thread `serf-archive`, which completes the files of the jobs that have ended. It records that their results are
-//! in the log, and stores what their keepers could not store, as soon as the disk has room.
+//! The thread `serf-archive`, which completes the files of the jobs that have ended. It records that their results have
+//! been logged. If a keeper process could not write an outcome, the thread writes it as soon as the disk has room.
 //!
 //! The thread starts when the first job has ended. No other thread waits for it, so a blocked disk delays nothing else.
 
@@ -81,7 +81,7 @@ impl ArchiveActor {
             true
         });
         self.retry.record(&result, self.clock.now());
-        // The folder would not keep the files of older jobs either.
+        // Drop the oldest jobs, because the folder keeps the files of only this many jobs anyway.
         while self.incomplete.len() > MAX_FINISHED_JOBS {
             self.incomplete.pop_front();
         }

@@ -10,7 +10,8 @@ const USER_LTIME: &str = "SERF_USER_LTIME";
 const QUERY_NAME: &str = "SERF_QUERY_NAME";
 const QUERY_LTIME: &str = "SERF_QUERY_LTIME";
 const TAG_PREFIX: &str = "SERF_TAG_";
-/// Variable with the process id of the agent. Only jobs get it, because only their parent can be another process.
+/// Variable with the process id of the agent. Only the scripts of jobs get it, because their parent can be a keeper
+/// process instead of the agent.
 pub(super) const AGENT_PID: &str = "SERF_AGENT_PID";
 pub(super) const LEASE_MS: &str = "SERF_LEASE_MS";
 /// Variable that is 1 if the agent was protected when the event arrived and has been since, and otherwise 0.
@@ -19,8 +20,8 @@ pub(super) const PROTECTED: &str = "SERF_PROTECTED";
 /// Value of `SERF_EVENT` for health checks and the scripts of elections.
 const CHECK: &str = "check";
 
-/// Returns whether the agent sets a variable of this name for its scripts. `serf as-root` passes on only these, so the
-/// value of none of them may influence a shell or the loader.
+/// Returns whether the agent sets a variable of this name for its scripts. `serf as-root` passes only these variables
+/// to root's programs, so none of them may influence a shell or the dynamic loader.
 pub(crate) fn is_script_variable(name: &[u8]) -> bool {
     const NAMES: [&str; 10] = [
         EVENT,

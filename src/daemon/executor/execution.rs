@@ -39,7 +39,8 @@ const MAX_OUTPUT_PER_POLL: usize = 64 * 1024;
 /// could write forever. It is enough to drain a full pipe: 64 KiB, or 1 MiB on systems with 64 KiB pages.
 const MAX_FINAL_OUTPUT: usize = 1024 * 1024;
 
-/// Running script, keeper or waiter.
+/// Running child process: a script, the keeper that runs the script of a job, or a process that waits for such a keeper
+/// (see [`Kind`](super::kind::Kind)).
 #[derive(Debug)]
 pub(super) struct Execution {
     rules: Rules,
@@ -53,7 +54,7 @@ pub(super) struct Execution {
     guard: Option<Guard>,
     /// Search for the reason why the shell could not run the script.
     diagnosis: Option<Diagnosis>,
-    /// Whether the log says that the script runs without a record.
+    /// Whether the warning has been logged that the script runs although its job could not be stored.
     is_missing_record_logged: bool,
 }
 
@@ -120,7 +121,8 @@ impl Execution {
         })
     }
 
-    /// Returns whether the script itself has started, and not only its keeper.
+    /// Returns whether the script itself has started. For a job, the keeper process that runs the script starts
+    /// earlier.
     pub(super) fn has_script_started(&self) -> bool {
         match self.rules.outcome {
             OutcomeSource::ExitStatus => true,
@@ -128,8 +130,8 @@ impl Execution {
         }
     }
 
-    /// Warns once if the keeper has started the script without a record. The warning cannot wait for the outcome,
-    /// because the script may stop the agent.
+    /// Logs a warning, once, if the keeper process has started the script without storing the job. The warning is not
+    /// delayed until the script ends, because the script may stop the agent.
     fn log_missing_record(&mut self) {
         if self.rules.outcome == OutcomeSource::KeeperOutput
             && !self.is_missing_record_logged
@@ -207,7 +209,7 @@ impl Execution {
         }
     }
 
-    /// Closes the pipes of a finished execution, and reports and returns its end.
+    /// Closes the pipes of a finished execution, logs or summarizes how it has ended, and returns the result.
     pub(super) fn finish(&mut self, now: Moment) -> ExecutionEnd {
         self.pipes.close_input();
         match self.rules.late_output {
@@ -227,7 +229,8 @@ impl Execution {
             Reporting::Summary => summary = summarize_end(&outcome, self.process.exit_status()),
             Reporting::OutcomeOnly => {}
         }
-        // A keeper that was killed may have started its script without printing the mark.
+        // Report "not started" only if the keeper has exited successfully. A keeper that was killed may have started
+        // the script before it could print `JobFiles::STARTED`.
         let has_exited = self.process.exit_status().is_some_and(|status| status.success());
         ExecutionEnd { outcome, summary, has_not_started: has_exited && !self.has_script_started() }
     }
@@ -261,7 +264,7 @@ impl Execution {
         }
     }
 
-    /// Makes the guard of a finished execution end. Returns its process, which the caller has to reap.
+    /// Tells the [`Guard`] of a finished execution to exit. Returns the guard's process, which the caller has to reap.
     pub(super) fn dismiss_guard(&mut self) -> Option<Child> {
         self.guard.take().map(Guard::dismiss)
     }
@@ -281,7 +284,8 @@ impl Execution {
         self.rules.at_exit
     }
 
-    /// Returns whether a stopping agent gives this execution time to end. A keeper needs it only to receive its input.
+    /// Returns whether a stopping agent waits for this execution. The agent waits for a keeper process only until the
+    /// keeper has received all of its input.
     pub(super) fn delays_exit(&self) -> bool {
         self.rules.at_exit != AtExit::HandOver || self.pipes.has_unwritten_input()
     }
@@ -302,7 +306,7 @@ impl Execution {
             return false;
         }
         log::info!(target: "agent", "Script '{}' still runs and goes on without the agent", self.script);
-        // A keeper ignores that its output is closed.
+        // Only a script needs its output drained after the agent has exited. A keeper process tolerates a closed pipe.
         if self.rules.outcome == OutcomeSource::ExitStatus {
             self.discard_output();
         }

@@ -10,7 +10,8 @@ use std::process::{Child, Command, Stdio};
 /// Beginning of a guarded script, which waits for [`Guard::READY`].
 const AWAIT_GUARD: &[u8] = b"read -r _ || { echo 'the agent could not start a second process'; exit 1; }; ";
 
-/// Script of the guard. Its input ends without a line if the agent dies.
+/// Shell script of the guard process. If the agent dies, `read` fails at the end of the input, and the guard kills its
+/// process group.
 const GUARD: &str = "trap '' TERM; read -r _ || kill -KILL 0";
 
 #[derive(Debug)]

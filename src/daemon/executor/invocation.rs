@@ -17,13 +17,14 @@ const KEEPER_GRACE: Duration = Duration::from_secs(10);
 /// Everything that is needed to start an execution.
 pub(super) struct Invocation {
     pub(super) kind: Kind,
-    /// Name of the execution in the log: the script as it is configured, or for a waiter the name of the job.
+    /// Name of the execution in the log: the configured script, or the name of the job for a [`Kind::Waiter`].
     pub(super) script: Text,
     pub(super) command: Command,
     pub(super) input: Vec<u8>,
     /// Time at which the process is ended if it is still running.
     pub(super) deadline: Moment,
-    /// Maximum size of a query response, in bytes. `None` for waiters and inside keepers, which never respond.
+    /// Maximum size of a query response, in bytes. `None` for a [`Kind::Waiter`] and a [`Kind::KeptJob`], whose output
+    /// is never a query response.
     pub(super) response_limit: Option<usize>,
 }
 
@@ -32,7 +33,7 @@ pub(super) struct LaunchContext<'a> {
     pub(super) me: &'a Member,
     /// Maximum size of a query response, in bytes.
     pub(super) response_limit: usize,
-    /// Place for the records of jobs, if jobs have keepers.
+    /// Folder for the files of jobs. `None` if jobs run without keeper processes.
     pub(super) job_files: Option<&'a JobFiles>,
     pub(super) protection: Protection,
     pub(super) now: Moment,
@@ -67,8 +68,8 @@ impl Invocation {
         }
     }
 
-    /// Returns the invocation of a waiter for one handler of a job that an earlier agent has started. It needs no time
-    /// limit, because the keeper enforces the one of the job.
+    /// Returns the invocation of a process that waits for one handler of a job that an earlier agent has started. It
+    /// needs no time limit, because the handler's keeper process enforces the limit of the job.
     pub(super) fn for_waiter(files: &JobFiles, job: &JobRecord, part: usize) -> Invocation {
         Invocation {
             kind: Kind::Waiter,
@@ -88,7 +89,8 @@ fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchConte
     if launch.job.is_some() {
         command.env(AGENT_PID, std::process::id().to_string());
     } else {
-        // An agent that a job has started has inherited the process id of its predecessor.
+        // Remove an inherited value. If a job has started this agent, the variable has the process id of the previous
+        // agent.
         command.env_remove(AGENT_PID);
     }
     command.env(PROTECTED, if context.protection == Protection::Protected { "1" } else { "0" });

@@ -26,13 +26,12 @@ use std::process::Command;
 
 /// First argument of the program when it runs as a keeper. It is internal, and may change with each release.
 pub(crate) const KEEPER_FLAG: &str = "--keep-job";
-/// Argument of a keeper that must not start its script without a record.
+/// Argument that forbids the keeper process to start its script if the job file cannot be written.
 pub(super) const RECORD_REQUIRED: &str = "required";
 const DRAINS: &str = "drains";
 /// Number of finished jobs whose files are kept.
 pub(super) const MAX_FINISHED_JOBS: usize = 16;
-/// Maximum number of handlers of a job that is recovered, and maximum size of a file in bytes. Only damaged files
-/// exceed them.
+/// Maximum number of handlers per recovered job. Only a damaged file exceeds this limit or `MAX_FILE_SIZE` (in bytes).
 const MAX_PARTS: usize = 1024;
 const MAX_FILE_SIZE: u64 = 256 * 1024;
 
@@ -47,7 +46,7 @@ pub(super) struct RecordedJob {
 struct JobFile {
     /// `None` if the first line is damaged.
     record: Option<JobRecord>,
-    /// Bytes from the end of the record's line on. They equal the output of the keeper.
+    /// Content after the record, beginning with the record's newline. It equals what the keeper process has printed.
     rest: Vec<u8>,
     /// Whether the keeper still holds its lock.
     is_running: bool,
@@ -60,15 +59,16 @@ pub(crate) struct JobFiles {
 }
 
 impl JobFiles {
-    /// First output of a keeper whose script has started. It differs from the first byte of an encoded outcome.
+    /// Marker that a keeper process prints first when its script has started. No encoded outcome begins with this byte.
     pub(super) const STARTED: &[u8] = b"\n";
-    /// First output of a keeper whose script has started although its record is not stored. It is in no file.
+    /// Marker that a keeper process prints instead of `STARTED` if it could not store the job. It never appears in a
+    /// job file.
     pub(super) const STARTED_WITHOUT_RECORD: &[u8] = b"\n\n";
 
     /// Returns the folder that belongs to the snapshot of the agent, if it has one.
     pub(crate) fn beside_snapshot(config: &AgentConfig) -> Option<JobFiles> {
         let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
-        // All processes of a container end with its first one.
+        // If the agent is process 1 of a container, all other processes end with it, so no job can outlive the agent.
         let can_keep_jobs = std::process::id() != 1 && Path::new(OWN_PROGRAM).is_symlink();
         Some(JobFiles { folder: BesideSnapshot::JOBS.path(snapshot), can_keep_jobs })
     }
@@ -107,7 +107,8 @@ impl JobFiles {
             bytes.strip_prefix(JobFiles::STARTED_WITHOUT_RECORD).or(bytes.strip_prefix(JobFiles::STARTED));
         match JobState::decode(encoded.unwrap_or(bytes)) {
             Some(JobState::Ended { outcome, .. }) => outcome,
-            // Without the mark for its start, the script counts as failed. Otherwise a reboot would make it `ok`.
+            // Without the start marker, report `failed`. After a reboot, the result `lost` would be turned into `ok`
+            // although the script never ran.
             _ if !bytes.starts_with(JobFiles::STARTED) => {
                 JobResult::Failed.with_message("the script has not started")
             }
@@ -137,17 +138,17 @@ impl JobFiles {
         jobs.into_values().collect()
     }
 
-    /// Returns the path of the mark for a job whose result is in the log. The name begins like those of the job's other
-    /// files, so that the mark is removed with them, also by release 1.2.0.
+    /// Returns the path of the marker file that shows that the result of a job has been logged. The name has the same
+    /// prefix as the job's other files, so that every release, including 1.2.0, removes the marker with them.
     fn logged_mark(&self, job: JobId) -> PathBuf {
         self.folder.join(format!("{:08x}-logged", job.0))
     }
 
-    /// Marks a job as logged, and writes the files of its handlers that lack their outcomes.
+    /// Marks a job as logged, and writes the outcome to each handler's file that does not contain it yet.
     pub(super) fn complete_job(&self, job: &EndedJob) -> io::Result<()> {
         let complete = || -> io::Result<()> {
             create_folder(&self.folder)?;
-            // The mark comes first, because an empty file usually fits on a full disk.
+            // Create the marker file first, because an empty file can usually be created even on a full disk.
             let mark = self.logged_mark(job.record.id);
             if !mark.exists() {
                 atomic_file::create_private_file(&mark)?;
@@ -256,7 +257,7 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
         .and_then(|()| file.write_all(&[record, JobFiles::STARTED].concat()))
         .and_then(|()| file.sync_data());
     if let Err(why) = written {
-        // The next attempt can only create a file that does not exist.
+        // Remove the incomplete file, because the next attempt would fail if the file exists.
         let _ = links::remove_file(path);
         return Err(why);
     }
@@ -265,8 +266,9 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Adds the outcome to the file of a handler. If the disk is full, the outcome is stored without its output, so that it
-/// fits into the block of the record. Without any outcome, a reboot would turn a failure into a success.
+/// Appends the outcome to the file of a handler. If the disk is full, the outcome is stored without its output, so that
+/// it fits into the disk block that the record already occupies. A missing outcome would let a reboot turn a failure
+/// into a success.
 pub(super) fn append_outcome(mut file: &File, outcome: JobOutcome) -> io::Result<()> {
     let length = file.metadata()?.len();
     if file.write_all(&JobState::ended(outcome.clone()).encode()).is_err() {

@@ -27,11 +27,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Maximum time to wait for the disk. After that, the job goes on without a record, because its script may be the one
-/// that repairs the disk.
+/// Maximum time to wait for a write to the job file. After that, the job continues without being stored, because its
+/// script may be the one that repairs the disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time to wait for a record without which the job is refused. It is longer, so that a busy disk rarely stops a
-/// rollout.
+/// Maximum time to wait for the write of a job that must not run unless it is stored. It is longer than
+/// [`DISK_TIMEOUT`], so that a busy disk rarely stops a rollout.
 const REQUIRED_RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of a keeper that runs a script.
@@ -67,7 +67,8 @@ pub(in crate::daemon) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Writes to the agent. An error only means that the agent has ended.
+/// Writes to standard output, which the agent reads. Errors are ignored, because they only mean that the agent has
+/// exited.
 fn print(bytes: &[u8]) {
     let _ = io::stdout().write_all(bytes).and_then(|()| io::stdout().flush());
 }
@@ -104,7 +105,8 @@ fn keep_job(job: KeptJob) -> Vec<u8> {
     JobState::ended(outcome).encode()
 }
 
-/// Handle of the thread that writes the file of the job. A disk that hangs then cannot delay the time limit.
+/// Handle of the thread that writes the job file. A separate thread keeps a hanging disk from delaying the script's
+/// timeout.
 struct FileWriter {
     outcomes: Sender<JobOutcome>,
     /// Result of the first attempt to store the record. The channel closes when the thread ends or cannot start.
@@ -127,7 +129,7 @@ impl FileWriter {
         }
     }
 
-    /// Passes the outcome to the thread, and waits for its end.
+    /// Passes the outcome to the writer thread, and waits up to [`DISK_TIMEOUT`] for the thread to end.
     fn finish(self, outcome: JobOutcome) {
         if self.outcomes.send(outcome).is_ok() {
             while self.reports.recv_timeout(DISK_TIMEOUT).is_ok() {}
@@ -135,7 +137,8 @@ impl FileWriter {
     }
 }
 
-/// Stores the record, and later the outcome. If the record does not fit, it is tried again until the script has ended.
+/// Writes the record of the job, and later its outcome. If the record cannot be written, retries until the script has
+/// ended.
 fn write_job_file(
     path: &Path,
     record: &[u8],
@@ -144,7 +147,7 @@ fn write_job_file(
 ) {
     let mut file = None;
     let first_attempt = create_job_file(path, record).map(|created| file = Some(created));
-    // The keeper closes its channels only when it exits.
+    // Sending fails only if the keeper process is already exiting.
     let _ = report.send(first_attempt);
     loop {
         let received = match file {
@@ -154,7 +157,7 @@ fn write_job_file(
         file = file.or_else(|| create_job_file(path, record).ok());
         match received {
             Ok(outcome) => {
-                // After a failure, the agent repeats the write and logs the error.
+                // The error is ignored here, because the agent repeats a failed write and logs its error.
                 let _ = file.map(|file| append_outcome(&file, outcome));
                 return;
             }
@@ -166,9 +169,10 @@ fn write_job_file(
 
 /// Returns the shell commands that make `kill $PPID` in a script reach the agent, as it does without a keeper.
 ///
-/// Most shells let the script change `PPID`. In bash it is read-only, and `command` keeps the shell going. A function
-/// then replaces the keeper with the agent in the arguments of `kill`. It names the agent only once, because a second
-/// signal would cut a graceful leave short, and `kill $(pidof /usr/bin/serf)` names both processes.
+/// Most shells allow an assignment to `PPID`. In bash, `PPID` is read-only, and `command` keeps the failed assignment
+/// from ending the shell. A shell function `kill` then replaces the keeper's process id with the agent's. The function
+/// passes the agent's id only once, because `kill $(pidof /usr/bin/serf)` lists both processes, and a second signal
+/// would cut a graceful leave short.
 ///
 /// The keeper cannot forward signals instead: it cannot catch SIGKILL, and cannot tell whether the agent has received
 /// the same signal.

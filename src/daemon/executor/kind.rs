@@ -1,4 +1,4 @@
-//! The kinds of executions, and the one table of the rules in which they differ.
+//! The kinds of child processes that the executor starts, and a table of the rules that differ between the kinds.
 
 use super::output::MAX_OUTPUT;
 use crate::model::MAX_JOB_OUTPUT;
@@ -6,7 +6,8 @@ use crate::model::MAX_JOB_OUTPUT;
 /// Type of event that a script of `serf run` receives.
 const JOB_EVENT: &str = "query";
 
-/// Maximum output of a keeper or a waiter, in bytes: the output of the script, and room for the rest of its outcome.
+/// Maximum output of a [`Kind::Keeper`] or [`Kind::Waiter`] process, in bytes. It covers the output of the script and
+/// the rest of the encoded outcome.
 const MAX_KEEPER_OUTPUT: usize = 2 * MAX_JOB_OUTPUT;
 
 /// Purpose of a child process.
@@ -14,13 +15,14 @@ const MAX_KEEPER_OUTPUT: usize = 2 * MAX_JOB_OUTPUT;
 pub(super) enum Kind {
     /// Event handler, with the type of its event.
     Handler(&'static str),
-    /// Script of `serf run` that the agent runs itself, because it has no keepers.
+    /// Script of `serf run` that the agent runs directly, because it cannot use keeper processes.
     Job,
     /// Process that runs a script of `serf run` for the agent, and prints its outcome.
     Keeper,
     /// Script of `serf run` that a keeper runs. Only a keeper has an execution of this kind.
     KeptJob,
-    /// Process that prints the outcome that the keeper of an earlier agent records.
+    /// Process that waits for the keeper that an earlier agent has started, and prints the outcome from the keeper's
+    /// file.
     Waiter,
     /// Health check.
     Check,
@@ -30,7 +32,7 @@ pub(super) enum Kind {
     Stop,
 }
 
-/// Row of the table in [`Kind::rules`].
+/// Rules for one [`Kind`] of child process. [`Kind::rules`] has the table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub(super) output_limit: OutputLimit,
@@ -45,7 +47,7 @@ pub(super) struct Rules {
     pub(super) at_exit: AtExit,
 }
 
-/// Amount of output that is kept, counted from its end.
+/// Maximum amount of output that is kept. If the script prints more, the beginning is dropped.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum OutputLimit {
     /// Enough for a query response, and at least [`MAX_OUTPUT`].
@@ -78,7 +80,8 @@ pub(super) enum LateOutput {
 pub(super) enum OutcomeSource {
     /// The process is the script itself.
     ExitStatus,
-    /// The process prints a mark when the script has started, and then the encoded outcome.
+    /// The process is a keeper or a waiter. It prints a marker when the script has started, and then the encoded
+    /// outcome.
     KeeperOutput,
 }
 
@@ -87,9 +90,9 @@ pub(super) enum OutcomeSource {
 pub(super) enum Reporting {
     /// The timeout and the end are logged, with this type of event, and counted in the metrics of event handlers.
     Log(&'static str),
-    /// The end has a summary of one line, which the check or the election shows.
+    /// The result is summarized in one line, which is shown in the status of the check or the election.
     Summary,
-    /// There is only the outcome, which the agent logs when it receives it from the keeper.
+    /// The execution logs nothing. The agent logs the outcome when it receives it from the keeper process.
     OutcomeOnly,
 }
 
@@ -103,7 +106,7 @@ pub(super) enum IfHanging {
     GiveUp,
 }
 
-/// Fate of a running execution when the agent stops.
+/// Treatment of a running execution when the agent stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AtExit {
     /// The script is interrupted at once, because its result is no longer announced.
@@ -119,8 +122,8 @@ pub(super) enum AtExit {
 }
 
 impl Kind {
-    /// Returns the rules for this kind. No row takes defaults from another, so that a new rule has to be decided for
-    /// each kind.
+    /// Returns the rules for this kind. Each arm lists all fields, so that a new field forces a decision for every
+    /// kind.
     pub(super) fn rules(self) -> Rules {
         match self {
             Kind::Handler(event) => Rules {

@@ -56,7 +56,8 @@ impl Pipes {
         self.write_input();
     }
 
-    /// Makes a poll report when the pipe has room for the rest of the input, if there is a rest.
+    /// Registers the input pipe with the poll if some input is still unwritten, so that the poll reports when the pipe
+    /// has room.
     pub(super) fn watch_input(&mut self, registry: &Registry) -> io::Result<()> {
         match &mut self.input {
             Some(pipe) => registry.register(pipe, PIPES, Interest::WRITABLE),

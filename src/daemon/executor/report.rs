@@ -58,7 +58,7 @@ pub(super) fn log_end(
             log::warn!(target: "agent", "Script '{script}' was ended because the agent stops")
         }
         None if has_failed => {
-            // A keeper has enforced the time limit, so the timeout has not been counted yet.
+            // The keeper process has enforced the time limit, so the agent has not counted this timeout yet.
             if outcome.result == JobResult::Timeout {
                 counters::HANDLERS_TIMED_OUT.inc();
             }

@@ -137,7 +137,7 @@ impl RunningScripts {
         self.running.iter().any(|entry| entry.execution.delays_exit())
     }
 
-    /// Forgets the executions that can continue without the agent, and interrupts all others.
+    /// Detaches the executions that can continue without the agent, and interrupts all others.
     pub(super) fn detach_or_interrupt(&mut self, now: Moment, grace: Duration) {
         self.running.retain_mut(|entry| !entry.execution.try_detach());
         for entry in &mut self.running {

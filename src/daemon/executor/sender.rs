@@ -43,7 +43,8 @@ pub(super) struct SharedState {
     /// User events and member events among the refused events.
     refused_events: Mutex<EventSummary>,
     pub(super) has_member_started: AtomicBool,
-    /// Whether jobs have files beside the snapshot, which the thread completes when their results are in the log.
+    /// Whether jobs are stored in files beside the snapshot. The thread completes these files after the result of a job
+    /// has been logged.
     pub(super) has_job_files: AtomicBool,
     finish_request: Mutex<Option<FinishRequest>>,
 }
@@ -70,7 +71,8 @@ impl ExecutorSender {
             self.count_dropped(1);
             self.lock_refused_events().add(event);
             if self.shared.unreported_drops.fetch_add(1, Ordering::Release) == 0 {
-                // The thread may have emptied the channel meanwhile.
+                // Wake the thread so that it logs the drop. It may have emptied the channel and gone to sleep
+                // meanwhile.
                 self.events.wake();
             }
         }
@@ -89,7 +91,7 @@ impl ExecutorSender {
     /// is limited. Only the request to watch a check is dropped if the channel is full, because it is repeated.
     pub(crate) fn send_input(&self, input: ScriptInput) {
         match input {
-            // Without files, the thread would wake up for nothing.
+            // Without job files, the thread has nothing to do for this event, so do not wake it.
             ScriptInput::Job(JobEvent::Logged(_)) if !self.shared.has_job_files.load(Ordering::Relaxed) => {}
             ScriptInput::Job(JobEvent::WatchCheck(_)) => drop(self.events.send(input)),
             input => self.events.force_send(input),
@@ -112,8 +114,8 @@ impl ExecutorSender {
         self.events.wake();
     }
 
-    /// Reports that the member has started. Only then may handlers start for the events from the snapshot, because the
-    /// snapshot could not record this earlier.
+    /// Reports that the member has started. Handlers must not start for the events from the snapshot before that,
+    /// because the snapshot could not record their start yet.
     pub(crate) fn notify_member_started(&self) {
         self.shared.has_member_started.store(true, Ordering::Release);
         self.events.wake();
@@ -127,7 +129,8 @@ impl ExecutorSender {
         let (request, finished) = crossbeam_channel::bounded(0);
         *self.lock_finish_request() = Some(request);
         self.events.wake();
-        // The channel carries no messages. If the thread hangs, this is logged when the thread is stopped.
+        // Wait until the thread drops the request; no message is ever sent. A timeout is ignored here, because a
+        // hanging thread is logged when it is stopped.
         let _ = finished.recv_timeout(FINISH_TIMEOUT);
     }
 

@@ -1,4 +1,4 @@
-//! Decides which errors of the system pass, so that a later attempt to start a script can succeed.
+//! Classifies the errors that prevent a script from starting as temporary or permanent.
 
 use crate::system::shell::explain_shell_error;
 use crate::tasks::{StartError, StartErrorKind};

@@ -17,7 +17,7 @@ pub(super) struct Announcer {
     /// Interfaces for which `links` has been read.
     #[cfg(target_os = "linux")]
     prepared: Vec<u32>,
-    /// Prepared interfaces on which this host is an IPv6 router.
+    /// Interfaces in `prepared` on which this host forwards IPv6 packets, and therefore announces itself as a router.
     #[cfg(target_os = "linux")]
     routing: Vec<u32>,
 }
@@ -45,7 +45,7 @@ impl Announcer {
         Ok(())
     }
 
-    /// Reads the hardware addresses of all interfaces. If that fails, the last result stays.
+    /// Reads the hardware addresses of all interfaces. If that fails, the previous list is kept.
     pub(super) fn read_links(&mut self) -> io::Result<()> {
         // This list is the only source of a socket address for a link that needs no unsafe code.
         let links = nix::ifaddrs::getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied());
@@ -53,7 +53,7 @@ impl Announcer {
         Ok(())
     }
 
-    /// Reads whether this host forwards IPv6 packets on an interface. If that fails, the last result stays.
+    /// Reads whether this host forwards IPv6 packets on an interface. If that fails, the previous value is kept.
     fn read_forwarding(&mut self, interface: u32) {
         let Ok(name) = rustix::net::netdevice::index_to_name(&self.socket, interface) else { return };
         let Ok(setting) = std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/forwarding")) else { return };

@@ -1,12 +1,12 @@
-//! The packets with which a candidate asks for a floating address, and their answers: ARP (RFC 826) for IPv4, and
-//! neighbour discovery (RFC 4861) for IPv6.
+//! Builds and parses the packets with which a candidate tests a floating address: ARP requests and replies (RFC 826)
+//! for IPv4, and neighbour solicitations and advertisements (RFC 4861) for IPv6.
 
 use crate::model::HardwareAddress;
 use crate::system::netlink::read_at;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Bytes that distinguish the questions of candidates from other questions. Hosts ignore them. They are the padding of an
-/// ARP request, and the nonce of a neighbour solicitation.
+/// Marker that distinguishes the requests of candidates from those of other hosts. It is sent as the padding of an ARP
+/// request and as the nonce of a neighbour solicitation, where receivers ignore it.
 const MARK: [u8; 6] = *b"serf\0\x01";
 
 /// Start of an ARP packet: Ethernet, IPv4, and the lengths of their addresses.
@@ -26,9 +26,9 @@ const NONCE: u8 = 14;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PacketKind {
-    /// A candidate asks for the address.
+    /// A candidate's ARP request or neighbour solicitation for the address.
     Question,
-    /// A host answers that it has the address.
+    /// An ARP reply or neighbour advertisement from a host that has the address.
     Answer,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Packet {
     pub(super) sender: HardwareAddress,
 }
 
-/// Returns the Ethernet frame that asks for an IPv4 address.
+/// Builds the Ethernet frame of an ARP request for `target`.
 pub(super) fn build_arp_request(
     target: Ipv4Addr,
     source: Ipv4Addr,
@@ -71,7 +71,7 @@ pub(super) fn solicited_node_group(target: Ipv6Addr) -> Ipv6Addr {
     )
 }
 
-/// Returns the ICMPv6 message that asks for an address. The kernel fills in the checksum.
+/// Builds the ICMPv6 neighbour solicitation for `target`. The kernel fills in the checksum.
 pub(super) fn build_solicitation(target: Ipv6Addr, HardwareAddress(own): HardwareAddress) -> Vec<u8> {
     let header = [SOLICITATION, 0, 0, 0, 0, 0, 0, 0];
     [&header[..], &target.octets(), &[SOURCE_HARDWARE, 1], &own, &[NONCE, 1], &MARK].concat()
@@ -97,7 +97,7 @@ pub(super) fn parse_discovery(bytes: &[u8]) -> Option<Packet> {
     }
 }
 
-/// Returns the first six bytes of an option of neighbour discovery.
+/// Returns the first six bytes of the value of the neighbour discovery option with the type `wanted`.
 fn find_option(mut options: &[u8], wanted: u8) -> Option<[u8; 6]> {
     loop {
         let [option_type, words] = read_at(options, 0).filter(|[_, words]| *words > 0)?;

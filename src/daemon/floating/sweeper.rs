@@ -25,7 +25,7 @@ pub(in crate::daemon) const SWEEPER_FLAG: &str = "--sweep-addresses";
 /// Interval between two sweeps. It is well below [`ADDRESS_EXPIRY_DELAY`](crate::election::ADDRESS_EXPIRY_DELAY).
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time after the agent's last byte for which the sweeps go on.
+/// Time for which the sweeper keeps removing expired addresses after the agent last sent it a byte.
 const SWEEP_TIME: Duration = MAX_ADDRESS_LIFETIME.saturating_mul(2);
 
 /// Handle of the agent's sweeper, which starts on first use and ends after the agent.
@@ -46,7 +46,8 @@ impl Sweeper {
         Ok(socket)
     }
 
-    /// Makes the sweeper sweep for [`SWEEP_TIME`]. Replaces a sweeper that has long ceased to read its input.
+    /// Makes the sweeper process remove expired addresses for the next [`SWEEP_TIME`]. Restarts the process if the
+    /// write fails, as when the process has stopped reading its input.
     pub(super) fn activate(&mut self) -> io::Result<()> {
         if self.start()?.write_all(&[0]).is_ok() {
             return Ok(());
@@ -59,8 +60,9 @@ impl Sweeper {
     }
 }
 
-/// Returns whether the sweeper is running. It sends nothing, so a read would block until it has ended. If it leaves
-/// input unread, the read then fails instead of reporting the end.
+/// Returns whether the sweeper process is running. The sweeper never writes to the socket, so a read returns
+/// `WouldBlock` while it runs. After it has exited, the read returns the end of the file, or another error if input was
+/// left unread.
 fn is_connected(mut socket: &UnixStream) -> bool {
     socket.read(&mut [0]).is_err_and(|why| why.kind() == io::ErrorKind::WouldBlock)
 }
@@ -88,7 +90,8 @@ pub(in crate::daemon) fn run_sweeper() -> io::Result<()> {
         match agent.read(&mut [0; 64]) {
             Ok(0) => break,
             Ok(_) => until = clock.now() + SWEEP_TIME,
-            // The time is over, or a signal has arrived. After a failure, the next sweep tries again.
+            // The read has timed out, or a signal has arrived. A failed sweep is ignored, because the next sweep tries
+            // again.
             Err(_) => drop(sweep(&mut netlink)),
         }
     }

@@ -1,8 +1,8 @@
-//! Asks for floating addresses in their network, and receives the answers and the questions of other candidates
-//! (`election/address/questions.rs`).
+//! Sends ARP requests and neighbour solicitations (*questions*) for floating addresses, and receives the replies and
+//! the requests of other candidates (`election/address/questions.rs`).
 //!
-//! The sockets are not polled, so other traffic never wakes the thread. They are emptied before each question, which
-//! leaves room for its answer even in a busy network.
+//! The sockets are not polled, so other traffic never wakes the thread. They are drained before each request, so that
+//! the reply fits into the socket buffer even in a busy network.
 
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
@@ -24,9 +24,9 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 /// Maximum number of packets that are read from a socket in one step.
 const MAX_READS: usize = 1024;
-/// Maximum number of packets that wait for their election. The oldest ones are dropped.
+/// Maximum number of received packets that no election has collected yet. The oldest packets are dropped.
 const MAX_ARRIVED: usize = 256;
-/// Type of a frame that is meant for another host or another VLAN.
+/// Linux packet type (`sll_pkttype`) of a frame that is addressed to another host or another VLAN.
 const PACKET_OTHERHOST: u8 = 3;
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
@@ -35,9 +35,9 @@ pub(super) struct Watcher {
     /// Socket that receives ARP packets.
     arp: Option<OwnedFd>,
     icmpv6: Option<OwnedFd>,
-    /// Addresses for which this host has asked, each with the index of its interface.
+    /// Addresses for which this host has sent requests, each with the index of its interface.
     watched: Vec<(u32, IpAddr)>,
-    /// Packets about these addresses that have not been collected, each with the index of its interface.
+    /// Received packets that no election has collected yet, each with the index of its interface.
     arrived: Vec<(u32, Packet)>,
 }
 
@@ -58,11 +58,12 @@ impl Watcher {
             return Ok(WatchResult::Collected(self.collect(config, address.ip, interface)));
         };
         if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
-            // A new interface answers for the address as well. The question counts even if the list stays old.
+            // Refresh the list of interfaces, because a new interface also replies for the address. If that fails, send
+            // the request anyway.
             let _ = announcer.read_links();
         }
         let hardware = netlink.ethernet_address(interface)?;
-        // The other candidates may be asking for any address of the segment.
+        // Listen for all addresses on this interface, because the other candidates may be testing any of them.
         for placement in placements.iter().filter(|it| it.interface == interface && hardware.is_some()) {
             self.listen(placement, rejoins)?;
         }
@@ -89,7 +90,8 @@ impl Watcher {
         }))
     }
 
-    /// Makes sure that the questions and answers for an address are received.
+    /// Opens the socket for the address family, and for IPv6 joins the multicast group, so that requests and replies
+    /// for the address are received.
     fn listen(&mut self, Placement { address, interface, .. }: &Placement, rejoins: bool) -> io::Result<()> {
         let IpAddr::V6(ip) = address.ip else {
             self.arp = Some(self.arp.take().map_or_else(open_arp_socket, Ok)?);
@@ -119,8 +121,8 @@ impl Watcher {
         });
     }
 
-    /// Returns who has answered the last question for `address`, and who has asked for any address in `config`. Only
-    /// packets at this interface count.
+    /// Returns the hosts that have replied to the last request for `address`, and the candidates that have sent a
+    /// request for any address in `config`. Only packets that arrived at `interface` count.
     fn collect(&mut self, config: &AddressConfig, address: IpAddr, interface: u32) -> Arrivals {
         self.receive();
         let mut arrivals = Arrivals::default();
@@ -138,13 +140,15 @@ impl Watcher {
         arrivals
     }
 
-    /// Moves the packets that matter from the sockets to `arrived`.
+    /// Reads the sockets, and stores the requests of other candidates and the replies for watched addresses in
+    /// `arrived`.
     fn receive(&mut self) {
         for socket in self.arp.iter().chain(&self.icmpv6) {
             let packets =
                 std::iter::repeat_with(|| read_packet(socket)).take(MAX_READS).map_while(Result::ok);
             for (interface, packet) in packets.flatten() {
-                // Only candidates send questions with the mark, so these are few.
+                // Keep all requests. Only the marked requests of candidates are parsed as such, so there are few of
+                // them.
                 let matters = packet.kind == PacketKind::Question
                     || self.watched.contains(&(interface, packet.address));
                 if matters && !self.arrived.contains(&(interface, packet)) {
@@ -156,8 +160,8 @@ impl Watcher {
     }
 }
 
-/// Reads a packet from either socket. Returns it with the index of its interface, or `None` if it is neither a question
-/// nor an answer.
+/// Reads a packet from the ARP or the ICMPv6 socket. Returns it with the index of its interface, or `None` if it is
+/// neither a candidate's request nor a reply.
 fn read_packet(socket: &OwnedFd) -> nix::Result<Option<(u32, Packet)>> {
     let mut buffer = [0; 128];
     let mut control = nix::cmsg_space!(nix::libc::in6_pktinfo);

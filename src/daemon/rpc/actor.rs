@@ -52,7 +52,8 @@ const FIRST_CLIENT: u64 = 2;
 
 /// Executes the requests of RPC clients. None of the methods may block.
 pub(crate) trait RequestExecutor: Send {
-    /// Returns whether the agent can give complete replies. Until it can for the first time, new connections wait.
+    /// Returns whether the agent can give complete replies. New connections are not served until this has returned true
+    /// once.
     fn is_ready(&self) -> bool {
         true
     }
@@ -440,7 +441,7 @@ impl RpcActor {
         let now = self.clock.now();
         let mut busy = self.execute_requests(now, chunk);
         if busy {
-            // The reply to a user event is often in the channel already, and can be sent in this turn.
+            // The reply to a user event is often already in the channel, and can be sent in this iteration.
             self.process_messages(MESSAGE_BATCH);
         }
         // Update the subscriptions before sending the replies, so that a stream has really started or ended by the time

@@ -63,7 +63,8 @@ impl SyncActor {
         mut targets: Vec<JoinTarget>,
         mut errors: Vec<String>,
     ) {
-        // The first lookup of the seeds on their own schedule can be half a minute away.
+        // Record now that these seeds are this agent itself, because the regular lookup of the seeds can be half a
+        // minute away.
         if errors.is_empty() && self.are_own_targets(&targets) {
             request.addrs.iter().for_each(|seed| self.stream_protocol.seeds.set_is_own(seed, true));
             self.publish_seeds();
