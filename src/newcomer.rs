@@ -1,9 +1,9 @@
-//! A host that asks members whether they would accept it, for `serf init`. It has sockets, but no threads and no
-//! membership table, and the members do not list it.
+//! Client with which `serf init` asks members whether they would accept this host. It has sockets, but no threads and
+//! no membership table, and the members do not list it.
 //!
-//! This file asks the seeds for a call back, `answer` interprets their responses, and `firewall` checks that the pings
-//! pass in both directions. `wire/call_back.rs` has the messages, and `node/stream_protocol/call_back.rs` is the
-//! member's side.
+//! This file asks the seeds to ping this host (a *call back*), `answer` interprets their responses, and `firewall`
+//! checks that the pings pass in both directions. `wire/call_back.rs` has the messages, and
+//! `node/stream_protocol/call_back.rs` is the member's side.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod answer;
@@ -26,12 +26,13 @@ use std::time::Duration;
 /// Maximum time for a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Point at which [`Newcomer::ask_seeds`] has asked enough seeds. A refusal always ends the check.
+/// Condition on which [`Newcomer::ask_seeds`] stops asking further seeds. It always stops at a refusal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AskUntil {
-    /// One seed has accepted this host. Each further seed that is down would take seconds.
+    /// Stop when one seed has accepted this host. This is faster, because each seed that is down delays the check by
+    /// seconds.
     FirstAcceptance,
-    /// All seeds have been asked. A host that has just taken the same name may be known to only one of them.
+    /// Ask all seeds. If another host has just joined with the same name, only one of the seeds may list it yet.
     LastSeed,
 }
 
@@ -44,7 +45,7 @@ pub(crate) struct Newcomer {
 }
 
 impl Newcomer {
-    /// Takes the keys that the agent of this host will have.
+    /// Creates the client with the keys, the label and the addresses that the agent of this host will use.
     pub(crate) fn new(keys: Keyring, label: Label, source: Source, bind: SocketAddr) -> Newcomer {
         let keys_checksum = keys.checksum();
         let envelope = Envelope { label, keyring: Some(SharedKeyring::new(keys)), ..Envelope::default() };

@@ -40,7 +40,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         return console.print_line("Configuration is valid");
     }
     let checksum = sources.checksum;
-    // The values would otherwise stay in memory for as long as the agent runs.
+    // Free the raw configuration values, which would otherwise stay in memory for as long as the agent runs.
     drop(sources);
     // The agent has already logged why it stopped, so no error message is needed here.
     let succeeded = crate::daemon::run(config, checksum, flags.clone()) == ExitCode::SUCCESS;

@@ -40,7 +40,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut client = connect_to_starting_agent(flags)?;
     let solitude = match wait_for_join(&mut client) {
         Ok(solitude) => solitude,
-        // The event does not depend on the statistics. A server that refuses them may have closed the connection.
+        // Send the event even if the `stats` request has failed. Reconnect first, because a server that refuses `stats`
+        // may have closed the connection.
         Err(_) => {
             client = connect(flags)?;
             None

@@ -143,13 +143,13 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
         return print_next_steps(&facts.config, agent, console);
     }
     check_agent_would_return(&facts, &plan).map_err(unchanged)?;
-    // From here on, a signal ends only the waiting, so that the files are restored.
+    // From here on, a signal only interrupts the wait for the agent, so that the command can still restore the files.
     let is_interrupted = catch_signals().map_err(unchanged)?;
     let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
     let config = change
         .write_settings()
         .map_err(|why| failure(problem!("{why}\n{}", describe_restoration(&change, change.undo()))))?;
-    // Only a join adds members of another cluster to the snapshot.
+    // Back up the snapshot only for a join, because only a join adds members of another cluster to it.
     let snapshot =
         config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join).map(SnapshotBackup::save);
     let restart = Restart {
@@ -254,7 +254,7 @@ fn warn_of_lost_tags(
 ) {
     let Some(before) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return };
     let Some(after) = agent.own_member() else { return };
-    // The tag of a check appears only with its first result.
+    // Do not warn about the tags of checks and elections. The tag of a check reappears with the check's first result.
     let is_kept =
         |name: &Text| after.tags.contains_key(name) || config.check_and_election_tags().any(|it| it == name);
     for name in before.tags.keys().filter(|name| !is_kept(name)) {

@@ -24,7 +24,8 @@ pub(super) fn call_on_signal(
 ) -> std::io::Result<()> {
     let mut signals = Signals::new(signals)?;
     let wait = move || {
-        // The signal handler runs on another thread, and wakes this thread. `serf as-root` relies on that.
+        // Block all signals in this thread, so that the signal handler runs on another thread. `serf as-root` relies on
+        // that.
         let _ = nix::sys::signal::SigSet::all().thread_block();
         if let Some(signal) = signals.forever().next() {
             end(signal);

@@ -64,7 +64,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut gaps = Vec::new();
     add_gaps(&mut gaps, &first);
 
-    // The first responses contain the entries of the run with the id, or else the outlines.
+    // If the command names a run id, the first responses already contain the entries of that run. Otherwise they
+    // contain only outlines, from which the runs to request are chosen.
     let mut runs = if call.id.is_some() { summarize_runs(&first.histories, filter) } else { Vec::new() };
     for ids in choose_runs(&first.histories, filter, last) {
         let call = JobsCall {
@@ -150,7 +151,8 @@ fn ask(client: &mut Client, call: &JobsCall) -> Result<Responses, ClientError> {
     }
 }
 
-/// Returns the members that have not responded, and would delay a further request, as far as they fit into it.
+/// Returns the members that have not responded, so that the next request can skip them instead of waiting again. The
+/// list is limited to [`MAX_SKIP_BYTES`].
 fn silent_members(gaps: &[Gap]) -> Vec<Text> {
     /// Maximum size of the header of a name in a request, in bytes.
     const HEADER_BYTES: usize = 3;

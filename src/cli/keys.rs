@@ -160,8 +160,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Returns a warning about members that a change has not reached. As with HashiCorp's command, only those that are
-/// listed as alive are an error.
+/// Returns a warning about the members that a key change may not have reached. As with HashiCorp's command, a missing
+/// response is an error only for a member that is listed as alive.
 ///
 /// The function needs the lists of members from before and after the change, because either list alone can show a
 /// restarting member as alive.
@@ -196,7 +196,7 @@ fn describe_incomplete_list(info: &AgentInfo) -> Option<&'static str> {
     } else if info.has_lost_list == Some(true) {
         Some(LOST_MEMBERS)
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
-        // The agent does not report whether it is meant to be alone.
+        // The agent's release does not report whether it has seeds, so it may or may not be meant to run alone.
         Some("this agent knows no other member, so only its own keys have changed")
     } else {
         None

@@ -79,7 +79,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             || match state.map(|state| state.confirmation) {
                 Some(Confirmation::Ago(age)) => age < waited,
                 Some(Confirmation::Never) => false,
-                // The agent will never report a confirmation, so the tags have to suffice.
+                // This agent's release does not report when the leader was last confirmed, so rely on the tags alone.
                 Some(Confirmation::Unreported) | None => true,
             };
         // An agent that is starting has the tag of its election shortly before it has a state in the election.

@@ -92,7 +92,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         console
             .print_line(format!("Query time: {total:.2} sec, time to last response: {last_ack:.2} sec"))?;
     }
-    // The details are only an aid, so the report does not depend on them.
+    // The probe details are optional, so an error in requesting them is ignored.
     let is_any_missing = !alive.is_subset(&findings.acked);
     let info = is_any_missing.then(|| client.agent_info().ok()).flatten();
     let silent = members.iter().filter(|m| alive.contains(&m.name) && !findings.acked.contains(&m.name));

@@ -9,7 +9,8 @@ use crate::rpc::record::{ReadyCall, ReadyReply};
 use crate::rpc::{ClientConfig, Refusal};
 use std::time::{Duration, Instant};
 
-/// Interval at which `-wait` asks the agent. The agent logs each connection, so the interval is not shorter.
+/// Interval at which `-wait` polls the agent. A shorter interval would flood the log, because the agent logs each
+/// connection.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time that the agent gets for its reply even if `-wait` is almost over.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,14 +36,14 @@ const WAIT: Flag<Duration> = option(
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let wait = flags.duration_value(&WAIT);
-    // The agent would refuse an outdated key in SERF_RPC_AUTH, although the request needs none.
+    // Send no auth key. The request needs none, and the agent would refuse an outdated key from SERF_RPC_AUTH.
     let mut agent = ClientConfig { auth_key: Text::default(), ..client_config(flags) };
     let usual_timeout = agent.timeout;
     let started = Instant::now();
     // Each attempt has its own connection, because the agent may be restarting.
     let reply = loop {
         if let Some(wait) = wait {
-            // Whole seconds, because an error message names the timeout.
+            // Round down to whole seconds, because the timeout appears in an error message.
             let remaining = Duration::from_secs(wait.saturating_sub(started.elapsed()).as_secs());
             agent.timeout = remaining.max(MIN_TIMEOUT).min(usual_timeout);
         }

@@ -1,5 +1,5 @@
-//! Checks that the user of the service can use the files and the ports of a configuration. Root can use all, so a
-//! configuration that is valid for root can still keep the service from starting.
+//! Checks that the user of the service can use the files and the ports of a configuration. Root can use any file and
+//! port, so a configuration that works for root can still keep the service from starting.
 
 use crate::agent::find_snapshot_holder;
 use crate::config::{AgentConfig, BesideSnapshot, ConfigSources, StoredFiles};
@@ -18,7 +18,8 @@ use std::process::Command;
 /// Lowest port that needs no capability, if the kernel has no setting for it.
 const DEFAULT_FIRST_FREE_PORT: u16 = 1024;
 
-/// Fails with the names of the files that the service cannot read, or has to write and cannot. Only root can find that out.
+/// Returns an error that lists the files that the service's user cannot read, or has to write and cannot. The check is
+/// skipped unless this process is root.
 pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources) -> Result<(), Problem> {
     // Files elsewhere are probably not meant for the service.
     let is_for_service = sources.files().iter().any(|file| file.starts_with(CONFIG_FOLDER));
@@ -30,7 +31,8 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
     let mut stored = StoredFiles::from_config(config).configured_paths();
     let snapshot = config.snapshot_path.as_ref().map(|path| Path::new(WORKING_FOLDER).join(path));
     stored.extend(snapshot.as_deref().map(|path| BesideSnapshot::HISTORY.path(path)));
-    // With a link of the agent's user, the advice below would give that user the target.
+    // Refuse links that the agent's user may have created. Following the `chown` advice below would give that user the
+    // link's target.
     stored.iter().try_for_each(|path| links::resolve(path).map(drop)).map_err(Problem::new)?;
     let mut paths = [&[PathBuf::from(CONFIG_FOLDER)], sources.files(), &stored].concat();
     let name = accounts.user_name(user.uid);
@@ -43,7 +45,7 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
             names.join(", ")
         ));
     }
-    // An agent also works with a keyring and a tags file that it can only read.
+    // Only the snapshot has to be writable. The agent also works with a read-only keyring file and tags file.
     match snapshot.and_then(|path| user.find_write_obstacle(&path)) {
         Some(path) => Err(problem!(
             "The service runs as '{name}', who cannot write to '{}', so the agent would not start. Give that user \
@@ -97,7 +99,7 @@ impl ServiceUser {
             group_names = read_property("Group")? + &read_property("SupplementaryGroups")?;
         } else {
             name = find_user_by_files(config).map_or(service::USER.into(), |uid| uid.to_string());
-            // The other service files of the packages set this group.
+            // The service files for the other service managers set the group with the same name as the default user.
             group_names = service::USER.into();
         }
         let (uid, primary_group) = accounts.ids(name.trim()).filter(|(uid, _)| *uid != 0)?;
@@ -117,7 +119,8 @@ impl ServiceUser {
         is_obstacle.then(|| path.to_path_buf())
     }
 
-    /// Returns whether the path is in a state folder that the service has yet to give to this user.
+    /// Returns whether the path is in a state folder that this user does not own yet, and that the service assigns to
+    /// the user when it starts.
     fn gets_at_start(&self, path: &Path) -> bool {
         let names = read_property("StateDirectory").unwrap_or_default();
         let folders = names.split_whitespace().map(|name| Path::new("/var/lib").join(name));
@@ -126,8 +129,9 @@ impl ServiceUser {
             .any(|folder| path.starts_with(&folder) && read_owner(&folder) != Some(self.uid))
     }
 
-    /// Returns whether `test` with this option has failed in a process of this user. Such a process also takes the folders and
-    /// access control lists into account. `Command` can give it only one group, so each group gets its own attempt.
+    /// Returns whether the shell command `test` with this option fails for this user. Running `test` as the user also
+    /// covers the permissions of parent folders and access control lists. `Command` can set only one group, so each
+    /// group is tried separately.
     fn is_refused(&self, option: &str, path: &Path) -> bool {
         self.groups.iter().all(|gid| {
             let mut test = Command::new(SHELL);
@@ -137,8 +141,8 @@ impl ServiceUser {
     }
 }
 
-/// Returns the user of a service whose manager cannot be asked. The lock on the snapshot names the running agent, and
-/// the service files give the state folder to their user.
+/// Returns the user id of the service if its service manager cannot be queried: the user of the process that has locked
+/// the snapshot, or else the owner of the state folder.
 fn find_user_by_files(config: &AgentConfig) -> Option<u32> {
     let agent = config.snapshot_path.as_deref().and_then(read_agent_rights);
     // `snapshot_path` can have changed since the start of the agent.

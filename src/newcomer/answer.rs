@@ -1,4 +1,5 @@
-//! Results of asking seeds for a call back, and their messages for the user. This module does no I/O.
+//! Results of the call-back requests that `serf init -join` sends to the seeds, and the messages that describe them to
+//! the user. This module does no I/O.
 
 use crate::model::{NodeName, Problem, problem};
 use crate::wire::WireError;
@@ -13,7 +14,7 @@ pub(super) enum Answer {
     /// The seed accepts this host, and has named these members.
     Accepted(Vec<SocketAddr>),
     Refused(RefusalReason),
-    /// The seed runs a release without the call back.
+    /// The seed runs a release that does not support call-back requests.
     TooOld,
     Silent(Silence),
 }
@@ -26,7 +27,7 @@ impl Answer {
                 if keys_checksum != own_keys {
                     RefusalReason::OtherKeys
                 } else if seeds.is_empty() {
-                    // Without an address, the agent of this host would have nothing to join.
+                    // Treat an empty list as invalid, because the agent of this host would have no address to join.
                     RefusalReason::UnknownFormat
                 } else {
                     return Answer::Accepted(seeds);
@@ -145,7 +146,7 @@ pub(super) fn firewall_rule(from: IpAddr, to: SocketAddr, protocol: &str) -> Str
     format!("'ufw allow from {from} to any port {} proto {protocol}'", to.port())
 }
 
-/// Consent of a seed.
+/// Response of a seed that accepts this host.
 pub(crate) struct Acceptance {
     pub(crate) seed: SocketAddr,
     /// Addresses of some members of its cluster. There is at least one.
@@ -158,7 +159,7 @@ pub(crate) enum SeedsError {
         seed: SocketAddr,
         reason: RefusalReason,
     },
-    /// Each seed is silent or too old. The list has one problem for each of them.
+    /// Every seed has failed to respond or runs a release that is too old. The list has one error per seed.
     Unanswered(Vec<Problem>),
 }
 

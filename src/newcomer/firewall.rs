@@ -43,7 +43,7 @@ impl Newcomer {
     }
 
     /// Waits for the pings of a seed that has accepted this host, and then pings the seed. In the opposite order, a
-    /// firewall would let the datagram of the seed pass as a response.
+    /// stateful firewall would treat the seed's datagram as a response and let it pass.
     pub(crate) fn check_firewalls(&self, seed: SocketAddr, ports: &GossipPorts) -> Result<(), Problem> {
         let seed_name = self.wait_for_pings(seed, ports)?;
         if self.responds_to_ping(seed, seed_name).map_err(Problem::new)? {
@@ -55,7 +55,7 @@ impl Newcomer {
         ))
     }
 
-    /// Returns the name of the seed as soon as both its connection and its datagram have arrived.
+    /// Waits until the seed's TCP connection and its UDP ping have both arrived. Returns the name of the seed.
     fn wait_for_pings(&self, seed: SocketAddr, ports: &GossipPorts) -> Result<NodeName, Problem> {
         let mut has_connection = false;
         let mut seed_name = None;
@@ -83,8 +83,8 @@ impl Newcomer {
 
     /// Pings the seed over UDP. Returns whether an ack has arrived.
     fn responds_to_ping(&self, seed: SocketAddr, seed_name: NodeName) -> io::Result<bool> {
-        // This socket has another port, for which the member's firewall has seen no traffic yet. With the gossip
-        // address as the source, a member that still lists this host would send its ack there.
+        // Use a new port, for which the seed's firewall has no connection state yet. The ping names this port as its
+        // source, because a member that still lists this host would otherwise send its ack to the gossip address.
         let udp = UdpSocket::bind((self.bind.ip(), 0))?;
         udp.set_read_timeout(Some(POLL_INTERVAL))?;
         let source = Source { addr: udp.local_addr()?, ..self.source.clone() };

@@ -1,4 +1,5 @@
-//! The caller: sends the request, copies the standard streams, and ends as the program has ended.
+//! The calling side of `serf as-root`. It sends the request, copies the standard streams, and exits with the status of
+//! the program.
 
 use super::input::{CHUNK_BYTES, check_input, start_input_copy};
 use super::listener::MAX_PARALLEL_CALLS;
@@ -24,14 +25,15 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-/// Maximum time to wait for a socket that is missing or busy. It is shorter than the default timeout of the scripts of
-/// elections, so that the reason of a failure reaches the log.
+/// Maximum time to wait for a socket that is missing or busy. It is shorter than the default timeout of election
+/// scripts, so that the error is logged before the script is killed.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Number that a shell adds to a signal to get an exit status.
 const SIGNAL_STATUS_BASE: u8 = 128;
 
-/// Runs the program with this name. Only the runner checks the name, so that an invalid one is logged too.
+/// Runs the program with this name as root. The name is validated only by the runner process, so that an invalid name
+/// is logged too.
 pub(super) fn call(name: &Text) -> Result<(), Failure> {
     check_input().map_err(|why| {
         problem!(
@@ -50,7 +52,8 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
         Ending::Exited { status: 0 } => output_error.map_or(Ok(()), |error| Err(error.into())),
         Ending::Exited { status } => Err(Failure::Status(status)),
         Ending::Killed { signal } => {
-            // The agent then reports the signal, as for any script. Other signals could leave a core dump.
+            // Terminate with the same signal, so that the agent reports it as for any script. Other signals are
+            // converted to an exit status, because they could cause a core dump.
             if [SIGINT, SIGKILL, SIGTERM].contains(&signal.into()) {
                 let _ = emulate_default_handler(signal.into());
             }
@@ -86,7 +89,8 @@ fn start_call(name: &Text, signals: &StopSignals) -> Result<StartedCall, Problem
     }
 }
 
-/// Starts a runner as a child. Even root needs that second process, because a killed caller cannot end the program.
+/// Starts a runner as a child process. Even root needs a separate runner, which terminates the program if the caller is
+/// killed.
 fn start_own_runner() -> Result<UnixStream, Problem> {
     let own_program = std::env::current_exe().context("Error finding this program in /proc")?;
     let start = || {
@@ -94,7 +98,7 @@ fn start_own_runner() -> Result<UnixStream, Problem> {
         spawn_runner(&own_program, connection, Stdio::null()).map(|runner| (socket, runner))
     };
     let (socket, mut runner) = start().context("Error starting a process for the call")?;
-    // Without the thread, the runner is reaped when this process has exited.
+    // If the thread cannot start, the runner stays a zombie until this process exits, which is harmless.
     let _ = spawn_named("serf-reaper", move || {
         leave_signals();
         drop(runner.wait());
@@ -155,8 +159,8 @@ fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Resu
     }
 }
 
-/// Returns whether the other side has closed the connection before reading all of it. Otherwise, a closed connection
-/// causes an unexpected end of file.
+/// Returns whether the peer has closed the connection without reading all data. A peer that has read everything causes
+/// an unexpected end of file instead.
 fn is_closed_unread(error: &io::Error) -> bool {
     [io::ErrorKind::BrokenPipe, io::ErrorKind::ConnectionReset].contains(&error.kind())
 }
@@ -202,7 +206,8 @@ fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>, signals: StopSignals
 
 /// Copy of a pipe from the program to a standard stream.
 struct OutputCopy {
-    /// `None` after the end of the output, or after an error. The program then notices that its pipe is closed.
+    /// Pipe from the program. It is closed (`None`) at the end of the output or after an error, so that further writes
+    /// of the program fail.
     pipe: Option<File>,
     target: File,
     error: Option<io::Error>,
@@ -230,8 +235,8 @@ impl OutputCopy {
     }
 }
 
-/// Copies the output until the runner has replied. The end of the pipes cannot be awaited, because a daemon that the
-/// program has started may keep them open.
+/// Copies the program's output until the runner has replied. It does not wait for the pipes to close, because a daemon
+/// that the program has started may keep them open.
 fn copy_outputs(socket: &UnixStream, outputs: &mut [OutputCopy]) -> io::Result<()> {
     loop {
         let pipes = outputs.iter().filter_map(|output| output.pipe.as_ref());

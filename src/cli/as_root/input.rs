@@ -1,4 +1,5 @@
-//! Copies the standard input of the caller to the program, which must never take an error for the end of its input.
+//! Copies the standard input of the caller to the program. A read error must never look like the end of the input to
+//! the program.
 
 use super::signals::{StopSignals, leave_signals};
 use crate::system::thread::spawn_named;
@@ -29,7 +30,8 @@ pub(super) fn check_input() -> io::Result<()> {
     }
 }
 
-/// Starts the copy. After an error, it stores that error in the returned cell, and asks the runner to end the program.
+/// Starts a thread that copies standard input to `pipe`. After a read error, the thread stores the error in the
+/// returned cell, and asks the runner to end the program.
 pub(super) fn start_input_copy(
     pipe: File,
     socket: UnixStream,
@@ -44,10 +46,10 @@ pub(super) fn start_input_copy(
             let _ = shared_error.set(why);
             let _ = socket.shutdown(Shutdown::Write);
         }
-        // Ctrl-C also ends the writer of the input. The pipe then stays open until this process exits, because closing
-        // it would look like the end of a complete input.
+        // After an error or a signal, keep the pipe open until this process exits. The input may be incomplete, because
+        // Ctrl-C also ends the process that writes it, and closing the pipe would make it look complete.
         let _open = (shared_error.get().is_some() || signals.have_arrived()).then_some(pipe);
-        // Only this thread receives the signals.
+        // Keep the thread alive, because it is the only one that receives signals.
         loop {
             std::thread::park();
         }
@@ -61,7 +63,8 @@ fn copy_input(mut pipe: &File) -> io::Result<()> {
     loop {
         // The input may be non-blocking.
         retry_on_intr(|| poll(&mut [PollFd::new(&input, PollFlags::IN)], None))?;
-        // Reading from a terminal stops a job in the background, even if its program needs no input.
+        // Wait while this process is in the background. Reading from the terminal would stop it (SIGTTIN), even if the
+        // program needs no input.
         if rustix::termios::tcgetpgrp(&input).is_ok_and(|group| group != rustix::process::getpgrp()) {
             std::thread::sleep(FOREGROUND_POLL_INTERVAL);
             continue;

@@ -1,7 +1,8 @@
-//! `serf as-root -listen`: does the work of systemd's socket unit on other hosts. It reads nothing from the callers.
+//! `serf as-root -listen`: accepts calls on hosts without systemd, where no socket unit can do that. The listener
+//! starts a runner for each connection, and reads nothing from the callers.
 //!
-//! A listener lives as long as its socket has the path [`SOCKET`]. So each start of the service replaces the listener of
-//! an earlier user or installation, and deleting the file stops it. No service needs its process id.
+//! The listener exits when [`SOCKET`] no longer refers to its socket. Each start of the service therefore replaces any
+//! earlier listener, and deleting the socket file stops the listener. No service has to track its process id.
 
 use super::processes::list_ids;
 use super::protocol::SOCKET;
@@ -24,13 +25,13 @@ use std::{fs, io};
 /// Maximum number of calls that run at the same time. `serf-root.socket` has the same limit.
 pub(super) const MAX_PARALLEL_CALLS: usize = 64;
 
-/// Interval at which an idle listener checks that it still has the path.
+/// Interval at which an idle listener checks that [`SOCKET`] still refers to its socket.
 const PATH_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 
-/// Time for which the listener goes on after SIGTERM. A shutdown or `killall serf` also sends that signal to the agent,
-/// whose `stop` scripts still need the listener. The services give the agent the same time.
+/// Time for which the listener keeps accepting calls after SIGTERM. A shutdown or `killall serf` also sends SIGTERM to
+/// the agent, whose `stop` scripts still need the listener. The service files give the agent the same time to stop.
 const LINGER_TIME: Duration = Duration::from_secs(15);
-/// Time between two attempts to accept a call, after an error such as a lack of files.
+/// Delay before `accept` is retried after an error, for example when no file descriptor is free.
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts a runner for each call of `user`, until the socket is deleted or replaced. Running calls outlive this process.
@@ -41,13 +42,14 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
             "The user '{user}' is not in /etc/passwd. Set -user to the user that runs the agent."
         ));
     };
-    // The path is looked up once, because it later leads to the new program of an upgrade.
+    // Look up the path only once. After an upgrade, the same path refers to the new program, whereas a new lookup would
+    // return the deleted file.
     let own_program = std::env::current_exe().context("Error finding this program in /proc")?;
     if Path::new("/run/systemd/system").exists() && UnixStream::connect(SOCKET).is_ok() {
         return Err(problem!("{SOCKET} is in use. Under systemd, serf-root.socket accepts the calls."));
     }
-    // Leave the terminal and the folder of the script that has started this process in the background. Signals that are
-    // meant for the agent, as by `killall -HUP serf`, must not end it either.
+    // Detach from the terminal and the working directory of the script that has started this process in the background.
+    // Also ignore signals that are meant for the agent, as from `killall -HUP serf`.
     let _ = rustix::process::setsid();
     let _ = std::env::set_current_dir("/");
     reset_inherited_files_and_signals(|signal| [SIGHUP, SIGUSR1].contains(&signal));
@@ -68,7 +70,7 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
             Ok((connection, _)) => connection,
             Err(_) if !socket.has_path() => break,
             Err(why) if why.kind() == io::ErrorKind::WouldBlock => continue,
-            // Nothing would restart the listener.
+            // Retry instead of exiting, because nothing would restart the listener.
             Err(why) => {
                 log_call(&format!("Error accepting a call: {why}"));
                 std::thread::sleep(ACCEPT_RETRY_INTERVAL);
@@ -95,7 +97,7 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
 fn close_inherited_files() {
     for file in list_ids("/proc/self/fd").unwrap_or_default() {
         if let Ok(file @ 3..) = RawFd::try_from(file) {
-            // This fails for the file with which the list was read.
+            // The error is ignored: the descriptor with which the list was read is already closed.
             let _ = nix::unistd::close(file);
         }
     }
@@ -107,7 +109,7 @@ struct BoundSocket {
 }
 
 impl BoundSocket {
-    /// Creates a socket that only its owner and root can open, and puts it at the path in one step.
+    /// Creates a socket that only `owner` and root can open, and atomically moves it to [`SOCKET`].
     fn replace(owner: u32) -> io::Result<BoundSocket> {
         let temporary = format!("{SOCKET}.{}", std::process::id());
         // A killed process with the same id may have left the file.

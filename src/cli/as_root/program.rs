@@ -45,7 +45,8 @@ impl ProgramName {
     }
 }
 
-/// Returns the path of a program without links, if only root controls the program and its interpreter.
+/// Returns the path of a program with all links resolved. Fails unless only root can change the program and its
+/// interpreters.
 pub(super) fn find_trusted_program(name: &ProgramName) -> Result<PathBuf, Problem> {
     let file = find_trusted_file(&name.path())?;
     let mut script = file.clone();
@@ -72,11 +73,11 @@ fn read_interpreter(file: &Path) -> io::Result<Option<PathBuf>> {
     Ok(word.map(|word| Path::new("/").join(OsStr::from_bytes(word))))
 }
 
-/// Returns the path of an executable file without links, if only root can influence which file that is and what it
-/// contains.
+/// Returns the path of an executable file with all links resolved. Fails unless only root can change the file, or make
+/// the path refer to another file.
 ///
-/// The check goes from `/` downwards, and looks into a folder only after the folder has passed. So nobody but root can
-/// change a part that has been checked, and the result still holds when the program starts.
+/// The check starts at `/`, and enters a folder only after that folder has passed. So only root can change a component
+/// that has been checked, and the result still holds when the program starts.
 fn find_trusted_file(start: &Path) -> Result<PathBuf, Problem> {
     let mut links = 0;
     let checked = walk(start, |path| {
@@ -102,7 +103,8 @@ fn find_trusted_file(start: &Path) -> Result<PathBuf, Problem> {
 fn check_ownership(path: &Path, metadata: &Metadata) -> Result<(), Problem> {
     let refuse = |fault: &str, repair: &str| {
         let shown = path.display();
-        // Other folders, such as /tmp, have their owner and their mode for a reason.
+        // Suggest `chown` or `chmod` only within the configuration folder. Changing other folders, such as /tmp, could
+        // break the system.
         if path.starts_with(CONFIG_FOLDER) {
             problem!("{shown} {fault}. Check its content and run 'sudo {repair} {shown}'.")
         } else {
@@ -112,7 +114,8 @@ fn check_ownership(path: &Path, metadata: &Metadata) -> Result<(), Problem> {
     if metadata.uid() != 0 {
         return Err(refuse("does not belong to root", "chown -h root"));
     }
-    // The mode of a link has no effect. The bits of the group also show what an access control list grants.
+    // The mode of a symbolic link has no effect. The group bits also reflect the permissions that an access control
+    // list grants.
     if !metadata.is_symlink() && metadata.mode() & 0o022 != 0 {
         return Err(refuse("can be written by others than root", "chmod go-w"));
     }
@@ -120,7 +123,7 @@ fn check_ownership(path: &Path, metadata: &Metadata) -> Result<(), Problem> {
 }
 
 fn explain_read_error(path: &Path, why: &io::Error) -> Problem {
-    // The escapes show the carriage return of a script that was saved on Windows.
+    // Escape the path, so that the carriage return in the first line of a script from Windows becomes visible.
     let shown = path.as_os_str().as_bytes().escape_ascii();
     if why.kind() != io::ErrorKind::NotFound {
         problem!("Error reading {shown}: {why}")

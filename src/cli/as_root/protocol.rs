@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 /// replace the files there.
 pub(super) const SOCKET: &str = "/run/serf-root.sock";
 
-/// Maximum time for a whole request, so that silent connections do not use up the limit of parallel calls.
+/// Maximum time to receive a whole request, so that idle connections cannot use up the limit of parallel calls.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of pipes in a reply: one for each standard stream.
 const MAX_PIPES: usize = 3;
@@ -65,7 +65,8 @@ impl Request {
         Request::decode(&message).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// Returns the tag, and then the fields with a NUL between them, which neither arguments nor variables can contain.
+    /// Encodes the request as a tag byte followed by NUL-separated fields. Neither arguments nor variables can contain
+    /// a NUL.
     fn encode(&self) -> Vec<u8> {
         let mut message = vec![match self.outputs {
             Outputs::Separate => RUN_WITH_SEPARATE_OUTPUTS,
@@ -78,7 +79,7 @@ impl Request {
         message
     }
 
-    /// Decodes a request. Drops all variables except those of scripts, because the caller can be any program.
+    /// Decodes a request. Keeps only the variables that the agent sets for scripts, because the caller is not trusted.
     fn decode(message: &[u8]) -> Option<Request> {
         let (tag, content) = message.split_first()?;
         let outputs = match *tag {
@@ -99,7 +100,6 @@ impl Request {
     }
 }
 
-/// Way in which a program has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Exited { status: u8 },
@@ -163,7 +163,8 @@ fn add_length(message: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&length.to_be_bytes(), message].concat())
 }
 
-/// Fills the buffer. A plain `read` makes the kernel close all files that the caller has attached.
+/// Fills `buffer` before `deadline`. It uses `read` rather than `recvmsg`, so that the kernel closes any file
+/// descriptors that the caller has attached.
 fn read_until(mut socket: &UnixStream, mut buffer: &mut [u8], deadline: Instant) -> io::Result<()> {
     while !buffer.is_empty() {
         let time = deadline.saturating_duration_since(Instant::now());

@@ -1,4 +1,4 @@
-//! The runner: the process of root that handles one call.
+//! The runner: the process that runs as root and handles one call of `serf as-root`.
 
 use super::program::{ProgramName, find_trusted_program};
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
@@ -35,10 +35,10 @@ pub(super) fn spawn_runner(own_program: &Path, connection: UnixStream, log: Stdi
     command.stdin(OwnedFd::from(connection)).stdout(Stdio::null()).stderr(log).spawn()
 }
 
-/// Handles the call whose connection is standard input. A refusal is not an error of the runner.
+/// Handles one call, whose connection is standard input. Returns `Ok` even if the call is refused.
 pub(super) fn serve() -> Result<(), Problem> {
-    // In a session of its own, the runner survives the signals for the group of its parent, and the program has no
-    // terminal. The call fails under systemd, which has already created the session.
+    // Start a new session, so that signals for the parent's process group do not reach the runner, and the program has
+    // no terminal. `setsid` fails under systemd, which has already created a session.
     let _ = rustix::process::setsid();
     reset_inherited_files_and_signals(|_| false);
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
@@ -46,7 +46,8 @@ pub(super) fn serve() -> Result<(), Problem> {
         UnixStream::from(io::stdin().as_fd().try_clone_to_owned().context("Error reading the call")?);
     socket.local_addr().context("With -serve, standard input has to be a Unix socket")?;
     let mut signals = catch_signals(&STOP_SIGNALS).context("Error handling signals")?;
-    // `-listen` connects only to see whether systemd listens.
+    // Ignore a connection that is already closed. `serf as-root -listen` makes such a connection to test whether
+    // systemd is listening.
     if read_caller_state(&socket) == CallerState::Gone {
         return Ok(());
     }
@@ -63,7 +64,8 @@ pub(super) fn serve() -> Result<(), Problem> {
     };
     let Call { name, program, deputy, pipes } = call;
     if Reply::Started.send(&socket, &pipes.iter().map(AsFd::as_fd).collect::<Vec<_>>()).is_err() {
-        // Without its pipes, the program must not go on. The supervision treats the caller as gone.
+        // The caller has not received the pipes, so the program must not continue. Shutting the socket down makes
+        // `supervise` treat the caller as gone and kill the program.
         let _ = socket.shutdown(std::net::Shutdown::Both);
     }
     let outputs: Vec<u64> =
@@ -98,7 +100,7 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
         remove_untrusted_tags(&mut request.variables);
     }
     let file = find_trusted_program(&name).map_err(not_run)?;
-    // A runner can start late. The script that has called may have been replaced by another one meanwhile.
+    // If the runner has started late, the calling script may have been stopped and another script started meanwhile.
     if read_caller_state(socket) != CallerState::Waiting {
         return Err(not_run("The caller has stopped waiting.".into()));
     }
@@ -124,8 +126,9 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
     Ok(Call { name, program, deputy, pipes })
 }
 
-/// Checks a caller other than root. The agent's user is the owner of the socket, and only root can change that owner.
-/// The agent's user can send any variables, so checking them only guards against a mistake in the configuration.
+/// Checks that a caller other than root is the agent's user, and that its event has arrived at a protected agent. The
+/// agent's user is the owner of the socket, which only root can change. That user can send any variables, so the second
+/// check only guards against configuration mistakes.
 fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
     if !std::fs::symlink_metadata(SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
         return Err(other_user_error());
@@ -163,8 +166,8 @@ fn spawn_program(command: &mut Command, request: &Request, pipes: &mut Vec<Owned
     command.stdin(program_input).stdout(program_output).stderr(program_errors).spawn()
 }
 
-/// Sends a line to syslog, or else to standard error. A log that fails does not prevent the call, because the program
-/// may be the one that repairs the host.
+/// Sends a line to syslog, or to standard error if that fails. A logging failure does not prevent the call, because the
+/// program may be the one that repairs the host.
 pub(super) fn log_call(text: &str) {
     let line = format!("serf-as-root[{}]: {text}", std::process::id());
     let sent = UnixDatagram::unbound().and_then(|socket| {

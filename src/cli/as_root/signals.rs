@@ -1,7 +1,9 @@
-//! Forwards the signals that the caller receives, so that they end the program and not the caller.
+//! Signal handling of the caller: a signal terminates the program first, and the caller exits only after the program
+//! has ended.
 //!
-//! The agent takes the exit of the caller for the end of the script, and may then start another script that must not
-//! overlap with the program. The exit would also close the input of the program, which would look like its regular end.
+//! The agent treats the exit of the caller as the end of the script, and may then start another script that must not
+//! overlap with the program. An early exit would also close the program's input, which would look like the regular end
+//! of the input.
 
 use super::supervision::STOP_SIGNALS;
 use crate::cli::interrupt::call_on_signal;
@@ -35,7 +37,8 @@ impl StopSignals {
             if let Some(socket) = &*socket.lock().unwrap_or_else(PoisonError::into_inner) {
                 let _ = socket.shutdown(Shutdown::Write);
             }
-            // The main thread exits meanwhile, unless its output or the runner is blocked.
+            // Normally the main thread exits during this sleep. If its output or the runner is blocked, exit with the
+            // signal instead.
             std::thread::sleep(TERM_GRACE + REAP_TIMEOUT);
             let _ = emulate_default_handler(signal);
         })?;
@@ -48,8 +51,8 @@ impl StopSignals {
         if self.have_arrived() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
 
-    /// Returns whether a signal has arrived. That is exact only on the one thread that has not called [`leave_signals`]:
-    /// the kernel runs the handler of a pending signal there before the next system call returns.
+    /// Returns whether a signal has arrived. The result is up to date only on the one thread that has not called
+    /// [`leave_signals`], because the kernel runs a pending handler on that thread before its next system call returns.
     pub(super) fn have_arrived(&self) -> bool {
         self.arrived.load(Ordering::SeqCst) != 0
     }
@@ -62,7 +65,7 @@ impl StopSignals {
     }
 }
 
-/// Leaves all signals to other threads.
+/// Blocks all signals in the calling thread, so that other threads receive them.
 pub(super) fn leave_signals() {
     let _ = SigSet::all().thread_block();
 }

@@ -24,7 +24,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-/// Signals with which the caller and the runner are asked to end the program.
+/// Signals that ask the caller or the runner process to terminate the program.
 pub(super) const STOP_SIGNALS: [c_int; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 
 /// Interval at which an ending process group is checked. No signal reports the exit of a grandchild.
@@ -32,7 +32,7 @@ const GROUP_POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 10_000_000 
 
 pub(super) type Signals = SignalDelivery<UnixStream, SignalOnly>;
 
-/// Catches SIGCHLD and the `others`, and returns them as something that `poll` can wait for.
+/// Catches SIGCHLD and the signals in `others`. Returns a signal queue whose socket can be passed to `poll`.
 pub(super) fn catch_signals(others: &[c_int]) -> io::Result<Signals> {
     let (read, write) = UnixStream::pair()?;
     SignalDelivery::with_pipe(read, write, SignalOnly, others.iter().chain(&[SIGCHLD]))
@@ -63,7 +63,8 @@ pub(super) fn read_caller_state(socket: &UnixStream) -> CallerState {
 pub(super) struct Deputy(Child);
 
 impl Deputy {
-    /// Starts the deputy. It keeps the connection open, so that the caller does not exit before the program is killed.
+    /// Starts the watchdog shell. It inherits the connection to the caller, so that the caller does not exit before the
+    /// program has been killed.
     pub(super) fn start(socket: &UnixStream) -> io::Result<Deputy> {
         // The second `read` returns when the pipe from the runner is closed.
         const SCRIPT: &str = "read group || exit; read end; kill -KILL -$group";
@@ -79,15 +80,16 @@ impl Deputy {
         }
     }
 
-    /// Ends the deputy before its pipe is closed, because the id of an ended group can be reused.
+    /// Kills the watchdog shell before its pipe is closed. Otherwise it would kill the process group, whose id may have
+    /// been reused by then.
     pub(super) fn dismiss(mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Waits until the program, which leads a process group, and the rest of that group have ended. `outputs` has the
-/// inodes of the pipes for its output.
+/// Waits until the program and all other processes in its process group have ended. `outputs` has the inode numbers of
+/// the program's output pipes.
 pub(super) fn supervise(
     mut program: Child,
     outputs: &[u64],
@@ -120,8 +122,8 @@ pub(super) fn supervise(
                 send(Signal::TERM);
             }
         }
-        // A half-closed socket stays readable, so it is watched only until the end begins. After an error, the next
-        // round checks everything again.
+        // A half-closed socket stays readable, so the socket is polled only until the termination of the group begins.
+        // Poll errors are ignored, because the next iteration checks everything again.
         let mut polled = [PollFd::new(signals.get_read(), PollFlags::IN), PollFd::new(socket, PollFlags::IN)];
         let _ = match kill_at {
             None => poll(&mut polled, None),

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 /// Maximum time for which an event waits for a join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after the start of an agent in which its first join is probably in progress. An agent that is alone for longer
-/// retries only now and then, so that waiting would delay each event in vain.
+/// Time after the start of an agent during which its first join is probably in progress. An agent that is alone for
+/// longer retries only occasionally, so waiting for a join would only delay each event.
 const STARTUP_PERIOD: Duration = Duration::from_secs(10);
 
-/// Way in which an agent is alone.
+/// Reason why an agent has no other members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
 pub(super) enum Solitude {
@@ -22,7 +22,8 @@ pub(super) enum Solitude {
 }
 
 impl Solitude {
-    /// Returns `None` if the agent reaches another member, or is too old to report its seeds.
+    /// Returns why the agent is alone. Returns `None` if it reaches another member, or if its release is too old to
+    /// report whether it has seeds.
     fn detect(info: &AgentInfo) -> Option<Solitude> {
         info.has_seeds?;
         // During a join, the agent can list other members a moment before it has the clocks of their cluster.
@@ -46,7 +47,7 @@ impl Solitude {
     }
 }
 
-/// Waits briefly if the agent is joining its cluster. Returns the way in which the agent is still alone, if it is.
+/// Waits briefly if the agent is joining its cluster. Returns why the agent is still alone, or `None` if it is not.
 pub(super) fn wait_for_join(client: &mut Client) -> Result<Option<Solitude>, ClientError> {
     let start = Instant::now();
     loop {

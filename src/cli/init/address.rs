@@ -14,24 +14,25 @@ const TEMPORARY_PREFIX_LEN: u8 = 64;
 pub(super) struct HostAddress {
     pub(super) ip: IpAddr,
     pub(super) interface: String,
-    /// Whether this is an IPv6 address that the kernel replaces regularly, so that a file must not name it.
+    /// Whether this is a temporary IPv6 address. The kernel replaces such addresses regularly, so they must not be
+    /// written to the configuration.
     pub(super) is_temporary: bool,
 }
 
-/// Way from this host to the seeds of a token.
+/// Network route from this host to the seeds of the join token.
 #[derive(Clone, Copy)]
 pub(super) enum Route {
     /// There is no token, so this is the first host.
     NoSeeds,
     /// Connections to the seeds would come from this address.
     From(IpAddr),
-    /// This host has no route to any seed. The address is that of the first one.
+    /// This host has no route to any seed. The field is the address of the first seed.
     Missing(SocketAddr),
 }
 
-/// Facts about the network of this host.
 pub(super) struct HostNetwork {
-    /// Reachable addresses. An error matters only if the choice depends on them.
+    /// Addresses of this host that other hosts can reach. An error is reported only if the list is needed to choose an
+    /// address.
     pub(super) addresses: Result<Vec<HostAddress>, Problem>,
     pub(super) route: Route,
 }
@@ -87,7 +88,7 @@ impl HostNetwork {
         let bind = match stated {
             Some(bind) if !self.has_address(bind.ip()) => return Err(AddressError::Unreachable(bind)),
             Some(bind) => bind,
-            // The user has configured how the agent finds its address.
+            // Keep the wildcard address, because the user has configured `advertise`.
             None if config.bind.ip().is_unspecified() && config.advertise.is_some() => return Ok(config.bind),
             None => SocketAddr::new(self.choose_ip(config.interface.as_deref())?, config.bind.port()),
         };
@@ -122,8 +123,8 @@ impl HostNetwork {
         }
     }
 
-    /// Returns `ip`, or for a temporary address the lasting one in its network. The kernel prefers temporary addresses
-    /// as the source of connections.
+    /// Returns `ip`, or the permanent address in the same network if `ip` is a temporary IPv6 address. The kernel
+    /// prefers temporary addresses as the source of connections.
     fn replace_if_temporary(&self, ip: IpAddr) -> Result<IpAddr, AddressError> {
         let addresses = || self.addresses.iter().flatten();
         let Some(temporary) = addresses().find(|address| address.ip == ip && address.is_temporary) else {
@@ -137,12 +138,12 @@ impl HostNetwork {
     }
 }
 
-/// Returns whether `bind` names no address at which other hosts would reach the agent.
+/// Returns whether `bind` is a loopback or wildcard address, rather than a specific address that other hosts can reach.
 pub(super) fn is_unset(bind: SocketAddr) -> bool {
     bind.ip().is_loopback() || bind.ip().is_unspecified()
 }
 
-/// Returns the setting `advertise`, unless it leaves the IP address open.
+/// Returns the setting `advertise`, unless its IP address is a wildcard.
 pub(super) fn advertised_address(config: &AgentConfig) -> Option<SocketAddr> {
     config.advertise.filter(|addr| !addr.ip().is_unspecified())
 }

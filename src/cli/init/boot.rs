@@ -1,4 +1,4 @@
-//! Keeps the service from starting at boot after a reset, and takes that back when the host is safe again.
+//! Disables the service at boot after a reset, and enables it again after the next successful `serf init`.
 //!
 //! A marker file distinguishes this from a service that the administrator has disabled, which has to stay disabled.
 
@@ -16,7 +16,7 @@ fn marker() -> PathBuf {
 pub(super) fn disable() -> std::io::Result<String> {
     let switch = BootSwitch::detect();
     switch.disable()?;
-    // The agent's user owns the folder. `create_new` follows no link.
+    // Use `create_new`, which follows no symbolic link, because the agent's user owns the folder.
     let is_marked = File::create_new(marker()).is_ok() || marker().exists();
     let alternative = if is_marked { " 'serf init' also does that." } else { "" };
     Ok(format!("To enable it again, run '{}'.{alternative}", switch.enable))

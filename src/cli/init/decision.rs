@@ -31,18 +31,18 @@ pub(super) enum Action {
     Create,
     /// The host joins the cluster of the token, with the keys of the token unless it has them already.
     Join,
-    /// The host keeps its keys and its cluster, and gets the settings that it lacks. With a token, its agent is running
-    /// in a cluster at the right address.
+    /// The host keeps its keys and its cluster, and only gets the settings that it lacks. With a token, this requires
+    /// that the agent is already running in a cluster, at the right address.
     Repeat,
     /// The host has been set up before, and gets another address in its cluster.
     Move,
 }
 
-/// Result for a host that has passed all checks that need no other member.
+/// Planned changes for a host that has passed all local checks.
 pub(super) struct Decision {
     pub(super) action: Action,
     pub(super) bind: SocketAddr,
-    /// New content of [`OWN_FILE`], still without the members that the seeds of a token will name.
+    /// New content of [`OWN_FILE`]. The member addresses that the seeds of the token report are added later.
     pub(super) settings: OwnSettings,
     /// Whether the restarted agent has to find another member, which also confirms a new address. With a token,
     /// the agent always has to find a member of that cluster.
@@ -148,7 +148,8 @@ pub(super) fn find_up_to_date_agent<'a>(
 ) -> Option<&'a RunningAgent> {
     let StoredKeys::Present(keys) = &facts.keys else { return None };
     let config = &facts.config;
-    // Another file can override the command's own one. The full procedure reports that.
+    // Also compare the effective configuration, because another file can override the settings that `serf init` writes.
+    // The command then takes its normal path, which reports the conflict.
     let is_configured = *settings == facts.own_settings && config.bind == bind && config.rejoin_after_leave;
     facts.agent.as_ref().filter(|agent| {
         is_configured
@@ -210,7 +211,7 @@ fn check_host_is_not_cut_off(facts: &InitFacts, request: Request<'_>) -> Result<
     Ok(())
 }
 
-/// Checks that the restart of the agent would not end a maintenance.
+/// Checks that a restart of the agent would not remove a `maintenance` tag, which would return the host to service.
 fn check_maintenance_is_kept(facts: &InitFacts) -> Result<(), InitRefusal> {
     let Some(own) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return Ok(()) };
     for (name, value) in &own.tags {
@@ -259,7 +260,8 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     if !config.rejoin_after_leave {
         settings.set("rejoin_after_leave", true.into());
     }
-    // Lists add up. Without this one, the removal of a file with users would open the agent to all.
+    // Set an empty `rpc_users` list, which is merged with the lists in other files. Without it, deleting the file that
+    // lists the users would open the RPC port to all users.
     if !settings.contains("rpc_users") {
         settings.set("rpc_users", Value::Array(Vec::new()));
     }
@@ -269,8 +271,8 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     settings
 }
 
-/// Sets the label of the token. The label and the seeds that go with an earlier key belong to another cluster, and are
-/// replaced if they are in [`OWN_FILE`].
+/// Sets the cluster label from the token. If the host gets new keys, the label and the seeds in [`OWN_FILE`] belong to
+/// its previous cluster, and are replaced.
 fn adopt_cluster(settings: &mut OwnSettings, facts: &InitFacts, token: &Token) -> Result<(), InitRefusal> {
     let gets_new_keys = matches!(facts.keys, StoredKeys::Missing(_));
     if facts.config.label != token.label {
@@ -286,8 +288,8 @@ fn adopt_cluster(settings: &mut OwnSettings, facts: &InitFacts, token: &Token) -
     Ok(())
 }
 
-/// Adds the known members as seeds if the restarted agent might not meet them again otherwise: their seeds may name the
-/// old address of this host, and an agent without a snapshot forgets them.
+/// Adds the known members as seeds if the restarted agent might not find them otherwise. This is the case if the
+/// address changes, because the other members may know only the old address, and if the agent has no snapshot.
 fn keep_peers(settings: &mut OwnSettings, facts: &InitFacts, bind: SocketAddr) {
     if bind == facts.config.bind && facts.config.snapshot_path.is_some() {
         return;

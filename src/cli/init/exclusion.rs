@@ -52,7 +52,7 @@ pub(super) struct Refusal {
 }
 
 /// Asks the first of `peers` that responds whether it accepts an agent at `addr` with this configuration and the stored
-/// keys. Silence is no refusal, because the other hosts may be down, or may not have been set up yet.
+/// keys. A peer that does not respond is skipped, because it may be down or not set up yet.
 pub(super) fn find_refusal(
     config: &AgentConfig,
     addr: SocketAddr,

@@ -1,4 +1,5 @@
-//! Writes the files of a plan, and takes them back. Protects such changes from signals and from other calls.
+//! Writes the files that `serf init` has planned, and restores them after a failure. Also protects these changes from
+//! signals and from concurrent calls.
 
 use super::host::{InitFacts, load_config};
 use super::plan::{NewKeyring, Plan};
@@ -35,8 +36,8 @@ pub(super) struct FileChange<'a> {
 }
 
 impl<'a> FileChange<'a> {
-    /// Creates the folders and the keyring. Of two commands that run at once, one fails here, before it has changed a
-    /// file.
+    /// Locks the host, and creates the folders and the keyring. If two commands run at once, one of them fails here,
+    /// before it has changed a file.
     pub(super) fn begin(facts: &'a InitFacts, plan: &'a Plan) -> Result<FileChange<'a>, Problem> {
         create_folders().map_err(Problem::new)?;
         let lock = lock_host()?;
@@ -86,12 +87,13 @@ impl<'a> FileChange<'a> {
     }
 }
 
-/// Returns the failure of a check that precedes all changes.
+/// Adds "Nothing has been changed" to the error of a check that runs before any change.
 pub(super) fn unchanged(why: Problem) -> Failure {
     problem!("{why}\nNothing has been changed.").into()
 }
 
-/// Keeps signals from ending the process between two changes of the host. Returns a flag that they set instead.
+/// Catches SIGINT, SIGTERM and SIGHUP, so that they cannot end the process between two changes of the host. Returns the
+/// flag that these signals set.
 pub(super) fn catch_signals() -> Result<Arc<AtomicBool>, Problem> {
     let is_interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {

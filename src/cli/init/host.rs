@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum time for which an agent that starts or exits is expected to hold its snapshot without listening.
+/// Maximum time for which a starting or exiting agent is expected to have its snapshot locked without accepting RPC
+/// connections.
 const TRANSITION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// State of this host before `serf init` changes it.
@@ -35,20 +36,20 @@ pub(super) struct InitFacts {
     /// Whether `SERF_ENCRYPT_KEY` is set for this command.
     pub(super) has_key_variable: bool,
     pub(super) agent: Option<RunningAgent>,
-    /// Other members that the snapshot has ever listed as alive, and that were not pruned. The latest is the first.
+    /// Other members that the snapshot has ever listed as alive and that were not pruned, the most recent first.
     pub(super) former_peers: Vec<SocketAddr>,
     pub(super) network: HostNetwork,
 }
 
-/// Keys in the configuration, or else in the keyring file of the state folder.
+/// Encryption keys of this host, from the configuration or else from the keyring file in the state folder.
 pub(super) enum StoredKeys {
     Present(Keyring),
-    /// This host has no keys. They belong in this file.
+    /// This host has no keys. The field is the path of the keyring file to create.
     Missing(PathBuf),
 }
 
 impl InitFacts {
-    /// Reads the facts. `seeds` are those of the token, if there is one.
+    /// Reads the state of this host. `seeds` are the seed addresses from the join token, or empty without a token.
     pub(super) fn collect(seeds: &[SocketAddr]) -> Result<InitFacts, Problem> {
         let LoadedConfig { config, sources, .. } = load_config_with_sources()?;
         check_service_access(&config, &sources)?;
@@ -57,7 +58,8 @@ impl InitFacts {
         let agent = match AgentState::find(&config) {
             AgentState::Answering(agent) => Some(*agent),
             AgentState::Absent => None,
-            // The agent of a new installation has no cluster to lose.
+            // The agent does not respond, but this is a new installation, so a restart cannot cut it off from a
+            // cluster.
             AgentState::Silent(why)
                 if has_no_listener(&why) && own_file.is_none() && former_peers.is_empty() =>
             {
@@ -113,23 +115,23 @@ pub(super) fn load_keys(source: &KeySource) -> Result<Option<Keyring>, Problem> 
     Ok(store.map(|store| Keyring::clone(&store.keyring().load())))
 }
 
-/// Returns the keyring file of a host whose configuration names no keys.
+/// Returns the path of the keyring file to use if the configuration has no keys.
 pub(super) fn default_keyring_file(state_folder: &Path) -> PathBuf {
     state_folder.join("keyring")
 }
 
-/// Returns the snapshot of a host whose configuration names none.
+/// Returns the path of the snapshot to use if the configuration has no `snapshot_path`.
 pub(super) fn default_snapshot(state_folder: &Path) -> PathBuf {
     state_folder.join("snapshot")
 }
 
-/// Returns the tags file of a host whose configuration names none. With `.json`, the agent would read the file as
-/// configuration on OpenWrt.
+/// Returns the path of the tags file to use if the configuration has no `tags_file`. The name has no `.json`, because
+/// on OpenWrt the agent would read such a file as configuration.
 pub(super) fn default_tags_file(state_folder: &Path) -> PathBuf {
     state_folder.join("tags")
 }
 
-/// Returns all files that `serf init` gives to a host whose configuration names none.
+/// Returns the default paths of the keyring file, the snapshot and the tags file.
 pub(super) fn default_files(state_folder: &Path) -> StoredFiles {
     StoredFiles {
         keyring: Some(default_keyring_file(state_folder)),
@@ -151,19 +153,21 @@ fn read_stored_keys(source: &KeySource, state_folder: &Path) -> Result<StoredKey
 /// Addresses of the other members that a snapshot has ever listed as alive.
 #[derive(Default)]
 pub(super) struct PeerHistory {
-    /// Members that may still belong to the cluster, even if they have failed or left. The latest is the first.
+    /// Members that may still belong to the cluster, even if they have failed or left, the most recent first.
     pub(super) former: Vec<SocketAddr>,
     /// Members that were removed for good. Their hosts may belong to other clusters now.
     pub(super) pruned: Vec<SocketAddr>,
 }
 
 impl PeerHistory {
-    /// Reads the snapshot. An unreadable file counts as empty, but a link that root does not follow is an error.
+    /// Reads the snapshot. An unreadable file counts as empty. Fails if the path contains a symbolic link that another
+    /// user may have created.
     pub(super) fn read(config: &AgentConfig) -> Result<PeerHistory, Problem> {
         let path = config.snapshot_path.as_deref().map(links::resolve).transpose().map_err(Problem::new)?;
         let snapshot = path.and_then(|path| links::read(&path).ok()).unwrap_or_default();
         let mut history = PeerHistory::parse(&snapshot, &config.node_name);
-        // The snapshot of a renamed host lists that host under its former name.
+        // Exclude this host's own addresses, because the snapshot of a renamed host lists the host under its former
+        // name.
         let addresses = read_addresses().unwrap_or_default();
         let is_bound = |peer: &SocketAddr| {
             peer.port() == config.bind.port() && addresses.iter().any(|address| address.ip == peer.ip())
@@ -176,7 +180,8 @@ impl PeerHistory {
         let mut parser = MemberParser::default();
         let mut peers: Vec<(NodeName, SocketAddr)> = Vec::new();
         let mut pruned = Vec::new();
-        // A last line without a line feed is torn, and may end in the middle of the port.
+        // Skip a last line without a line feed. It was written only partly, and may end in the middle of the port
+        // number.
         for line in snapshot.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
             match parser.parse(line.trim_ascii_end()) {
                 Ok(Some(Line::Alive(name, addr))) if name != *own_name => peers.push((name, addr)),
@@ -238,21 +243,21 @@ impl RunningAgent {
         self.members.iter().skip(1).map(MemberInfo::gossip_addr).collect()
     }
 
-    /// Returns the seeds of a token that are other members of the agent, or all if none is. A token outlasts its seeds,
-    /// which may have moved to other clusters.
+    /// Returns the seeds that the agent lists as alive peers, or all seeds if it lists none of them. A token can be
+    /// old, and some of its seeds may have moved to other clusters since.
     pub(super) fn choose_seeds(&self, seeds: &[SocketAddr]) -> Vec<SocketAddr> {
         let peers = self.peers();
         let listed: Vec<SocketAddr> = seeds.iter().copied().filter(|seed| peers.contains(seed)).collect();
         if listed.is_empty() { seeds.to_vec() } else { listed }
     }
 
-    /// Returns whether one of these addresses is that of a member that is alive.
+    /// Returns whether a member that is alive has one of these addresses.
     pub(super) fn lists_one_of(&self, addrs: &[SocketAddr]) -> bool {
         self.members.iter().any(|member| addrs.contains(&member.gossip_addr()))
     }
 
-    /// Returns whether the agent has the address of this configuration, a key, and `rpc_users`. Flags of the service
-    /// can override the files.
+    /// Returns whether the running agent uses the address from `config`, encryption and `rpc_users`. This needs a check
+    /// because the command-line flags of the service can override the configuration files.
     pub(super) fn follows(&self, config: &AgentConfig) -> bool {
         let has_address = self.own_member().is_some_and(|own| own.gossip_addr() == announced_address(config));
         self.info.is_encrypted == Some(true) && self.info.has_rpc_users == Some(true) && has_address
@@ -304,7 +309,8 @@ impl AgentState {
     }
 }
 
-/// Returns whether an agent holds the configured snapshot, or the default one, since the setting can have changed.
+/// Returns whether an agent has locked the configured snapshot or the default snapshot. Both are checked because
+/// `snapshot_path` may have changed since the agent started.
 pub(super) fn holds_snapshot(config: &AgentConfig) -> bool {
     config.snapshot_path.as_deref().is_some_and(is_snapshot_in_use)
         || is_snapshot_in_use(&default_snapshot(service::state_folder()))

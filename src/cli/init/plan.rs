@@ -1,4 +1,5 @@
-//! Completes a decision with what needs I/O: a new key, and the consent of the cluster of a token.
+//! Turns a `Decision` into a plan, by doing the steps that need I/O: generating a new key, and asking the cluster of
+//! the token whether it accepts this host.
 
 use super::address::advertised_address;
 use super::decision::{Action, Decision, find_up_to_date_agent};
@@ -39,7 +40,7 @@ pub(super) enum ExpectedMembers {
 }
 
 impl ExpectedMembers {
-    /// Returns whether the agent that is running now has these members.
+    /// Returns whether the currently running agent already lists the expected members.
     fn are_met(&self, facts: &InitFacts) -> bool {
         facts.agent.as_ref().is_some_and(|agent| match self {
             ExpectedMembers::None => true,
@@ -73,7 +74,8 @@ impl Plan {
             None => ExpectedMembers::None,
         };
         let mut settings = decision.settings;
-        // The seeds name random members. Adding them to a member's seeds would change the file with each call.
+        // Do not add seeds on a host that is already a member and has seeds. The addresses are a random sample, so the
+        // file would change with each call.
         if let ExpectedMembers::OneOf(members) = &expected_members
             && !(decision.action == Action::Repeat
                 && facts.config.has_seeds()

@@ -1,5 +1,5 @@
-//! Checks that a running agent would work again after its restart. The files that the user has changed since its start
-//! cannot be restored, so a fault in them has to be found while the agent still runs.
+//! Checks that a running agent would work again after a restart. `serf init` cannot undo the changes that the user has
+//! made to the files since the agent started, so mistakes in them have to be found while the agent still runs.
 
 use super::address::announced_address;
 use super::decision::Action;
@@ -38,7 +38,8 @@ pub(super) fn check_agent_would_return(facts: &InitFacts, plan: &Plan) -> Result
     if plan.action == Action::Repeat { check_members_accept(&facts.config, agent) } else { Ok(()) }
 }
 
-/// Checks that the next agent finds what the running one has stored: its members, its drains and its maintenance.
+/// Checks that the paths of the snapshot and the tags file have not changed. Otherwise the restarted agent would lose
+/// its members, its drains and its `maintenance` tags.
 fn check_files_stay(facts: &InitFacts, agent: &RunningAgent) -> Result<(), Problem> {
     let Some(Startup { files: running, flags, .. }) = agent.info.startup() else { return Ok(()) };
     let configured = StoredFiles::from_config(&facts.config);
@@ -83,7 +84,8 @@ fn check_listeners(config: &AgentConfig, plan: &Plan, agent: &RunningAgent) -> R
     wanted.push(("bind", plan.bind));
     for &(key, addr) in wanted.iter() {
         let mut others = wanted.iter().filter(|(other, at)| *other != key && overlap(addr, *at));
-        // `interface` narrows a wildcard address, so two addresses at which the agent already listens are no conflict.
+        // Overlapping addresses are no conflict if the agent already listens on this one, because `interface` can
+        // narrow a wildcard address.
         if let Some((other, _)) = others.find(|(_, at)| *at == addr || !own.contains(&addr)) {
             return refuse(key, &addr, &format!("which '{other}' uses too"));
         }
@@ -126,7 +128,7 @@ fn check_members_accept(config: &AgentConfig, agent: &RunningAgent) -> Result<()
     let announced = announced_address(config);
     let has_moved = config.advertise.is_some() && own_addr != Some(announced);
     match find_refusal(config, announced, &agent.peers())? {
-        // The agent gives up its name when it stops.
+        // The name is taken by the running agent itself, which releases it when it stops.
         Some(Refusal { reason: RefusalReason::NameTaken { at, .. }, .. }) if Some(at) == own_addr => Ok(()),
         // Behind address translation, a working agent connects from another address than the one that it announces.
         Some(Refusal { reason: RefusalReason::WrongSource { .. }, .. }) if !has_moved => Ok(()),

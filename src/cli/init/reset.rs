@@ -73,11 +73,13 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         return Err(unchanged("Cancelled.".into()));
     }
     let namesake = retirement::find_namesake(&membership);
-    // The handover of a floating address can end the session in which this command runs.
+    // Catch signals, because leaving can move a floating address and thereby end the SSH session that runs this
+    // command.
     let is_interrupted = catch_signals().map_err(unchanged)?;
 
     let files = StoredFiles::from_config(&config);
-    // A supervisor restarts an agent that has left. With the key, that agent would join again.
+    // Delete the keyring before the leave. A supervisor restarts an agent that has left, and with the key, that agent
+    // would join again.
     deletion::delete_keyring(&files);
     let departure = retirement::retire(&membership, &state, namesake);
     let stopped = retirement::stop_service(&config);
@@ -87,7 +89,7 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         Ok(()) => start_closed_service(agent, &is_interrupted),
         Err(_) => Err("The reset is incomplete.".into()),
     };
-    // No output precedes this step, because a closed pipe would end the command.
+    // Print nothing before this step, because a write to a closed pipe would end the command.
     let report = service.or_else(disable_service);
 
     for id in running_jobs {
@@ -155,9 +157,10 @@ fn delete_files(
     loaded: &Result<AgentConfig, Problem>,
     former_agent: Option<&RunningAgent>,
 ) -> Result<(), Problem> {
-    // An interrupted `serf init` leaves a keyring that no setting names.
+    // Also delete the default files, because an interrupted `serf init` can leave a keyring that no setting refers to.
     let deleted = deletion::delete_all(&[configured, default_files(service::state_folder())]);
-    // This check precedes all errors, because it keeps the report of the agent for the next call.
+    // Run this check before returning any error, because it saves the paths that the agent has reported for the next
+    // attempt.
     let startup = former_agent.and_then(|agent| agent.info.startup());
     let checked = deletion::check_are_gone(&startup.map(|startup| startup.files).unwrap_or_default());
     deleted?;
@@ -174,8 +177,8 @@ fn delete_files(
     remove_if_present(Path::new(OWN_FILE)).context(format_args!("Error deleting {OWN_FILE}"))
 }
 
-/// Starts the service with the remaining files, if its agent is closed then. Returns a report, or the reason why the
-/// service must not run.
+/// Restarts the service with the remaining configuration, if the agent will then accept connections only from this
+/// host. Returns a report, or the reason why the service must not run.
 fn start_closed_service(
     former_agent: Option<&RunningAgent>,
     is_interrupted: &AtomicBool,
@@ -199,7 +202,7 @@ fn start_closed_service(
                     "The agent accepts connections only from this host, as after a new installation.".into()
                 );
             }
-            // The flags can have changed since the former agent was started.
+            // The command-line flags of the service may have changed since the previous agent was started.
             Ok(_) => return Err("The flags of the service give the agent an address, seeds or a key.".into()),
             Err(why) if start.elapsed() > START_TIMEOUT || is_interrupted.load(Relaxed) => {
                 return Err(problem!("The agent has not started: {why}\n{SEE_LOG}"));

@@ -20,20 +20,21 @@ pub(super) const START_TIMEOUT: Duration = Duration::from_secs(45);
 pub(super) const SEE_LOG: &str =
     "The log of the agent shows the reason; under systemd, run 'journalctl -u serf'.";
 
-/// Restart of the service, with all that the agent has to fulfil afterwards.
+/// Restart of the service, with the conditions that the agent has to meet afterwards.
 pub(super) struct Restart<'a> {
     /// Configuration that the new files result in.
     pub(super) config: &'a AgentConfig,
     pub(super) expected_members: &'a ExpectedMembers,
     pub(super) token: Option<&'a Token>,
-    /// Flag that a signal sets, and that ends the waiting.
+    /// Flag that is set by a signal. It cancels the wait for the agent.
     pub(super) is_interrupted: &'a AtomicBool,
 }
 
 impl Restart<'_> {
     /// Restarts the service, and returns its agent. Returns `None` if this host has no service.
     pub(super) fn run(&self) -> Result<Option<RunningAgent>, Problem> {
-        // The uptime distinguishes the old agent from the new one, but counts only whole seconds.
+        // The old agent is told apart from the new one by its uptime, which is in whole seconds. Wait if the old agent
+        // has only just started.
         if ask_agent(self.config).is_ok_and(|agent| agent.info.uptime == Some(Duration::ZERO)) {
             std::thread::sleep(Duration::from_secs(1));
         }
@@ -60,8 +61,8 @@ impl Restart<'_> {
             }
             Ok(agent)
         });
-        // Since the first check, another host can have taken the name, or the keys can have changed. That would also
-        // explain the other errors.
+        // Ask the seeds again, because another host may have taken the name or the keys may have changed since the
+        // first check. Such a refusal would also explain an error above, so it takes precedence.
         if let Some(token) = self.token
             && let Some(keys) = load_keys(&self.config.keys)?
         {
@@ -74,8 +75,8 @@ impl Restart<'_> {
         agent
     }
 
-    /// Waits until the agent runs with the new configuration, and has found the expected members. An init script can
-    /// succeed although an agent from before `restarted_at` keeps the ports.
+    /// Waits until the agent runs with the new configuration, and has found the expected members. The uptime is checked
+    /// too, because an init script can succeed although an agent from before `restarted_at` still holds the ports.
     fn wait_for_agent(&self, restarted_at: Instant) -> Result<RunningAgent, Problem> {
         let start = Instant::now();
         loop {
@@ -118,7 +119,7 @@ impl Restart<'_> {
 
 /// Checks that another member responds to a query, which proves that it reaches the address of the agent.
 fn check_is_reachable(config: &AgentConfig) -> Result<(), Problem> {
-    // A datagram can be lost.
+    // Try twice, because a datagram can be lost.
     for _ in 0..2 {
         let listed = connect(config).and_then(|mut client| client.manage_keys(KeyAction::List, ""));
         if listed.context("Error asking the members")?.response.num_resp > 1 {

@@ -3,7 +3,8 @@
 use serde_json::{Map, Value};
 use std::net::SocketAddr;
 
-/// The command's own file. It is read after `agent.json` of the packages, and so overrides its `bind`.
+/// Configuration file that `serf init` writes. It is read after the package's `agent.json`, so its `bind` takes
+/// precedence.
 pub(super) const OWN_FILE: &str = "/etc/serf/init.json";
 /// Maximum number of addresses that one call adds to `retry_join`.
 const MAX_NEW_SEEDS: usize = 8;

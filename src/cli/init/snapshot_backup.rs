@@ -1,5 +1,5 @@
-//! Restores the snapshot after a join that has failed. Otherwise the snapshot would name members of a cluster whose key
-//! this host no longer has, and a later `serf init` would take this host for an excluded member.
+//! Restores the snapshot after a failed join. Otherwise the snapshot would list members of a cluster whose key this
+//! host no longer has, and a later `serf init` would conclude that this cluster has locked the host out.
 
 use super::files::remove_if_present;
 use crate::agent::is_snapshot_in_use;
@@ -18,7 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Snapshot as it was before the agent was restarted.
 pub(super) struct SnapshotBackup<'a> {
     path: &'a Path,
-    /// The file, or `None` if there was none. An error matters only if the join fails.
+    /// Copy of the file, or `None` if there was no file. A read error is reported only if the join fails and the copy
+    /// is needed.
     saved: io::Result<Option<SavedFile>>,
 }
 
@@ -34,7 +35,7 @@ impl SnapshotBackup<'_> {
         SnapshotBackup { path, saved }
     }
 
-    /// Stops the service, whose agent would write its members again, and restores the snapshot.
+    /// Stops the service and restores the snapshot. A running agent would write its members to the file again.
     pub(super) fn stop_agent_and_restore(self) -> io::Result<()> {
         let path = self.path;
         let restore = || {
@@ -51,7 +52,7 @@ impl SnapshotBackup<'_> {
 
 /// Stops the service, and waits until no agent uses the snapshot.
 fn stop_agent(snapshot: &Path) -> io::Result<()> {
-    // The result proves nothing: stopping can fail because the agent has not even started.
+    // Ignore the result, because stopping also fails if the agent has not started.
     drop(service::stop());
     let start = Instant::now();
     while is_snapshot_in_use(snapshot) {

@@ -17,14 +17,14 @@ const MAX_LISTED_PAYLOAD: usize = 60;
 /// Indentation of the lines that belong to a run.
 const INDENT: &str = "  ";
 
-/// Texts that the members have sent.
+/// Level of detail in the histories that the members have sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
-    /// The user may only read.
+    /// Only the results, because the user has read-only access.
     Results,
-    /// The list of runs has payloads and messages.
+    /// Results, payloads and messages, for a list of runs.
     Payloads,
-    /// A single run also has the end of each output.
+    /// Also the end of each output, for a single run.
     Output,
 }
 
@@ -62,7 +62,7 @@ impl GapReason {
         GapReason::NoResponse,
     ];
 
-    /// Returns whether the member belongs to the cluster, and nothing is known from it.
+    /// Returns whether the member belongs to the cluster but has provided no history at all.
     pub(super) fn is_failure(self) -> bool {
         matches!(
             self,
@@ -105,7 +105,7 @@ impl GapReason {
 
 pub(super) struct Listing {
     pub(super) runs: Vec<RunSummary>,
-    /// Hosts that are drained, also for runs that are not listed.
+    /// Hosts that are drained, including those that were drained by runs that are not listed.
     pub(super) drained: Vec<Text>,
     pub(super) gaps: Vec<Gap>,
     pub(super) detail: Detail,

@@ -52,7 +52,8 @@ pub(super) const EXPECT: Flag<i64> = option(
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 const FAILED: &str = "Error replacing the key";
-/// Maximum number of different obstacles in a message. Each member can report an error of its own.
+/// Maximum number of different errors that a message lists. Without the limit, each member could add an error of its
+/// own.
 const MAX_LISTED_OBSTACLES: usize = 10;
 const UNFINISHED: &str =
     "Members may have both the old and the new key. Remove the cause, and repeat the command to finish.";
@@ -67,7 +68,7 @@ const ABSENCE_ADVICE: &str = "Start the agents that are not running. Remove a ho
 /// Connection to the agent, which is opened again after the agent has restarted.
 struct AgentLink {
     config: ClientConfig,
-    /// `None` after an error.
+    /// Open connection. `None` after an error.
     client: Option<Client>,
 }
 
@@ -142,13 +143,14 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     console.print_line(format!("==> Successfully replaced the key! Members with the new key: {members}"))
 }
 
-/// Returns why a rotation must not begin on this agent. A member that is missing from its list would be locked out, so
-/// the operator has to state the number of members whenever the agent is in doubt.
+/// Returns why a rotation must not begin on this agent. A member that is missing from the agent's list would be locked
+/// out, so the operator has to give the expected number of members if the list may be incomplete.
 fn find_local_obstacle(info: &AgentInfo, expected: Option<i64>) -> Option<String> {
     if info.awaits_first_join() {
         return Some("this agent has not joined its cluster".into());
     }
-    // An agent without a key, or of an earlier release, refuses the survey with a more precise error.
+    // Skip these checks for an agent without a key or of an earlier release. It refuses the first query with a more
+    // precise error.
     let listed =
         info.members.filter(|_| info.is_encrypted == Some(true) && info.has_lost_list.is_some())?.all;
     if info.encrypts_outgoing == Some(false) {

@@ -321,7 +321,8 @@ fn reason_to_distrust_list(info: &AgentInfo, is_empty: bool, connected: Option<D
     // An agent that does not report whether it has seeds, or has joined, may still be looking for its cluster.
     let may_be_joining = info.has_joined.map_or(members.all == 1, |has_joined| !has_joined)
         && (connected.is_some() || info.has_seeds != Some(false));
-    // Without a time, the grace period would never end, so only an empty list is distrusted then.
+    // If the agent reports neither its connection time nor its uptime, the grace period could never end. In that case,
+    // only an empty list counts as incomplete.
     let is_early = connected.or(info.uptime).is_some_and(|time| time < ALONE_GRACE_PERIOD);
     (may_be_joining && (is_early || is_empty)).then(|| "the agent has not found any other member yet".into())
 }

@@ -94,7 +94,8 @@ impl Report {
             filter_tags: BTreeMap::new(),
             filter_status: Text::default(),
             expect: 0,
-            // The script may have installed a release without `-pause`, which the last batch does not need.
+            // Omit the pause if no other target is waiting, because the script may have installed a release that does
+            // not support `-pause`.
             pause: if goes_on && !self.waiting.is_empty() { call.pause } else { 0 },
             finished,
             resume: Some(id),

@@ -11,11 +11,11 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// List of the files that a failed reset has left, one in each line. The agent that has reported them is gone when the
-/// command is repeated.
+/// File that lists the paths that a failed reset has not deleted, one per line. A repeated reset needs the list,
+/// because the agent that has reported these paths no longer runs.
 const LEFT_FILES: &str = "/etc/serf/left-by-reset";
 
-/// Deletes the keyring if that is possible. [`delete_all`] reports the error otherwise.
+/// Deletes the keyring. An error is ignored here, because [`delete_all`] tries again and reports it.
 pub(super) fn delete_keyring(files: &StoredFiles) {
     if let Some(path) = &files.keyring {
         let _ = links::in_folder(&as_seen_by_service(path), delete_configured);
@@ -60,7 +60,7 @@ pub(super) fn check_are_gone(files: &StoredFiles) -> Result<(), Problem> {
         return Ok(());
     }
     let names: Vec<String> = left.iter().map(|path| path.display().to_string()).collect();
-    // The command fails in any case, and names the files.
+    // A write error is ignored, because the command fails anyway and its message lists the files.
     let _ = File::create_new(LEFT_FILES).and_then(|mut file| writeln!(file, "{}", names.join("\n")));
     Err(problem!(
         "The agent has also used files that no setting in {CONFIG_FOLDER} names: {}\nDelete them yourself, check the \
@@ -73,7 +73,8 @@ fn as_seen_by_service(path: &Path) -> PathBuf {
     Path::new(WORKING_FOLDER).join(path)
 }
 
-/// Deletes a file that a setting names. The agent stores nothing in a device or a folder at such a path, so these stay.
+/// Deletes a file that a setting names. A device or a folder at that path is left alone, because the agent stores
+/// nothing in it.
 fn delete_configured(path: &Path) -> io::Result<()> {
     if !fs::metadata(path)?.is_file() {
         return Ok(());

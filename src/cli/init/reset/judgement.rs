@@ -1,4 +1,5 @@
-//! Decides what a cluster loses with this host, and whether the service may run after the reset. This module does no I/O.
+//! Decides how the reset of this host affects its cluster, and whether the service may run afterwards. This module does
+//! no I/O.
 
 use crate::cli::init::address::announced_address;
 use crate::cli::init::host::RunningAgent;
@@ -23,7 +24,7 @@ const HARMLESS_FLAGS: [&str; 9] = [
     "wait-for-address",
 ];
 
-/// Place of this host in its cluster, before the reset.
+/// Configuration and cluster membership of this host before the reset.
 pub(super) struct Membership<'a> {
     pub(super) config: &'a AgentConfig,
     pub(super) agent: Option<&'a RunningAgent>,
@@ -55,7 +56,7 @@ impl Membership<'_> {
             || self.agent.is_some_and(RunningAgent::has_other_members)
     }
 
-    /// Returns what the administrator has to change on the other hosts.
+    /// Returns warnings about settings that the administrator has to change on the other hosts.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for election in self.elections() {
@@ -74,7 +75,7 @@ impl Membership<'_> {
         warnings
     }
 
-    /// Returns the configured elections, and those in which a tag alone makes this host a witness.
+    /// Returns the elections in which this host votes: the configured ones, and those for which it has a `witness` tag.
     fn elections(&self) -> Vec<&Text> {
         let mut names: Vec<&Text> = self.config.leader.iter().map(|election| &election.name).collect();
         for (name, value) in self.own_member().map_or(&self.config.tags.0, |own| &own.tags) {
@@ -85,8 +86,8 @@ impl Membership<'_> {
         names
     }
 
-    /// Returns whether the files of other hosts are likely to name `addr`. Hosts that are set up by hand usually share
-    /// their seeds. `serf init` can take any member as a seed.
+    /// Returns whether other hosts are likely to have `addr` as a seed. Manually configured hosts usually all have the
+    /// same seeds, and `serf init` can choose any member as a seed.
     fn may_be_seed(&self, addr: SocketAddr) -> bool {
         let has_peers =
             self.agent.is_some_and(RunningAgent::has_other_members) || !self.former_peers.is_empty();
@@ -94,8 +95,8 @@ impl Membership<'_> {
     }
 }
 
-/// Returns a sentence for each setting that would leave the agent open, let it join again, or keep it from starting
-/// without its keyring.
+/// Returns a message for each setting that would let others connect to the agent after the reset, make the agent join a
+/// cluster again, or keep it from starting without its keyring.
 pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSources) -> Vec<String> {
     const OPEN: &str = "Other hosts could connect to the agent";
     let mut findings = Vec::new();
@@ -120,7 +121,7 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
     ] {
         report(effect, &sources.places(key));
     }
-    // `rpc_users` disappears with the file of `serf init`.
+    // The reset deletes the file of `serf init`, and with it the setting `rpc_users`.
     if config.has_handlers_for_local_users() {
         report(
             "Without 'rpc_users', every user of this host could run scripts",
@@ -130,8 +131,8 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
     findings
 }
 
-/// Returns a sentence unless the report of the former agent shows that the service adds nothing to the files that
-/// matters.
+/// Returns a message if the command-line flags of the service are unknown, or could make the agent reachable after the
+/// reset. `startup` is the report of the agent that ran before the reset.
 pub(super) fn find_opening_flags(startup: Option<Startup>) -> Option<String> {
     let Some(startup) = startup else {
         return Some(
@@ -158,7 +159,7 @@ pub(super) fn has_key_outside_files(config: &AgentConfig, agent: &RunningAgent) 
     agent.info.is_encrypted != Some(false) && !has_keyring && !matches!(config.keys, KeySource::Key(_))
 }
 
-/// Returns whether an agent is like that of a new installation: on a loopback address, without a key and without seeds.
+/// Returns whether an agent runs as after a new installation: on a loopback address, without a key and without seeds.
 pub(super) fn is_closed(agent: &RunningAgent) -> bool {
     agent.own_member().is_some_and(|own| own.gossip_addr().ip().is_loopback())
         && agent.info.is_encrypted == Some(false)

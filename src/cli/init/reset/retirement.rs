@@ -18,22 +18,23 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
-/// Message that the other members have been sent.
+/// Whether the other members were told that this host leaves permanently.
 #[derive(Clone, Copy)]
 pub(super) enum Departure {
     /// The agent had other members, and has sent them the request to forget it.
     Announced,
-    /// The agent was cut off or of an earlier release, or has not replied.
+    /// The members may not have been told, because the agent was cut off, runs an earlier release, or has not replied.
     Unannounced,
     NotRunning,
     /// Nothing has been sent, because the name of this host belongs to the running member at this address.
     NameOfOther(SocketAddr),
 }
 
-/// Maximum number of members that are asked for a namesake. Each one that is down takes seconds.
+/// Maximum number of members that are asked whether another member has this host's name. Each member that is down
+/// delays the command by seconds.
 const MAX_ASKED_PEERS: usize = 2;
 
-/// Returns the address of a running member that has the name of this host, as the original of a cloned host has.
+/// Returns the address of another running member that has the name of this host, for example if this host is its clone.
 pub(super) fn find_namesake(membership: &Membership<'_>) -> Option<SocketAddr> {
     let mut peers = membership.agent.map(RunningAgent::peers).unwrap_or_default();
     for peer in membership.former_peers.iter().chain(&membership.seeds) {
@@ -59,7 +60,8 @@ pub(super) fn retire(
     let config = membership.config;
     let call = |skip_leave| connect(config).and_then(|mut client| client.call(&RetireCall { skip_leave }));
     if let Some(addr) = namesake {
-        // A leave contains only the name, so it would hit the other member. The service manager would cause one too.
+        // Exit without leaving. A leave message contains only the name, so it would remove the other member. Stopping
+        // the agent through the service manager would also cause a leave.
         let _ = call(true);
         return Departure::NameOfOther(addr);
     }
@@ -77,7 +79,8 @@ pub(super) fn retire(
     if is_connected { Departure::Announced } else { Departure::Unannounced }
 }
 
-/// Returns the ids of the runs whose scripts have outlived the agent. The keeper of a script locks the file `ID-PART`.
+/// Returns the ids of the runs whose scripts are still running after the agent has exited. The file `ID-PART` of such a
+/// script is locked by its keeper process.
 pub(super) fn find_running_jobs(config: &AgentConfig) -> Vec<String> {
     let Some(snapshot) = &config.snapshot_path else { return Vec::new() };
     let folder = Path::new(WORKING_FOLDER).join(BesideSnapshot::JOBS.path(snapshot));
@@ -94,7 +97,7 @@ pub(super) fn find_running_jobs(config: &AgentConfig) -> Vec<String> {
 
 /// Stops the service, and waits until no agent is left that could write its files again.
 pub(super) fn stop_service(config: &AgentConfig) -> Result<(), Problem> {
-    // The result proves nothing: stopping can fail because the agent has already exited.
+    // Ignore the result, because stopping also fails if the agent has already exited.
     drop(service::stop());
     let is_running = || holds_snapshot(config) || !connect(config).is_err_and(|why| has_no_listener(&why));
     let start = Instant::now();
