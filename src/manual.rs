@@ -49,7 +49,8 @@ pub(crate) struct Topic {
     pub(crate) name: &'static str,
     /// Aliases of the topic: the names of earlier topics that were merged into it.
     pub(crate) others: &'static [&'static str],
-    /// Returns [`TEXTS`]. If the methods used the static directly, `serf-ctl` would contain the texts.
+    /// Function that returns [`TEXTS`]. If the methods used the static directly, the texts would be linked into
+    /// `serf-ctl`.
     texts: fn() -> &'static str,
 }
 

@@ -1,7 +1,7 @@
-//! Who can reach an agent, and make it run its event handlers.
+//! Determines who can reach an agent and make it run its event handlers.
 //!
-//! `scripts/packaging/configure` follows the same rules with a parser of its own, because it may install for another
-//! processor. The table `tests/packages/exposure` tests both.
+//! `scripts/packaging/configure` implements the same rules with a parser of its own, because it cannot run this program
+//! when it installs for another architecture. The table `tests/packages/exposure` tests both.
 
 use super::addresses::RpcAddress;
 use super::agent::AgentConfig;
@@ -9,8 +9,8 @@ use super::encryption::KeySource;
 use crate::model::Protection;
 
 impl AgentConfig {
-    /// Returns whether only hosts of the cluster can send events. The loopback address is no substitute for a key: any
-    /// local user can join there with an agent of their own.
+    /// Returns whether only hosts of the cluster can send events. Binding to a loopback address does not replace a key,
+    /// because any local user can start an agent that joins there.
     pub(crate) fn protection(&self) -> Protection {
         if self.requires_key() && !self.is_rpc_open() {
             Protection::Protected
@@ -19,7 +19,8 @@ impl AgentConfig {
         }
     }
 
-    /// Returns the settings besides `bind` with whose addresses the agent accepts connections from other hosts.
+    /// Returns the names of the settings, other than `bind`, that make the agent listen on an address that is not a
+    /// loopback address.
     pub(crate) fn public_listeners(&self) -> impl Iterator<Item = &'static str> {
         self.listeners().into_iter().filter(|(_, addr)| !addr.ip().is_loopback()).map(|(key, _)| key)
     }

@@ -94,7 +94,8 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
         _ => Ok(optional_script(key)?.unwrap_or_default().into()),
     };
     let second = Duration::from_secs(1);
-    // Removing an address takes no time, so the default only has to let the address outlast a pause.
+    // Without a `stop` script, stepping down only removes the address, which takes no time. The defaults then only have
+    // to let the leader keep the address through a short pause.
     let needs_no_time = address.is_some() && script("stop")?.is_empty();
     let default_stop_time = if needs_no_time { Duration::ZERO } else { second };
     let stop_time = values.duration_or_default("stop_time", default_stop_time, Duration::ZERO)?;

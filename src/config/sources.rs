@@ -6,8 +6,9 @@ use crate::model::{FNV_START, fnv1a};
 use std::fmt;
 use std::path::PathBuf;
 
-/// Checksum of the settings in the configuration files, by which `serf init` recognises an agent that needs no restart.
-/// It omits the flags, because only the service manager has them. It covers secrets, and is no cryptographic hash.
+/// Checksum of the settings in the configuration files. `serf init` uses it to detect that the running agent needs no
+/// restart. It omits the command-line flags, which only the service manager has. The checksum covers secret settings,
+/// and is not a cryptographic hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SettingsChecksum(pub(crate) u64);
 
@@ -15,7 +16,7 @@ impl SettingsChecksum {
     /// Computes the checksum. Call this before the flags are added to `raw`.
     pub(super) fn of_files(raw: &RawConfig) -> SettingsChecksum {
         let mut hash = FNV_START;
-        // With the lengths, no two lists of texts result in the same bytes.
+        // Hash the length before each text, so that different lists of texts never produce the same input.
         let mut add = |text: &[u8]| hash = fnv1a(fnv1a(hash, &(text.len() as u64).to_le_bytes()), text);
         for (key, values) in &raw.settings {
             add(key.as_bytes());
@@ -49,8 +50,8 @@ impl ConfigSources {
         &self.raw.files
     }
 
-    /// Returns the file, the line and the key of each value that a file gives to a setting, as texts for people. Unless
-    /// the setting is a list, only the last value has an effect.
+    /// Returns a readable description (file, line and key) of each place in the configuration files that sets `key`.
+    /// Unless the setting is a list, only the last place has an effect.
     pub(crate) fn places(&self, key: &str) -> Vec<&str> {
         let mut places = Vec::new();
         for value in self.raw.all_values(key) {

@@ -102,7 +102,8 @@ impl TextFile {
         let room = usize::try_from(metadata.len()).unwrap_or(max_size).min(max_size);
         let mut text =
             Zeroizing::new(Vec::with_capacity(1 + if metadata.is_file() { room } else { max_size }));
-        // Settings are the administrator's own files. The other kinds can be in the folder of the agent's user.
+        // Configuration files belong to the administrator. Other files can be in a folder of the agent's user, so they
+        // are opened without following that user's links.
         let file =
             if kind == FileKind::Settings { File::open(path) } else { links::open(path, OFlags::RDONLY) };
         // The file may grow in the meantime, so the size is checked again after reading.

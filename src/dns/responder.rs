@@ -215,14 +215,14 @@ impl Responder {
     }
 }
 
-/// Members of a selection whose records belong into the reply.
+/// Which members of a selection get records in the DNS reply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wanted<'a> {
     /// All members that the name selects.
     Selected,
-    /// The name is that of an election with this leader.
+    /// The queried name is an election, and this member is its leader.
     Leader(&'a NodeName),
-    /// The name is that of an election without a leader.
+    /// The queried name is an election that has no leader.
     Nobody,
 }
 

@@ -90,7 +90,8 @@ impl Ceilings {
         self.start.saturating_add(now.since_start())
     }
 
-    /// Returns the wall-clock time. A clock that was before [`CEILING_EPOCH`] at the start counts from that date.
+    /// Returns the Unix time. If the system clock was earlier than [`CEILING_EPOCH`] when the agent started, the time
+    /// counts from that date instead.
     pub fn unix_time(self, now: Moment) -> Duration {
         CEILING_EPOCH.saturating_add(self.time_since_epoch(now))
     }

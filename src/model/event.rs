@@ -106,15 +106,15 @@ pub struct UserEvent {
     pub payload: Vec<u8>,
     /// Whether the event may be coalesced with others of the same name.
     pub coalesce: bool,
-    /// Date of the event. It is missing if an agent without stamps has sent or relayed the event. Such agents have to
-    /// read the other fields, so the stamp is encoded separately.
+    /// Cluster and cluster time at which the event was sent. `None` if an agent that does not support stamps has sent
+    /// or relayed the event. The stamp is encoded separately, so that such agents can still read the other fields.
     #[serde(skip)]
     pub stamp: Option<Stamp>,
 }
 
 impl UserEvent {
-    /// Returns whether both are copies of one event. Members that are cut off from each other can send events that
-    /// differ only in their stamps. A copy without a stamp can belong to any of these events.
+    /// Returns whether `self` and `other` are copies of the same event. Partitioned members can send different events
+    /// that differ only in their stamps. A copy without a stamp matches any of these events.
     pub fn is_same_event(&self, other: &UserEvent) -> bool {
         self.is_same_but_for_stamp(other)
             && self.stamp.zip(other.stamp).is_none_or(|(mine, theirs)| mine == theirs)
@@ -143,7 +143,8 @@ pub struct StampTag(NonZeroU32);
 
 impl StampTag {
     pub fn new(stamp: Stamp) -> StampTag {
-        // The id is random and the time counts microseconds, so their low bits need no hashing.
+        // The cluster id is random and the time is in microseconds, so their low bits are well distributed without
+        // hashing.
         let low_bits = (stamp.cluster.number() ^ stamp.time.as_micros()) as u32;
         StampTag(NonZeroU32::new(low_bits).unwrap_or(NonZeroU32::MAX))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Maximum number of ids in [`RunSelection::Listed`], so that the request fits into a datagram.
 pub const MAX_LISTED_RUNS: usize = 64;
 
-/// Facts that identify a run for a reader.
+/// Description of a run, by which a user of `serf jobs` recognizes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunLabel {
     pub id: JobId,
@@ -23,7 +23,7 @@ pub struct RunLabel {
     pub user: Option<Text>,
 }
 
-/// Part of a member in one run. A member that is both the caller and a target has two entries.
+/// Record of what a member did in one run. A member that is both the caller and a target has two entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
     pub label: RunLabel,
@@ -47,14 +47,15 @@ impl RunPart {
     }
 }
 
-/// Kind of a [`RunPart`]. The caller is sorted first, because its label describes the run best.
+/// Kind of a [`RunPart`]. `Caller` sorts first, because the caller's label is the best description of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunRole {
     Caller,
     Target,
 }
 
-/// Entries of a history with the same role and the same targets, reduced to what decides whether a list shows them.
+/// Summary of the history entries that have the same role and the same targets. It contains only what `serf jobs` needs
+/// to choose the runs to list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutlineGroup {
     pub role: RunRole,
@@ -79,7 +80,7 @@ pub struct TargetPart {
     pub outcome: JobOutcome,
     pub reboot: bool,
     pub has_check: bool,
-    /// Boot of the host in which the job has arrived.
+    /// Boot id of the host at the time when the job arrived.
     pub boot: Option<u64>,
 }
 
@@ -93,8 +94,8 @@ pub enum TargetStep {
     Done,
 }
 
-/// Results that the caller of a run has reported to its client. Only the caller has those of the targets that were down
-/// or skipped.
+/// Results that the caller of a run has reported to its client. For targets that were down or skipped, no other member
+/// has a result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallerPart {
     pub results: Vec<ResultGroup>,
@@ -163,6 +164,7 @@ pub enum RunSelection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     Operator,
-    /// The client may only read. It gets no payloads and no output, and no messages, because these can quote a check.
+    /// The client has read-only access. It receives no payloads and no output. It also receives no messages, because a
+    /// message can quote the output of a check.
     Reader,
 }

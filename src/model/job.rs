@@ -37,8 +37,8 @@ pub struct JobOptions {
 }
 
 impl JobOptions {
-    /// Returns whether the job takes its host out of service. Only stored state can bring such a host back correctly
-    /// after a restart.
+    /// Returns whether the job has to be stored because it takes its host out of service. After a restart, the agent
+    /// needs the stored state to return the host to service correctly.
     pub fn needs_storage(&self) -> bool {
         self.reboot || self.drained_check().is_some()
     }
@@ -103,9 +103,9 @@ pub struct CheckFacts {
 /// Time at which a job stops waiting for a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckDeadline {
-    /// The user has chosen the timeout.
+    /// The user has set the timeout, so the deadline is not extended.
     Fixed(Moment),
-    /// The time for the check's setting `successes` is added to this time.
+    /// The default timeout applies. The target extends it by the time that the check needs to pass `successes` times.
     Default(Moment),
 }
 
@@ -113,7 +113,8 @@ pub enum CheckDeadline {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobEvent {
     Run(Box<Job>),
-    /// Asks to wait until new executions of a health check have passed, as many as its setting `successes` says.
+    /// Asks to wait until a health check has passed as often as its setting `successes` requires. Only new executions
+    /// count.
     AwaitCheck {
         id: JobId,
         check: Text,
@@ -135,7 +136,7 @@ pub enum JobUpdate {
     ShutdownScheduled(bool),
     /// State of all health checks, by name.
     Checks(BTreeMap<Text, CheckFacts>),
-    /// All elections in the configuration of this member.
+    /// State of this member in each of its configured elections.
     Seats(Vec<Seat>),
     /// The agent is stopping, so its checks and elections end.
     Stopping,
@@ -216,7 +217,7 @@ impl JobOutcome {
         self.result == JobResult::Lost || self.result == JobResult::Failed && is_signalled
     }
 
-    /// Returns whether this outcome of a script says more against the success of its job than `other` does.
+    /// Returns whether this outcome has a worse `Severity` than `other`.
     pub fn is_worse_than(&self, other: &JobOutcome) -> bool {
         self.severity() > other.severity()
     }
@@ -258,9 +259,9 @@ impl fmt::Display for JobOutcome {
 /// Facts that show whether the target of `serf run -reboot` has restarted since its script began.
 #[derive(Clone, Copy, Debug)]
 pub struct RebootEvidence {
-    /// Boot of the host in which the script has started, if it is known.
+    /// Boot id of the host at the time when the script started, if it is known.
     pub script_boot: Option<u64>,
-    /// Latest known boot of the host.
+    /// Latest known boot id of the host.
     pub latest_boot: Option<u64>,
     /// Whether the agent has restarted, and no reboot is expected to follow. Only the caller watches the target long
     /// enough to decide this.
@@ -268,7 +269,7 @@ pub struct RebootEvidence {
 }
 
 impl RebootEvidence {
-    /// Returns the evidence on the target itself, whose job has started in `script_boot`.
+    /// Returns the evidence that the target itself has. `script_boot` is the boot id at the start of the script.
     pub fn on_target(script_boot: Option<u64>, host: HostFacts) -> RebootEvidence {
         RebootEvidence { script_boot, latest_boot: host.boot, is_restart_final: false }
     }
@@ -291,8 +292,8 @@ pub enum RebootVerdict {
 
 /// Decides whether a job of `serf run -reboot` has succeeded, given the outcome of its script.
 ///
-/// The caller continues its rollout after this verdict, and the target ends its drain. If their rules differed, a host
-/// could return to service although the caller reports a failure, or stay drained after a success.
+/// The caller uses this function to continue its rollout, and the target uses it to end its drain. With different
+/// rules, a host could return to service although the caller reports a failure, or stay drained after a success.
 pub fn judge_reboot(script: &JobOutcome, evidence: RebootEvidence) -> RebootVerdict {
     match script.severity() {
         Severity::Success if evidence.has_booted() || evidence.is_restart_final => RebootVerdict::Succeeded,

@@ -80,9 +80,11 @@ impl Versions {
     pub const QUERY_AGES: u8 = Versions::NATIVE_BASE + 5;
     /// Minimum `protocol_max` of members that compare the settings of their elections (`election/agreement.rs`).
     pub const ELECTION_SETTINGS: u8 = Versions::NATIVE_BASE + 6;
-    /// Minimum `protocol_max` of members that date user events (`messaging/events/event_rule.rs`).
+    /// Minimum `protocol_max` of members that add a cluster timestamp to user events
+    /// (`messaging/events/event_rule.rs`).
     pub const STAMPS: u8 = Versions::NATIVE_BASE + 7;
-    /// Minimum `protocol_max` of members that know whether their list is complete (`membership/restoration.rs`).
+    /// Minimum `protocol_max` of members that track whether their member list is complete
+    /// (`membership/restoration.rs`).
     pub const COMPLETE_LISTS: u8 = Versions::NATIVE_BASE + 8;
     /// `protocol_max` encodes both a member's features and its failure detection time: this step is added once for each
     /// detection level (see [`Versions::DETECTION_TIMES`]). All members that announce a detection time support the
@@ -189,8 +191,8 @@ impl Versions {
         self.supports_native_dialect() && self.has_feature(Versions::ELECTION_SETTINGS)
     }
 
-    /// Returns whether the member reports what it sees in the network of a floating address. That was added in the same
-    /// protocol version as stamps.
+    /// Returns whether the member reports the results of its ARP requests for floating addresses. This feature was
+    /// added in the same protocol version as stamps.
     pub fn supports_sightings(&self) -> bool {
         self.supports_native_dialect() && self.has_feature(Versions::STAMPS)
     }

@@ -1,4 +1,4 @@
-//! The type of all errors that are only reported.
+//! Error type for errors that are only reported, and never matched on.
 
 use std::fmt::{self, Display};
 
@@ -67,9 +67,9 @@ macro_rules! problem {
 }
 pub(crate) use problem;
 
-/// Adds what has failed to the cause of an error.
+/// Extension trait that prefixes an error with a description of the failed operation.
 pub trait Context<T> {
-    /// Turns the error into the problem `WHAT: CAUSE`.
+    /// Converts the error to a [`Problem`] with the text `WHAT: CAUSE`.
     fn context(self, what: impl Display) -> Result<T, Problem>;
 }
 

@@ -28,11 +28,11 @@ impl CheckState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultTag {
     Check(CheckState),
-    /// `serf run -drain` keeps the host out of the service of this check.
+    /// `serf run -drain` has taken the host out of service for this check.
     Drained,
     /// An operator has taken the host out of this check or election. The value does not tell which of the two it is.
     Maintenance,
-    /// Role in an election. The conversion from [`Role::Maintenance`] gives [`ResultTag::Maintenance`] instead.
+    /// Role in an election. It is never [`Role::Maintenance`], which is converted to [`ResultTag::Maintenance`].
     Role(Role),
 }
 
@@ -75,8 +75,8 @@ impl ResultTag {
         }
     }
 
-    /// Returns the value that is announced if the tags would otherwise exceed their size limit. It fits into the room of
-    /// [`ResultTag::LONGEST_OF_CHECK`], so that maintenance is always possible.
+    /// Returns the shorter value that is announced if the tags would otherwise exceed their size limit. It is no longer
+    /// than [`ResultTag::LONGEST_OF_CHECK`], so that a host can always be put into maintenance.
     pub const fn as_short_str(self) -> &'static str {
         match self {
             ResultTag::Maintenance => "excluded",
@@ -100,7 +100,7 @@ impl From<Role> for ResultTag {
     }
 }
 
-/// What publishes a tag, judged by its values.
+/// Source of a tag, as inferred from its values in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TagKind {
     Check,
@@ -110,10 +110,10 @@ pub enum TagKind {
 }
 
 impl TagKind {
-    /// Judges a tag by its values on all members that have not left.
+    /// Infers the source of a tag from its values on all members that have not left.
     ///
-    /// Users can set the same words themselves. For example, `state=active` on all hosts is no election, because an
-    /// election has only one leader, and `tier=critical` beside `tier=low` is no check.
+    /// Users can set the same values themselves. For example, `state=active` on all hosts is not an election, because
+    /// an election has only one leader, and `tier=critical` is not a check if another host has `tier=low`.
     pub fn classify<'a>(values: impl IntoIterator<Item = &'a Text>) -> TagKind {
         let mut tally = TagTally::default();
         values.into_iter().for_each(|value| tally.add(value));
@@ -121,17 +121,17 @@ impl TagKind {
     }
 }
 
-/// Numbers of the values of one tag. It gives the result of [`TagKind::classify`] without storing the values.
+/// Counters for the values of one tag. They give the result of [`TagKind::classify`] without storing the values.
 #[derive(Debug, Default)]
 pub struct TagTally {
     total: usize,
     passing: usize,
-    /// Values that a check can publish.
+    /// Number of values that a check can publish.
     of_checks: usize,
-    /// Values that an election can publish.
+    /// Number of values that an election can publish.
     of_elections: usize,
     leaders: usize,
-    /// Values that only an election can publish, other than that of the leader.
+    /// Number of values that only an election can publish, not counting the leader's value.
     other_roles: usize,
 }
 

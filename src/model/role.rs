@@ -50,7 +50,7 @@ impl Role {
     }
 }
 
-/// Place of a member in one election, as far as it matters for a rollout.
+/// State of a member in one election, as it is reported to a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seat {
     pub election: Text,

@@ -105,12 +105,12 @@ impl Stamp {
 /// Reliability of a member's reading of a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accuracy {
-    /// The clock has been handed on from process to process since it started, and shows its true age.
+    /// The clock has run without interruption on some member since it was started, so its time is exact.
     Running,
     /// The member has restarted, so the time is only a lower bound. The time of the join is exact.
     Resumed,
-    /// The member has received the clock from a member that had only a lower bound. The time of the join is too early by up
-    /// to as much as the clock is behind.
+    /// The member has received the clock from a member whose time was only a lower bound. The recorded join time can be
+    /// too early by as much as the clock is behind.
     Borrowed,
 }
 
@@ -126,8 +126,9 @@ pub struct ClockReading {
     pub time: ClusterTime,
     /// Time at which the member joined the cluster.
     pub joined: ClusterTime,
-    /// Time at which the member's part of the cluster got the clock: zero for its own, and the time of the merge for
-    /// that of another part. New members inherit it, so they can pass it on to a member that was off when the merge happened.
+    /// Time at which the member's part of the cluster adopted this clock: zero if the clock started there, otherwise
+    /// the time at which the two clusters merged. New members inherit the value, so that they can pass it on to a
+    /// member that was down during the merge.
     pub linked: ClusterTime,
     pub accuracy: Accuracy,
 }
@@ -160,20 +161,22 @@ impl ClockReading {
     }
 }
 
-/// Maximum number of clocks of a cluster. A cluster gets further ones by merges, and from each restarted member that
-/// sends an event before it reaches another one. The number equals that of the events that a member stores for good.
+/// Maximum number of clocks of a cluster. A cluster gains clocks when it merges with another cluster, and when a
+/// restarted member sends an event before it has reached another member. The limit equals the number of events that a
+/// member keeps regardless of their age.
 pub const MAX_CLUSTER_CLOCKS: usize = 512;
-/// Maximum number of main clocks, which identify a cluster. The snapshot and every sync have these. A sync has the
-/// other clocks only while they date a stored event.
+/// Maximum number of main clocks, which identify a cluster. The snapshot and every sync contain the main clocks. A sync
+/// contains any other clock only while the stamp of a stored event refers to it.
 pub const MAX_MAIN_CLOCKS: usize = 8;
 
-/// Strength of a member's tie to its cluster. If members of two clusters meet, the one with the weaker tie changes
-/// sides.
+/// How firmly a member belongs to its cluster, from the weakest to the strongest. If members of two different clusters
+/// meet, the member with the lower value changes to the other cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
-    /// The member has never met another one.
+    /// The member has never synced with another member.
     Alone,
-    /// The member belongs to a cluster, but has met only agents that have no stamps, or has been such an agent.
+    /// The member belongs to a cluster, but shares no clock with it. It has met only agents that do not support stamps,
+    /// or has itself run such a release.
     Undated,
     /// The member has the clocks from its snapshot. It may have been moved to another cluster since.
     Resumed,

@@ -12,7 +12,7 @@ pub struct HandlerKey(pub u64);
 pub struct WaitingEvent {
     pub event: UserEvent,
     pub handlers: Vec<HandlerKey>,
-    /// Protection of the agent when the event arrived.
+    /// Whether the agent was protected when the event arrived. Only then may the handlers use `serf as-root`.
     pub protection: Protection,
 }
 

@@ -254,7 +254,8 @@ type ReadField<'f> = dyn FnMut(&str, &mut Reader) -> Result<bool, DecodeError> +
 pub(super) fn read_record(r: &mut Reader, listed: &[&str], field: &mut ReadField) -> Result<(), DecodeError> {
     if r.is_next_a_list() {
         let len = r.read_list_len()?;
-        // Without an order of the fields, the request would be carried out without its options.
+        // Refuse a list if this record defines no field order. Otherwise the request would run with all of its options
+        // ignored.
         if listed.is_empty() && len > 0 {
             return Err(DecodeError::UnexpectedType("map"));
         }

@@ -123,9 +123,9 @@ commands! {
     "rotate-key" RotateKey(RotateKeyCall) -> RotateKeyReply, Long;
     /// Runs a handler on members and streams the results.
     "run" Run(RunCall) -> RunReply, Usual;
-    /// The same as `run`. Agents that would ignore `Drain`, `DryRun` or `Expect` refuse this name.
+    /// The same as `run`. Older agents, which would ignore `Drain`, `DryRun` or `Expect`, refuse this command name.
     "rollout" Rollout(RolloutCall) -> RunReply, Usual;
-    /// The same as `run`. Agents that would ignore `Pause` refuse this name.
+    /// The same as `run`. Older agents, which would ignore `Pause`, refuse this command name.
     "rollout-with-pause" PausingRollout(PausingRolloutCall) -> RunReply, Usual;
     /// Asks members for their records of runs, and streams the responses like those to a query.
     "jobs" Jobs(JobsCall) -> JobsReply, Usual;

@@ -24,8 +24,8 @@ pub(crate) fn allow_addresses() -> Result<String, Problem> {
         ));
     }
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
-    // The line for the bounding set extends a limited set, but would limit an unlimited one. That can be
-    // recognised by a capability that nobody would grant on purpose.
+    // `CapabilityBoundingSet=` extends a restricted set, but would restrict an unrestricted one. An unrestricted set is
+    // recognized by `cap_mac_override`, which nobody would grant on purpose.
     let is_unlimited = service::systemctl(&["show", "--property=CapabilityBoundingSet", "serf.service"])
         .context("Error")?
         .split([' ', '='])

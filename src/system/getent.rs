@@ -8,7 +8,8 @@ use std::io::Read;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
-/// Whether `getent` can know more than this program. With glibc, it would repeat the lookup that has just failed.
+/// Whether `getent` can resolve more names than this program. With glibc, it would only repeat the lookup that has just
+/// failed.
 const IS_USEFUL: bool = cfg!(all(target_env = "musl", feature = "programs"));
 /// Maximum size of the output that is read, in bytes. This is enough for about 40 IPv4 addresses.
 const MAX_OUTPUT_BYTES: u64 = 4096;

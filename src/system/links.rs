@@ -1,9 +1,9 @@
-//! Keeps root from following links that another user may have made. The agent's user owns the state folder, and can put
-//! a link to any file or a named pipe in the place of each file and folder in it.
+//! Keeps root from following symbolic links that another user may have created. The agent's user owns the state folder,
+//! and can replace each file and folder in it with a named pipe or with a link to any file.
 //!
-//! A path is *foreign* from its first part on that does not belong to root. There, root follows no link, not even its
-//! own, because the owner of a folder can rename the links in it. For other paths and other users, the functions of
-//! this module do the same as those of the standard library.
+//! A path is *foreign* from the first component that root does not own. In the foreign part, root follows no link, not
+//! even a link that root owns, because the owner of a folder can rename the links in it. For other paths and other
+//! users, the functions of this module behave like those of the standard library.
 
 use super::accounts::may_be_unmapped;
 use super::privileges::is_root;
@@ -19,14 +19,14 @@ use std::path::{Path, PathBuf};
 /// Maximum number of symbolic links to follow, as in the Linux kernel. A longer chain is treated as a loop.
 pub(crate) const MAX_LINKS: usize = 40;
 
-/// Access with which the folders of a path are opened. On Linux, it needs no permission to list them.
+/// Flag with which the folders of a path are opened. On Linux, `O_PATH` does not require permission to list a folder.
 #[cfg(target_os = "linux")]
 const FOLDER_ACCESS: OFlags = OFlags::PATH;
 #[cfg(not(target_os = "linux"))]
 const FOLDER_ACCESS: OFlags = OFlags::RDONLY;
 
-/// Goes through an absolute path from `/` downwards, and returns it without links. `inspect` receives the path up to
-/// each part, and returns the target if the part is a link that has to be followed.
+/// Resolves an absolute path component by component, and returns it without symbolic links. `inspect` receives the path
+/// up to each component, and returns the link target if that component is a link to follow.
 pub(crate) fn walk<E>(
     start: &Path,
     mut inspect: impl FnMut(&Path) -> Result<Option<PathBuf>, E>,
@@ -37,7 +37,7 @@ pub(crate) fn walk<E>(
         if part == ".." {
             passed.pop();
         } else if part != "." {
-            // The part `/` of an absolute link replaces the whole path.
+            // If a link target is absolute, its first component `/` makes `join` discard the path so far.
             let path = passed.join(part);
             match inspect(&path)? {
                 Some(target) => remaining.extend(target.iter().rev().map(OsString::from)),
@@ -48,7 +48,8 @@ pub(crate) fn walk<E>(
     Ok(passed)
 }
 
-/// Returns the path without links if this process is root and the path is foreign. Fails at a link in the foreign part.
+/// Returns the path with its links resolved, if this process is root and another user owns a component of the path.
+/// Otherwise returns `None`. Fails if that component or a later one is a symbolic link.
 fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
     if !is_root() {
         return Ok(None);
@@ -57,8 +58,9 @@ fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut links = 0;
     let resolved = walk(&std::path::absolute(Path::new(".").join(path))?, |part| {
         let Ok(found) = fs::symlink_metadata(part) else { return Ok(None) };
-        // Only root can create a device, although a terminal belongs to its user. In a user namespace, the folders of
-        // the host's root have an unmapped owner.
+        // Two kinds of files are trusted although root does not own them: character devices, which only root can create
+        // (a terminal belongs to its user), and files with an unmapped owner, which is how the host's root appears in a
+        // user namespace.
         is_foreign |=
             found.uid() != 0 && !found.file_type().is_char_device() && !may_be_unmapped(found.uid());
         if is_foreign && found.is_symlink() {
@@ -81,8 +83,8 @@ pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolve_foreign(path)?.unwrap_or_else(|| follow(path)))
 }
 
-/// Follows all links of a path that the user has named in a command, unless it is in the state folder of the service.
-/// Other folders often have links of their owners, such as `current` for the latest deployment.
+/// Follows all links in a path that the user has passed to a command. Such paths often contain legitimate links, such
+/// as `current` for the latest deployment. Paths in the state folder of the service get the stricter [`resolve`].
 pub(crate) fn resolve_named(path: &Path) -> io::Result<PathBuf> {
     if std::path::absolute(path)?.starts_with(WORKING_FOLDER) {
         return resolve(path);
@@ -102,19 +104,21 @@ fn follow(path: &Path) -> PathBuf {
     path
 }
 
-/// Calls `action` with a path to the same file, in which no other user can replace a folder with a link. The action
-/// itself must not follow a link in the last part.
+/// Calls `action` with an equivalent path in which no other user can replace a folder with a symbolic link. `action`
+/// itself must not follow a link in the last component.
 pub(crate) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let Some(parent) = resolve_foreign(path.parent().unwrap_or(path))? else { return action(path) };
     let flags = FOLDER_ACCESS | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let top = rustix::fs::open("/", flags, Mode::empty())?;
     let folder = parent.iter().try_fold(top, |folder, part| openat(folder, part, flags, Mode::empty()))?;
-    // This path leads to the open folder, whatever has been renamed since. Without `/proc`, only the check remains.
+    // This path refers to the open folder even if the folder has been renamed since. Without `/proc`, fall back to the
+    // path that was just checked.
     let pinned = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
     action(&if pinned.exists() { pinned } else { parent }.join(path.iter().next_back().unwrap_or_default()))
 }
 
-/// Opens a file. A new file is readable only by its owner. A foreign path has to name a regular file.
+/// Opens a file. A new file is readable only by its owner. If this process is root and another user owns a component of
+/// the path, the file has to be a regular file.
 pub(crate) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let open = |path: &Path, more| {
         Ok(File::from(rustix::fs::open(path, flags | more | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?))

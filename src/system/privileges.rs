@@ -1,5 +1,5 @@
-//! The privileges of this process, for messages that name why the system has refused something. In a container, being
-//! root does not imply the capabilities of root, or a writable file system.
+//! Reads the privileges of a process, so that error messages can explain why an operation was denied. In a container,
+//! root may lack some capabilities, and the file system may be read-only.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -26,7 +26,7 @@ pub(crate) struct ProcessRights {
 }
 
 impl ProcessRights {
-    /// `process` is the name of a folder in `/proc`.
+    /// Reads the user and the capabilities of a process. `process` is a process id or `self`, as in `/proc`.
     pub(crate) fn read(process: &str) -> Option<ProcessRights> {
         let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
@@ -45,8 +45,8 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Returns a sentence that names those of the capabilities that this process lacks although it runs as root. Returns
-/// `None` for other users, and if none is known to be missing.
+/// Returns a sentence that lists the `needed` capabilities that this process lacks although it runs as root. Returns
+/// `None` for other users, and if no capability is known to be missing.
 pub(crate) fn describe_what_root_lacks(needed: &[Capability]) -> Option<String> {
     let rights = ProcessRights::read("self").filter(|_| is_root())?;
     let missing = needed.iter().filter(|capability| !rights.has(capability));

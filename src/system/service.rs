@@ -63,7 +63,8 @@ impl BootSwitch {
             let disable = "! ls /etc/runlevels/*/serf > /dev/null 2>&1 || rc-update --all delete serf";
             BootSwitch { disable, enable: "rc-update add serf" }
         } else {
-            // An upgrade of the package restores removed links, but not disabled ones. Without links, `disable` fails.
+            // Prefer `disable`, because a package upgrade restores removed links but not disabled ones. `disable` fails
+            // if there are no links.
             BootSwitch {
                 disable: "update-rc.d serf disable 2> /dev/null || update-rc.d -f serf remove",
                 enable: "update-rc.d serf defaults && update-rc.d serf enable",
@@ -96,12 +97,12 @@ pub(crate) fn state_folder() -> &'static Path {
     Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { WORKING_FOLDER })
 }
 
-/// Restarts the service, or starts it if it is stopped. Returns `None` if there is none.
+/// Restarts the service, or starts it if it is stopped. Returns `None` if no service is installed.
 pub(crate) fn restart() -> Option<io::Result<()>> {
     control("restart", |manager| manager.restart)
 }
 
-/// Stops the service. Returns `None` if there is none.
+/// Stops the service. Returns `None` if no service is installed.
 pub(crate) fn stop() -> Option<io::Result<()>> {
     control("stop", |manager| manager.stop)
 }
@@ -123,7 +124,7 @@ fn find_other_manager() -> Option<&'static OtherManager> {
 }
 
 fn run_shell_command(command: &str) -> io::Result<()> {
-    // An init script may pass its output on to the agent, so nothing must wait for the end of that output.
+    // Do not capture the output. The agent may inherit it from an init script, so the pipe might never be closed.
     let status = Command::new(SHELL).args(["-c", command]).stdin(Stdio::null()).status()?;
     status.success().then_some(()).ok_or_else(|| io::Error::other(format!("'{command}' has failed")))
 }

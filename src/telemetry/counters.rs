@@ -15,7 +15,8 @@ pub(crate) fn parse_stats_key(key: &str) -> Option<&str> {
     key.strip_suffix(STATS_KEY_SUFFIX)
 }
 
-/// Declares the counters. The rows are those of `metrics!`, and may have the mark `is loss` before the description.
+/// Declares the counters. Each row has the syntax of `metrics!`. A row with `is loss` before the description is also
+/// listed in `LOSSES`.
 macro_rules! counters {
     (@name_of loss $name:literal) => { $name };
     ($($constant:ident = $name:literal $(as $serf:literal)? $(is $mark:ident)?, $help:literal;)+) => {

@@ -15,7 +15,7 @@ use std::str::FromStr;
 /// Path of the syslog socket on Linux.
 pub(super) const SYSLOG_SOCKET: &str = "/dev/log";
 
-/// Checks that a syslog daemon listens, without which an agent with `enable_syslog` does not start.
+/// Checks that a syslog daemon is listening. An agent with `enable_syslog` does not start without one.
 #[cfg(feature = "programs")]
 pub(crate) fn check_syslog() -> io::Result<()> {
     Socket::open(SYSLOG_SOCKET.as_ref()).map(drop)

@@ -52,16 +52,17 @@ pub enum BallotKind {
         /// Whether the receiver has to respond with its own settings.
         wants_response: bool,
     },
-    /// Requests what a candidate sees in the network of the floating addresses.
+    /// Asks a candidate for the results of its ARP requests for the floating addresses.
     Inquiry {
         /// Time at which the inquiry was sent, on the sender's clock, in nanoseconds. The response repeats it.
         sent: u64,
         /// Checksum of the floating addresses. A member with other addresses does not respond.
         address_digest: u32,
-        /// `None` unless the sender holds the addresses.
+        /// Hardware addresses of the leader, and any other host that it has seen reply. `None` unless the sender holds
+        /// the addresses.
         note: Option<LeaderNote>,
     },
-    /// Responds to an inquiry, for one interface of the sender.
+    /// Response to an `Inquiry`, with the ARP results for one interface of the sender.
     Sighting { sent: u64, sighting: Box<Sighting<u32>> },
 }
 

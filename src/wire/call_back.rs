@@ -1,4 +1,5 @@
-//! Messages of the call back, with which a host checks its name, its keys and the network before it becomes a member.
+//! Messages of the *call back*: before a host becomes a member, it asks a member to ping it, in order to check its
+//! name, its keys and the network.
 //!
 //! The request is a TCP ping for the name [`CALL_BACK`], whose source is the future member. The reply is an ack whose
 //! payload is a [`CallBackReply`] in the native encoding. Release 1.2.0 sends the same request with another sequence
@@ -16,7 +17,8 @@ use crate::model::NodeName;
 
 /// Name that a ping has to be addressed to in order to request a call back.
 pub const CALL_BACK: &str = "_serf_call_back";
-/// Sequence number of a request. It differs from that of release 1.2.0, which tells the member to reply with a type.
+/// Sequence number of a call-back request. Release 1.2.0 uses another number, so the member can tell that this sender
+/// expects a [`CallBackReply`] rather than text.
 const REQUEST_SEQ_NO: u32 = 2;
 
 /// Returns the request of the future member `source`.
@@ -38,7 +40,8 @@ pub fn write_reply(request: &Ping, reply: &CallBackReply) -> StreamMessage {
 /// Decodes the response of an agent of any release.
 pub fn read_response(message: StreamMessage) -> CallBackResponse {
     match message {
-        // The text form begins with a digit, which is not the number of any variant.
+        // Try the native encoding first. A text reply cannot be mistaken for it, because text begins with an ASCII
+        // digit, which is not a valid variant number.
         StreamMessage::Ack(ack) => native::read_body("call back", &ack.payload)
             .ok()
             .or_else(|| text_form::read_acceptance(&ack.payload))

@@ -14,7 +14,7 @@ use crate::model::{Incarnation, LamportTime, Meta, NodeName, Versions};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// Size at which a page ends, in bytes.
+/// Size at which a [`DeparturePage`] is full, in bytes.
 pub const PAGE_BYTES: usize = 64 * 1024;
 /// Maximum size of an encoded page, in bytes. It leaves room for the departure that exceeds [`PAGE_BYTES`].
 pub(super) const MAX_PAGE_FRAME: usize = PAGE_BYTES + 4096;
@@ -37,7 +37,7 @@ pub enum Fate {
     Left(LastKnown),
     /// An operator has removed the member with `force-leave -prune`.
     Pruned,
-    /// The timeout for failed or left members has expired. Only the snapshot has this fate.
+    /// The timeout for failed or left members has expired. This variant is stored in the snapshot, but never sent.
     #[serde(skip)]
     Reaped,
 }
@@ -68,7 +68,7 @@ impl Departure {
     }
 }
 
-/// Departure with the time that has passed since. Unlike a date, an age does not depend on the sender's wall clock.
+/// Departure and its age in milliseconds. Unlike a date, an age does not depend on the sender's wall clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgedDeparture {
     pub departure: Departure,
@@ -79,9 +79,10 @@ pub struct AgedDeparture {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DepartureRequest {
     pub node: NodeName,
-    /// Name after which the compared departures begin. `None` for the first page.
+    /// Name after which the page begins: only departures whose names sort later are compared. `None` for the first
+    /// page.
     pub after: Option<NodeName>,
-    /// Key of the hashes.
+    /// Key for the hash function from which the checksums are calculated.
     pub salt: Salt,
     /// Checksum of the sender's departures in each bucket. The number of buckets is a power of two.
     pub sums: Vec<u32>,
@@ -96,7 +97,7 @@ pub struct DeparturePage {
     pub departures: Vec<AgedDeparture>,
     /// Whether the page was full, so that further departures may follow the last one.
     pub has_more: bool,
-    /// Time for which the sender has kept its list, or `None` if the list is complete. Release 1.3.0 also sends `None`
-    /// if it has not noticed that members are missing.
+    /// Time for which the sender has maintained its incomplete member list, in milliseconds. `None` if the list is
+    /// complete. Release 1.3.0 also sends `None` if it has not detected that members are missing.
     pub loss_age_ms: Option<u64>,
 }

@@ -80,8 +80,8 @@ messages! {
     }
 }
 
-/// Type of a prefix that contains the stamp of a user event. The event follows in the encoding of all releases, so one
-/// buffer serves receivers with and without stamps.
+/// Type byte of the prefix that contains the stamp of a user event. The event follows in the encoding that all releases
+/// read, so the same buffer can be sent with or without the prefix.
 const STAMPED: u8 = 0x96;
 
 pub(crate) fn encode(message: &Message) -> Vec<u8> {

@@ -1,21 +1,22 @@
-//! Reports about the questions for floating addresses, which candidates exchange (`election/address/watch.rs`).
+//! Messages in which the candidates of an election report the results of their ARP requests for floating addresses
+//! (`election/address/watch.rs`).
 
 use crate::model::HardwareAddress;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// Maximum number of answers, and of neighbours, in a [`Sighting`].
+/// Maximum length of the lists `answers` and `neighbours` in a [`Sighting`].
 pub const MAX_SIGHTED_HOSTS: usize = 8;
 
 /// Maximum number of hardware addresses in a [`LeaderNote`]. Each of 64 floating addresses can have its own interface.
 pub const MAX_LEADER_HARDWARE: usize = 64 + MAX_SIGHTED_HOSTS;
 
-/// Information from the leader with which the candidates interpret their answers.
+/// Information from the leader that the candidates need to interpret ARP replies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderNote {
-    /// Hardware addresses whose answers show that the leader serves the addresses.
+    /// Hardware addresses from which the leader replies for the floating addresses.
     pub hardware: Vec<HardwareAddress>,
-    /// Answer of another host.
+    /// ARP reply for a floating address that the leader has received from another host.
     pub intruder: Option<Claim>,
 }
 
@@ -23,28 +24,28 @@ pub struct LeaderNote {
 /// `Moment` in memory, and an age in milliseconds in a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sighting<T> {
-    /// First of the floating addresses that belong on the interface.
+    /// First floating address of the interface, which identifies the network segment.
     pub segment: IpAddr,
-    /// Hardware address from which the candidate has sent its last question.
+    /// Hardware address from which the candidate has sent its last ARP request.
     pub hardware: HardwareAddress,
-    /// Time of the last question that has been evaluated.
+    /// Time of the last ARP request whose result is known.
     pub last_asked: T,
-    /// Time since which the candidate has asked so often that lost frames do not explain a missing answer. `None` until
-    /// it has asked that often.
+    /// Time of the oldest of the recent ARP requests. `None` until the candidate has sent so many requests that frame
+    /// loss cannot explain why none of them got a reply.
     pub window_start: Option<T>,
     /// Time since which the candidate itself has held the addresses without an interruption.
     pub held_since: Option<T>,
-    /// Time of the last question that the leader has answered.
+    /// Time of the last ARP request to which the leader has replied.
     pub last_answered: Option<T>,
     /// Same time as `last_answered`. Only release 1.3.0 reads this field.
     pub all_answered: Option<T>,
-    /// Latest answer of each host that has answered recently.
+    /// Latest ARP reply from each host that has replied recently.
     pub answers: Vec<Answer<T>>,
-    /// Other candidates whose questions have arrived at the interface since `window_start`.
+    /// Other candidates whose ARP requests have arrived at the interface since `window_start`.
     pub neighbours: Vec<Neighbour>,
 }
 
-/// Statement of a host that it has an address.
+/// Content of an ARP reply: an IP address, and the hardware address of the host that claims it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub address: IpAddr,
@@ -54,15 +55,15 @@ pub struct Claim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer<T> {
     pub claim: Claim,
-    /// Time of the question.
+    /// Time of the ARP request that caused this reply.
     pub asked: T,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbour {
     pub hardware: HardwareAddress,
-    /// Whether several questions of the neighbour have arrived. A single one may only show that an outage of the whole
-    /// network has just ended.
+    /// Whether several ARP requests from the neighbour have arrived. A single request may only show that an outage of
+    /// the whole network has just ended.
     pub is_steady: bool,
 }
 
@@ -84,7 +85,8 @@ impl<T: Copy> Sighting<T> {
         }
     }
 
-    /// Returns the time since which the leader has answered no question, if lost frames do not explain that.
+    /// Returns the time since which the leader has replied to no ARP request. Returns `None` if it has replied
+    /// recently, or if too few requests were sent to rule out frame loss.
     pub fn unanswered_since(&self) -> Option<T>
     where
         T: Ord,
@@ -92,7 +94,7 @@ impl<T: Copy> Sighting<T> {
         self.window_start.filter(|start| self.last_answered < Some(*start))
     }
 
-    /// Returns whether each of two candidates steadily receives the questions of the other.
+    /// Returns whether the two candidates regularly receive each other's ARP requests.
     pub fn is_in_contact_with(&self, other: &Sighting<T>) -> bool {
         let steady = |hardware| Neighbour { hardware, is_steady: true };
         self.hardware != other.hardware

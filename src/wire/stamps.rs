@@ -1,7 +1,8 @@
 //! Encoding of the clocks of a cluster, and of the stamps of the events in a sync.
 //!
-//! A view is one byte for the standing, followed by the readings. In the native dialect, a message of a sync has a
-//! second type for receivers that support stamps. Its body begins with this prefix:
+//! A [`ClusterView`] is encoded as one byte for its [`Standing`], followed by the clock readings. In the native
+//! dialect, each sync message has a second message type for receivers that support stamps. Its body begins with this
+//! prefix:
 //!
 //! ```text
 //! length of view, u16   view   number of stamps, u32   one stamp for each event, or zeros
@@ -18,7 +19,7 @@ use std::sync::Arc;
 
 /// Maximum size of the readings in a view, in bytes.
 pub(super) const MAX_READINGS_BYTES: usize = MAX_CLUSTER_CLOCKS * ClockReading::BYTES;
-/// Standings, indexed by their encoding.
+/// All values of [`Standing`], indexed by their encoding.
 const STANDINGS: [Standing; 4] = [Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected];
 
 pub(super) fn encode_view(view: &ClusterView) -> Vec<u8> {
@@ -39,7 +40,8 @@ pub(super) fn decode_view(bytes: &[u8]) -> Option<ClusterView> {
     Some(ClusterView { standing, clocks })
 }
 
-/// Appends the prefix if the message has the clocks of its sender. Returns whether it was appended.
+/// Appends the prefix with the cluster clocks and the event stamps, if the message contains its sender's clocks.
+/// Returns whether the prefix was appended.
 pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
     let history = match message {
         StreamMessage::PushPull(state) => Some(&state.event_history),
@@ -68,7 +70,7 @@ pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
     true
 }
 
-/// Decoded prefix.
+/// Cluster clocks and event stamps, decoded from the beginning of a sync message.
 pub(super) struct Prefix<'a> {
     view: ClusterView,
     stamps: &'a [u8],
@@ -107,7 +109,7 @@ impl<'a> Prefix<'a> {
     fn apply_to_history(&self, history: Option<&mut EventHistory>) {
         let Some(history) = history else { return };
         history.cluster = Some(self.view.clone());
-        // If the list of events was too long, the decoder has kept its beginning.
+        // There may be more stamps than events, because the decoder truncates a list of events that is too long.
         for (event, stamp) in history.events.iter_mut().zip(self.stamps.chunks(Stamp::BYTES)) {
             Arc::make_mut(event).stamp = Stamp::from_bytes(stamp);
         }

@@ -32,7 +32,7 @@ const ROWS: u8 = 0xa8;
 const DONE: u8 = 0xa9;
 const DEPARTURE_REQUEST: u8 = 0xaa;
 const DEPARTURE_PAGE: u8 = 0xab;
-/// Bit in the type of a message whose body begins with the prefix of `stamps`.
+/// Bit in the message type that is set if the body begins with the cluster clocks and event stamps (see `stamps`).
 const WITH_STAMPS: u8 = 0x10;
 
 const HEADER: usize = 9;

@@ -77,7 +77,7 @@ impl Client {
         self.call(&StatsCall)
     }
 
-    /// Returns the values of [`Client::stats`] on which commands decide.
+    /// Returns the values of [`Client::stats`] that the commands need, in parsed form.
     pub(crate) fn agent_info(&mut self) -> Result<AgentInfo, ClientError> {
         self.stats().map(AgentInfo::from)
     }

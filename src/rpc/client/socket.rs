@@ -19,7 +19,8 @@ use std::time::Duration;
 pub(super) fn dial(addr: &str, timeout: Duration) -> Result<TcpStream, ClientError> {
     let connect = |error| ClientError::Connect { addr: addr.to_string(), error };
     if let Some(path) = addr.strip_prefix("unix:") {
-        // The socket can be in the folder of the agent's user, who could lead root to another service.
+        // Check the path for links first. The socket can be in a folder of the agent's user, who could redirect root to
+        // another service.
         let socket =
             links::resolve(Path::new(path)).and_then(|_| UnixStream::connect(path)).map_err(connect)?;
         socket.set_write_timeout(Some(timeout)).map_err(ClientError::Io)?;

@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 record! {
     /// Request of `jobs`.
     pub(crate) JobsCall {
-        /// Names of the members to select, or empty for all members. The filters decide only the field `Selected` of
-        /// the reply, because any member can have results of the selected ones.
+        /// Names of the members to select, or empty for all members. The filters only determine the field `Selected` of
+        /// the reply. All members are still asked, because any member can have results of the selected members.
         "FilterNodes" filter_nodes: Vec<Text>,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
         /// Id of the only run to report, with its output.
         "ID" id: Option<u32>,
-        /// Without `ID`: ids of the runs to report. If it is empty, the members report their outlines.
+        /// Ids of the runs to report, if `ID` is not set. If the list is empty, each member reports only an outline of
+        /// its history.
         "Runs" runs: Vec<u32>,
         /// Members that are not asked.
         "Skip" skip: Vec<Text>,
@@ -35,7 +36,7 @@ record! {
         "Restricted" restricted: bool,
         /// Members that match the filters.
         "Selected" selected: Vec<Text>,
-        /// Members whose program keeps no history.
+        /// Members whose release does not keep a history.
         "Unsupported" unsupported: Vec<Text>,
     }
 }

@@ -10,7 +10,7 @@ use crate::wire::key_text::KeyText;
 use crate::wire::payload::keys::KeyStorage;
 use zeroize::Zeroizing;
 
-/// Value of `Operation` for a survey.
+/// Value of `Operation` that asks all members for their keys.
 const SURVEY: &str = "list";
 
 record! {
@@ -82,7 +82,7 @@ impl RotateKeyCall {
 }
 
 impl MemberGroup {
-    /// Creates a group without names for members like this one.
+    /// Creates an empty group for the members that have the same status and response as `member`.
     fn like(member: &MemberReport) -> MemberGroup {
         let group =
             MemberGroup { responded: true, status: member.status.as_str().into(), ..MemberGroup::default() };
@@ -124,7 +124,7 @@ impl From<RotateKeyReply> for RotationReport {
     fn from(reply: RotateKeyReply) -> RotationReport {
         let mut members = Vec::new();
         for group in &reply.groups {
-            // An unknown status does not show that the member is running.
+            // Treat an unknown status as failed, because it does not show that the member is running.
             let status = Status::from_name(&group.status).unwrap_or(Status::Failed);
             for name in &group.names {
                 members.push(MemberReport { name: name.clone(), status, response: group.response() });

@@ -39,7 +39,8 @@ record! {
         /// `ID` of a rollout whose script has restarted the local agent. The rollout continues with this agent's
         /// result.
         "Resume" resume: Option<u32>,
-        /// Maximum time for each batch in nanoseconds, or 0 for one minute and the time for the check's `successes`.
+        /// Maximum time for each batch in nanoseconds. 0 means one minute, plus the time that the check needs to pass
+        /// `successes` times.
         "Timeout" timeout: i64,
     }
 }
@@ -159,7 +160,8 @@ impl RunRecord {
                 signal: outcome.signal,
                 ..about(RunRecord::RESULT, &names)
             },
-            // Clients of release 1.2.0 would take the members of any record for started.
+            // List no members, because clients of release 1.2.0 would treat the members in a record of an unknown type
+            // as started.
             RunProgress::Waiting(description) => {
                 RunRecord { message: description.unwrap_or_default(), ..about(RunRecord::WAITING, &[]) }
             }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 /// Facts about an agent that do not change while it runs.
 pub(crate) struct Startup {
-    /// Names of the flags. Their values can be secret.
+    /// Names of the command-line flags. The values are omitted, because they can be secret.
     pub(crate) flags: Vec<String>,
     /// Configuration files and folders that the flags name, separated by spaces.
     pub(crate) config_paths: String,

@@ -31,7 +31,8 @@ pub enum CallBackResponse {
     CannotDecrypt,
     /// The agent does not support the call back.
     TooOld,
-    /// The agent has rejected the stream for another reason, such as its label. The text is only for the user.
+    /// The agent has rejected the stream for another reason, such as a wrong cluster label. The text is only shown to
+    /// the user.
     Rejected(String),
     UnknownFormat,
 }

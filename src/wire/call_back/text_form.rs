@@ -1,6 +1,6 @@
-//! The call back as release 1.2.0 sends and reads it: an ack with the text `CHECKSUM ADDR ADDR…`, or an error.
+//! The call-back reply in the format of release 1.2.0: an ack with the text `CHECKSUM ADDR ADDR…`, or an error message.
 //!
-//! The sentences in this file are a protocol. Never reword them, and do not use them in messages for users.
+//! The error texts in this file are part of the protocol. Never reword them, and do not use them in messages for users.
 
 use super::reply::{CallBackReply, CallBackResponse};
 use crate::wire::message::{Ack, Ping};

@@ -16,7 +16,8 @@ pub enum KeyStorage {
     File,
     /// The member loses all changes when it stops.
     Memory,
-    /// HashiCorp's agents and releases before 1.3.0 do not report the place.
+    /// The member does not report where it stores its keys. This is the case for HashiCorp's agents and releases before
+    /// 1.3.0.
     #[default]
     Unreported,
 }
@@ -46,7 +47,8 @@ impl KeyStorage {
 pub struct KeyRequest {
     /// Key, whose size has not been checked.
     pub key: Zeroizing<Vec<u8>>,
-    /// Checksums of all keys that the sending rotation knows. `None` for a change that is not part of a rotation.
+    /// Checksums of the old keys and the new key of the rotation that sends the request. `None` for a change that is
+    /// not part of a rotation.
     pub known_keys: Option<Vec<u32>>,
 }
 

@@ -22,7 +22,8 @@ impl Connection {
 
     pub(super) fn handle_jobs(&self, seq: u64, call: JobsCall) -> Result<AgentRequest, Problem> {
         self.check_room_for_query(seq)?;
-        // Members that have left can be selected, because the callers have their results.
+        // Select members in every status, including left ones, because the callers of past runs still have their
+        // results.
         let selection = Selection::new(call.filter_nodes, call.filter_tags, ".*".into())?;
         let runs = match call.id {
             Some(id) => RunSelection::One(JobId(id)),
