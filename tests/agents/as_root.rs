@@ -267,3 +267,22 @@ fn scripts_of_an_unprivileged_agent_run_programs_as_root() {
     host.run("touch /run/go");
     wait_until(soon(), "the job has survived", || deploy.shows("n1: ok\n    v2 0\n"));
 }
+
+#[test]
+fn recipe_keeps_the_hosts_file_current() {
+    let Some(host) = Host::listening() else { return };
+    let [copy, script, install, handler] = &examples("recipes", "Keep the hosts file /etc/hosts current")[..]
+    else {
+        panic!("the recipe has changed");
+    };
+    host.machine.write("etc/update-hosts", script);
+    host.configure("hosts", handler);
+    host.run(&format!("echo '10.1.2.3 printer' > /etc/hosts; {copy}"));
+    host.start_agent("");
+    host.run(&format!("cd /etc\n{install}"));
+    host.run("serf agent -config-file=/etc/serf/key.json -node=n2 -bind=127.0.0.2 -rpc-addr=127.0.0.2:7373 -join=127.0.0.1 > /dev/null 2>&1 &");
+    host.wait_for("grep n2 /etc/hosts");
+    host.run("serf leave -rpc-addr=127.0.0.2:7373");
+    host.wait_for("! grep n2 /etc/hosts");
+    assert_eq!(host.run("grep -c 'printer\\|n1' /etc/hosts"), "2\n");
+}
