@@ -102,7 +102,7 @@ impl Report {
             None => format!("{name} has no single leader"),
         });
         lines.extend(list_items("Elections:", elections.collect()));
-        lines.push(String::new());
+        lines.extend((!self.attention.is_empty()).then(String::new));
         lines.push(
             if self.attention.is_empty() { "Nothing needs attention." } else { "Needs attention:" }.into(),
         );

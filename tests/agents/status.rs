@@ -17,7 +17,7 @@ fn status_follows_a_failure_until_its_advice_has_been_followed() {
     let n1 = net.agent("n1", 1).flag("-check=web=true").start();
     let mut n2 = net.agent("n2", 2).tag("web", "passing").join(net.gossip(1)).start();
     let healthy = "n1 is one of 2 members, all alive. The cluster is not encrypted.\n\
-                   Checks:    web passes on 2 of 2 members\n\nNothing needs attention.\n";
+                   Checks:    web passes on 2 of 2 members\nNothing needs attention.\n";
     assert_eq!(wait_for_status(&n1, "2 of 2"), (Some(0), healthy.into()));
 
     n2.ctl(&["tags", "-set=web=critical"]).expect_success();
