@@ -1,5 +1,5 @@
-//! The files in which an agent stores its state. The agent takes the names of the files beside its snapshot from here,
-//! and `serf init -reset` deletes all that are listed here.
+//! The files in which an agent stores its state. Both the agent and `serf init -reset` get the paths from this module,
+//! so that a reset deletes every file that the agent writes.
 
 use super::agent::AgentConfig;
 use super::encryption::KeySource;

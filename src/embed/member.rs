@@ -15,7 +15,7 @@ pub struct Member {
     pub addr: SocketAddr,
     /// Tags that the member has set.
     pub tags: BTreeMap<String, String>,
-    /// Whether the member takes part in the cluster.
+    /// Status of the member, as far as the local member knows.
     pub status: MemberStatus,
 }
 

@@ -152,7 +152,7 @@ pub struct HistoryRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunSelection {
-    /// The outline of all runs, instead of entries.
+    /// Only the ids and dates of all runs, see [`OutlineGroup`].
     Outline,
     /// The runs with these ids, without their output.
     Listed(Vec<JobId>),

@@ -100,7 +100,7 @@ pub(super) struct ElectionSchedule {
     accepts_late_votes: bool,
     /// Time of the next attempt to launch the `stop` script, after one has failed.
     stop_retry: Option<Moment>,
-    /// Time at which the running script causes a warning, and which script it is.
+    /// Time after which the running script is overdue, and the kind of that script.
     overdue: Option<(Moment, ElectionScript)>,
     /// Whether the log has a warning about a slow `start` script in this term.
     has_warned_of_start: bool,

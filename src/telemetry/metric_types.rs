@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Maximum number of different names in a [`CounterFamily`]. Further names are counted together as [`OTHERS`], because
 /// names come from the network and could otherwise use up the memory.
 const MAX_NAMES: usize = 64;
-/// Name under which a full [`CounterFamily`] counts all further names.
+/// Label of the counter that a full [`CounterFamily`] uses for each new name.
 const OTHERS: &str = "_other";
 /// Maximum length of a name in a [`CounterFamily`], in bytes. Longer names are cut.
 const MAX_NAME_LEN: usize = 64;

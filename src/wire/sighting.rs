@@ -30,8 +30,8 @@ pub struct Sighting<T> {
     pub hardware: HardwareAddress,
     /// Time of the last ARP request whose result is known.
     pub last_asked: T,
-    /// Time of the oldest of the recent ARP requests. `None` until the candidate has sent so many requests that frame
-    /// loss cannot explain why none of them got a reply.
+    /// Time of the oldest of the recent ARP requests. `None` until the candidate has sent several requests, because a
+    /// single one can get lost.
     pub window_start: Option<T>,
     /// Time since which the candidate itself has held the addresses without an interruption.
     pub held_since: Option<T>,

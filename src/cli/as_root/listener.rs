@@ -97,7 +97,7 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
 fn close_inherited_files() {
     for file in list_ids("/proc/self/fd").unwrap_or_default() {
         if let Ok(file @ 3..) = RawFd::try_from(file) {
-            // The error is ignored: the descriptor with which the list was read is already closed.
+            // The listing includes the descriptor of the listed directory, which is already closed. So ignore errors.
             let _ = nix::unistd::close(file);
         }
     }

@@ -59,8 +59,8 @@ impl Members {
         self.change_all_suspicions(&|suspicion| suspicion.extend_timeout(lateness, grace));
     }
 
-    /// Tells all suspicions how many members could confirm them, if that number has changed and is low enough to
-    /// matter.
+    /// Updates in each suspicion the number of members that could confirm it. The number is capped, so that it changes
+    /// only in small clusters.
     pub(in crate::membership) fn update_witnesses(&mut self) {
         let alive = self.num_active().saturating_sub(1 + self.index.suspects.len());
         let witnesses = alive.min(self.config.suspicion_mult as usize) as u32;

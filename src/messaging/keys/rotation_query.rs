@@ -52,7 +52,7 @@ impl RotationQuery {
 /// Result of a [`RotationQuery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RotationReport {
-    /// All members that the agent lists or that have responded, sorted by name.
+    /// All members in the agent's list, and all others that have responded, sorted by name.
     pub members: Vec<MemberReport>,
     /// All keys that the responses to a survey contain, in base64.
     pub keys: Vec<Text>,

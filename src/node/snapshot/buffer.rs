@@ -243,7 +243,7 @@ impl SnapshotBuffer {
             append(Line::Clock(ClockKind::Query, clocks.query));
         }
         text.append(&mut self.lines);
-        // A `leave` line invalidates only the lines before it, so it ends each write.
+        // A `leave` line invalidates only the lines before it, so it has to be the last line of each write.
         if self.state.has_left() && !text.is_empty() {
             text.extend(Line::Leave.to_bytes());
         }

@@ -36,7 +36,7 @@ pub(super) fn handle_request(
     effects.send(to, Message::from(call.clone()));
     effects.streams.push(StreamRequest::Ping { to, ping: call });
     let mut others = members.random_rows(MAX_SEEDS, rng, |row: &Row| row.is_alive() && row.addr != *addr);
-    // A member that is down misses the join, so the new host needs the address of that member.
+    // A member that is down cannot learn of the new host, so the new host must be able to contact it later.
     let is_down = |row: &Row| !row.is_alive() && row.addr != *addr;
     others.extend(members.random_rows(MAX_SEEDS - others.len(), rng, is_down));
     let seeds = [members.local_row()].into_iter().chain(others).map(|row| row.addr).collect();

@@ -61,7 +61,7 @@ pub struct Survey {
     missing: BTreeSet<NodeName>,
     /// Members that get a query as soon as there is room in `open`.
     queue: VecDeque<Respondent>,
-    /// Members with an open query, in the order of their retries.
+    /// Members that have not responded yet. The first one is the next to be asked again.
     open: VecDeque<Respondent>,
 }
 

@@ -22,7 +22,7 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Peers {
     me: SocketAddr,
-    /// Addresses with the time at which each may be joined next.
+    /// Earliest time of the next attempt to join each discovered agent.
     known: BTreeMap<SocketAddr, Moment>,
     /// Time at which the next batch of addresses is joined.
     next: Moment,
