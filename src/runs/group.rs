@@ -52,6 +52,7 @@ pub(super) enum Objection {
     Stop(Problem),
 }
 
+/// State of the targets that receive status queries. The default has no such targets, and ignores all responses.
 #[derive(Debug, Default)]
 pub(super) struct Targets {
     targets: BTreeMap<NodeName, Target>,
@@ -96,10 +97,10 @@ impl Targets {
         self.missing.remove(name);
     }
 
-    pub(super) fn names(&self, recipients: Recipients) -> Vec<&NodeName> {
+    pub(super) fn names(&self, recipients: Recipients) -> Vec<NodeName> {
         match recipients {
-            Recipients::All => self.targets.keys().collect(),
-            Recipients::Missing => self.missing.iter().collect(),
+            Recipients::All => self.targets.keys().cloned().collect(),
+            Recipients::Missing => self.missing.iter().cloned().collect(),
         }
     }
 
@@ -147,24 +148,24 @@ impl Targets {
         first
     }
 
+    /// Handles a target's response to a status query. `answer` is `None` if the target runs an earlier release that
+    /// does not support status queries. The tags of that target then stand in for the response.
     pub(super) fn handle_answer(
         &mut self,
         row: &Row,
-        answer: Answer,
+        answer: Option<Answer>,
         params: &RunParams,
+        now: Moment,
     ) -> Option<Objection> {
-        self.judge(row, answer, AnswerSource::Target, params)
-    }
-
-    /// Evaluates a target that does not support status queries, using its tags instead of a response.
-    pub(super) fn judge_by_tags(&mut self, row: &Row, params: &RunParams, now: Moment) -> Option<Objection> {
-        self.judge(row, answer_from_tags(row, params, now), AnswerSource::Tags, params)
-    }
-
-    /// Returns the error that stops the rollout because a target runs a release that supports neither `-drain` nor
-    /// `-dry-run`.
-    pub(super) fn reject_earlier_release(&self, name: &NodeName) -> Option<Objection> {
-        self.targets.contains_key(name).then(|| Objection::Stop(problem!("'{name}' runs {CANNOT_DRAIN}")))
+        let name = &row.name;
+        match answer {
+            Some(answer) => self.judge(row, answer, AnswerSource::Target, params),
+            None if params.drains() || params.is_dry => self
+                .targets
+                .contains_key(name)
+                .then(|| Objection::Stop(problem!("'{name}' runs {CANNOT_DRAIN}"))),
+            None => self.judge(row, answer_from_tags(row, params, now), AnswerSource::Tags, params),
+        }
     }
 
     /// Evaluates a target's response to a status query. Returns the reason why the rollout must not continue, if there

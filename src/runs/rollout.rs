@@ -3,7 +3,7 @@
 mod rounds;
 
 use super::claims::CLAIM_TIME;
-use super::group::{HeldLeader, Objection, Recipients};
+use super::group::{HeldLeader, Objection, Recipients, Targets};
 use super::mode::Mode;
 use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
 use super::payload::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
@@ -78,6 +78,8 @@ pub struct Rollout {
     /// Lamport time of the queries of the current batch.
     ltime: LamportTime,
     mode: Mode,
+    /// Targets that receive status queries. There are none in [`Mode::AllAtOnce`].
+    group: Targets,
     phase: RolloutPhase,
     waiting: BTreeSet<NodeName>,
     turns: BTreeMap<NodeName, Turn>,
@@ -106,13 +108,16 @@ impl Rollout {
     ) -> Result<Rollout, Problem> {
         let targets = std::mem::take(&mut params.targets);
         check_targets(&params, &targets, members)?;
-        let mode = Mode::new(&params, &targets, members);
+        let mode = Mode::new(&params, targets.len());
+        let group =
+            if mode == Mode::AllAtOnce { Targets::default() } else { Targets::new(&targets, members) };
         let phase = if params.resume.is_some() { RolloutPhase::Resuming } else { RolloutPhase::Batch };
         let mut rollout = Rollout {
             id: params.resume.unwrap_or(JobId(id)).run(),
             params,
             ltime: LamportTime(u64::MAX),
             mode,
+            group,
             phase,
             waiting: targets.into_iter().collect(),
             turns: BTreeMap::new(),
@@ -129,7 +134,7 @@ impl Rollout {
         for name in std::mem::take(&mut rollout.params.finished) {
             // These targets succeeded in an earlier process, so use the earliest possible time.
             rollout
-                .mode
+                .group
                 .set_stage(&name, TargetStage::Finished { at: Moment::ZERO, returns_by: Moment::ZERO });
             rollout.waiting.remove(&name);
         }
@@ -191,7 +196,7 @@ impl Rollout {
             RolloutPhase::Pausing(until) => return until.min(self.next_poll),
             RolloutPhase::Holding(..) => false,
             RolloutPhase::Asking(_) | RolloutPhase::Closing(_) | RolloutPhase::Done => {
-                self.turns.is_empty() && self.mode.num_missing() == 0
+                self.turns.is_empty() && self.group.num_missing() == 0
             }
         };
         if is_complete { Moment::ZERO } else { self.next_poll }
@@ -228,12 +233,12 @@ impl Rollout {
         self.ask_targets(ctx);
         if let RolloutPhase::Closing(until) = self.phase
             && self.turns.is_empty()
-            && (ctx.now >= until || self.mode.num_missing() == 0)
+            && (ctx.now >= until || self.group.num_missing() == 0)
         {
             return self.finish(ctx);
         }
         self.report_waits(ctx);
-        let next_poll = ctx.now + self.interval + added_interval(self.turns.len() + self.mode.num_missing());
+        let next_poll = ctx.now + self.interval + added_interval(self.turns.len() + self.group.num_missing());
         let deadlines = self.turns.values().map(Turn::deadline).filter(|deadline| *deadline > ctx.now);
         self.next_poll = deadlines.fold(next_poll, Moment::min);
         self.interval = (self.interval * 2).min(MAX_INTERVAL);
@@ -244,10 +249,10 @@ impl Rollout {
         let waits = match &self.phase {
             RolloutPhase::Batch => {
                 let wait_of =
-                    |name, turn: &Turn| turn.wait(turn_context(&self.params, &self.mode, name, ctx));
+                    |name, turn: &Turn| turn.wait(turn_context(&self.params, &self.group, name, ctx));
                 self.turns.iter().filter_map(|(name, turn)| Some((name, wait_of(name, turn)?))).collect()
             }
-            RolloutPhase::Asking(_) => self.mode.group().map(|group| group.waits()).unwrap_or_default(),
+            RolloutPhase::Asking(_) => self.group.waits(),
             RolloutPhase::Holding(leader, _) => {
                 vec![(&leader.name, Wait::Successor(leader.election.clone()))]
             }
@@ -266,8 +271,8 @@ impl Rollout {
 
     fn resume_own_turn(&mut self, ctx: &mut RunContext) {
         let local = ctx.members.local_name();
-        self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, &self.mode, local, ctx)));
-        self.mode.set_stage(local, TargetStage::Other);
+        self.turns.insert(local.clone(), Turn::resumed(turn_context(&self.params, &self.group, local, ctx)));
+        self.group.set_stage(local, TargetStage::Other);
         self.waiting.remove(local);
         self.phase = RolloutPhase::Batch;
     }
@@ -279,8 +284,8 @@ impl Rollout {
     fn handle_objection(&mut self, name: &NodeName, objection: Objection, ctx: &mut RunContext) {
         match objection {
             Objection::Result(outcome) => {
-                self.mode.set_stage(name, TargetStage::Other);
-                self.mode.excuse(name);
+                self.group.set_stage(name, TargetStage::Other);
+                self.group.excuse(name);
                 self.report_result(vec![name.clone()], outcome, ctx);
             }
             Objection::Stop(why) => {
@@ -297,7 +302,7 @@ impl Rollout {
     /// Starts the next batch. If the next target is a leader that no other member can replace yet, waits for a
     /// successor until `deadline` instead.
     fn start_batch(&mut self, deadline: Moment, ctx: &mut RunContext) {
-        let batch = match self.mode.next_batch(&self.waiting, ctx.members, &self.params) {
+        let batch = match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
             Ok(batch) => batch,
             Err(leader) => {
                 self.phase = RolloutPhase::Holding(leader, deadline);
@@ -310,8 +315,8 @@ impl Rollout {
         self.num_batches += 1;
         for name in &batch {
             self.waiting.remove(name);
-            self.mode.set_stage(name, TargetStage::Other);
-            self.turns.insert(name.clone(), Turn::new(turn_context(&self.params, &self.mode, name, ctx)));
+            self.group.set_stage(name, TargetStage::Other);
+            self.turns.insert(name.clone(), Turn::new(turn_context(&self.params, &self.group, name, ctx)));
         }
         if !batch.is_empty() {
             log::info!(target: "agent", "{}: batch {} is {}", self.label(), self.num_batches, format_names(batch.iter()));
@@ -323,7 +328,7 @@ impl Rollout {
         let all = self.waiting.iter().cloned().collect();
         while !self.waiting.is_empty() {
             // A real run would wait for a successor of the leader. The dry run assumes that a successor becomes ready.
-            let batch = self.mode.next_batch(&self.waiting, ctx.members, &self.params);
+            let batch = self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params);
             let batch = batch.unwrap_or_else(|leader| vec![leader.name]);
             for name in &batch {
                 self.waiting.remove(name);
@@ -358,7 +363,12 @@ impl Rollout {
         let outcome =
             JobResult::Skipped.with_message(self.error.as_ref().map(Problem::to_string).unwrap_or_default());
         self.report_result(skipped, outcome, ctx);
-        self.mode.begin_release();
+        match self.mode {
+            // In a last round of status queries, the targets confirm that their reservations have ended.
+            Mode::Batches { .. } => self.group.begin_round(Moment::NEVER),
+            // These modes reserve nothing, so no further query is needed.
+            Mode::AllAtOnce | Mode::DryRun { .. } => self.group = Targets::default(),
+        }
         self.phase = RolloutPhase::Closing(ctx.now + CLOSING_TIME);
         self.interval = FIRST_INTERVAL;
         self.next_poll = ctx.now;
@@ -392,21 +402,20 @@ impl Rollout {
 
     /// Sends the status queries that are due.
     fn ask_targets(&mut self, ctx: &mut RunContext) {
-        let Some(group) = self.mode.group() else { return };
         let is_closing = matches!(self.phase, RolloutPhase::Closing(_));
         let mut recipients = Recipients::Missing;
         if !is_closing && ctx.now >= self.next_renewal {
             recipients = Recipients::All;
-            self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(group.len());
+            self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(self.group.len());
             // Check for absent targets during a batch too. If the rollout stops, hosts that are still draining then
             // never run the script.
             self.handle_absent_targets(None, ctx);
         }
-        for (name, purpose) in self.mode.questions(recipients) {
+        for name in self.group.names(recipients) {
             match ctx.members.row(&name).filter(|row| row.is_active()) {
                 Some(row) if row.versions.supports_jobs() => {
                     let question = RunMessage::Question(Question {
-                        purpose: if is_closing { Purpose::Release } else { purpose },
+                        purpose: if is_closing { Purpose::Release } else { self.purpose_of_question(&name) },
                         sent: ctx.now,
                         name: self.params.name.clone(),
                         check: self.params.check.clone(),
@@ -417,10 +426,18 @@ impl Rollout {
                         self.build_query(&name, Poll::Job(Subject::Question, question), ctx.members, ctx.now);
                     ctx.out.queries.push((name, query));
                 }
-                _ if is_closing => self.mode.excuse(&name),
+                _ if is_closing => self.group.excuse(&name),
                 Some(_) => self.handle_answer(&name, None, ctx),
                 None => {}
             }
+        }
+    }
+
+    fn purpose_of_question(&self, name: &NodeName) -> Purpose {
+        match self.mode {
+            Mode::AllAtOnce | Mode::DryRun { .. } => Purpose::Look,
+            Mode::Batches { .. } if self.group.has_finished(name) => Purpose::Watch,
+            Mode::Batches { .. } => Purpose::Claim,
         }
     }
 
@@ -429,10 +446,10 @@ impl Rollout {
     fn handle_answer(&mut self, name: &NodeName, answer: Option<Answer>, ctx: &mut RunContext) {
         if matches!(self.phase, RolloutPhase::Closing(_)) {
             if answer.is_none_or(|answer| answer.is_released) {
-                self.mode.excuse(name);
+                self.group.excuse(name);
             }
         } else if let Some(row) = ctx.members.row(name)
-            && let Some(objection) = self.mode.handle_answer(row, answer, &self.params, ctx.now)
+            && let Some(objection) = self.group.handle_answer(row, answer, &self.params, ctx.now)
         {
             self.handle_objection(name, objection, ctx);
         }
@@ -441,7 +458,7 @@ impl Rollout {
     /// Sends a target the query for its current step, or reports the target's result if it has finished.
     fn poll_turn(&mut self, name: &NodeName, ctx: &mut RunContext) {
         let Some(turn) = self.turns.get_mut(name) else { return };
-        let poll = turn.poll(turn_context(&self.params, &self.mode, name, ctx));
+        let poll = turn.poll(turn_context(&self.params, &self.group, name, ctx));
         self.end_turn_if_done(name, ctx);
         if let Some(poll) = poll
             && self.turns.contains_key(name)
@@ -459,7 +476,7 @@ impl Rollout {
         let Some(outcome) = turn.result() else { return };
         if outcome.result == JobResult::Ok {
             let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { ctx.now };
-            self.mode.set_stage(name, TargetStage::Finished { at: ctx.now, returns_by });
+            self.group.set_stage(name, TargetStage::Finished { at: ctx.now, returns_by });
         }
         self.check_extension = self.check_extension.max(turn.check_extension());
         self.turns.remove(name);
@@ -503,7 +520,7 @@ impl Rollout {
         }
         let Some(turn) = self.turns.get_mut(&name) else { return };
         let Some(reaction) =
-            turn.handle_response(response, turn_context(&self.params, &self.mode, &name, ctx))
+            turn.handle_response(response, turn_context(&self.params, &self.group, &name, ctx))
         else {
             return;
         };
@@ -549,12 +566,12 @@ fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) ->
 
 fn turn_context<'a>(
     params: &'a RunParams,
-    mode: &'a Mode,
+    group: &'a Targets,
     name: &NodeName,
     ctx: &RunContext<'a>,
 ) -> TurnContext<'a> {
     let is_local = name == ctx.members.local_name();
-    TurnContext { params, row: ctx.members.row(name), target: mode.target(name), is_local, now: ctx.now }
+    TurnContext { params, row: ctx.members.row(name), target: group.get(name), is_local, now: ctx.now }
 }
 
 fn added_interval(targets: usize) -> Duration {

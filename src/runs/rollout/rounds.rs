@@ -16,7 +16,7 @@ impl Rollout {
     /// Decides what follows a batch, or the start of the run.
     pub(super) fn end_batch(&mut self, ctx: &mut RunContext) {
         // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
-        let has_last_round = self.params.check.is_some() && self.mode.group().is_some();
+        let has_last_round = self.params.check.is_some() && self.mode != Mode::AllAtOnce;
         // Stop after a failure, or if no target is left. In a run on all targets at once, a failure also cancels this
         // member's own reboot, which is the only step after the first batch.
         if self.has_failure() || self.waiting.is_empty() && !has_last_round {
@@ -48,11 +48,10 @@ impl Rollout {
 
     /// Asks all targets whether the next batch may start.
     pub(super) fn begin_round(&mut self, deadline: Moment, now: Moment) {
-        let Some(group) = self.mode.group_mut() else { return };
         // In a large group, also accept responses to recent queries, so that the round does not exceed the rate limit
         // for queries.
-        let age = added_interval(group.len()).min(now.since_start());
-        group.begin_round(Moment::from_start(now.since_start() - age));
+        let age = added_interval(self.group.len()).min(now.since_start());
+        self.group.begin_round(Moment::from_start(now.since_start() - age));
         self.phase = RolloutPhase::Asking(deadline);
         self.interval = FIRST_INTERVAL;
     }
@@ -60,7 +59,7 @@ impl Rollout {
     /// Checks whether another member can now replace each leader in the next batch, and if so starts a new round of
     /// status queries. Ends the run at `deadline`.
     pub(super) fn look_for_successor(&mut self, deadline: Moment, ctx: &mut RunContext) {
-        match self.mode.next_batch(&self.waiting, ctx.members, &self.params) {
+        match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
             Ok(_) if ctx.now < deadline => self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now),
             Err(leader) if ctx.now < deadline => self.phase = RolloutPhase::Holding(leader, deadline),
             Ok(_) | Err(_) => {
@@ -85,17 +84,15 @@ impl Rollout {
         if self.error.is_some() {
             return self.close(ctx);
         }
-        if self.mode.num_missing() > 0 {
+        if self.group.num_missing() > 0 {
             return;
         }
         if self.has_failure() || self.waiting.is_empty() {
             return self.close(ctx);
         }
-        if let Some(group) = self.mode.group_mut()
-            && ctx.now.since(group.round_from()) > CLAIM_TIME / 2
-        {
+        if ctx.now.since(self.group.round_from()) > CLAIM_TIME / 2 {
             // Repeat the round, because the reservations of the targets that responded first may expire soon.
-            return group.begin_round(ctx.now);
+            return self.group.begin_round(ctx.now);
         }
         if self.params.reboot && self.is_local_out(ctx.members) {
             self.error = Some(
@@ -112,16 +109,14 @@ impl Rollout {
     /// Returns whether this member has not run the script yet and is out of service, while another waiting target is in
     /// service.
     fn is_local_out(&self, members: &Members) -> bool {
-        let Some(group) = self.mode.group() else { return false };
         self.waiting.contains(members.local_name())
-            && group.is_out(members.local_name())
-            && self.waiting.iter().any(|name| !group.is_out(name))
+            && self.group.is_out(members.local_name())
+            && self.waiting.iter().any(|name| !self.group.is_out(name))
     }
 
     /// Stops the rollout if a target is down, or has not confirmed the round of status queries by `deadline`.
     pub(super) fn handle_absent_targets(&mut self, deadline: Option<Moment>, ctx: &mut RunContext) {
-        let Some(group) = self.mode.group_mut() else { return };
-        for (name, objection) in group.find_absent(ctx.members, &self.params, deadline, ctx.now) {
+        for (name, objection) in self.group.find_absent(ctx.members, &self.params, deadline, ctx.now) {
             self.handle_objection(&name, objection, ctx);
         }
     }
