@@ -53,7 +53,7 @@ pub struct RunContext<'a> {
     pub out: &'a mut RolloutOutput,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 enum RolloutPhase {
     /// The run was started by an earlier process of this agent. The first tick resumes the steps on this member.
     Resuming,
@@ -221,7 +221,7 @@ impl Rollout {
             RolloutPhase::Pausing(until) if ctx.now >= until => {
                 self.begin_round(self.round_deadline(ctx.now), ctx.now)
             }
-            RolloutPhase::Holding(_, until) => self.look_for_successor(until, ctx),
+            RolloutPhase::Holding(ref held, until) => self.look_for_successor(held.clone(), until, ctx),
             _ => {}
         }
         if let RolloutPhase::Asking(until) = self.phase {
@@ -246,24 +246,20 @@ impl Rollout {
 
     /// Tells the client what the run waits for, if that has changed.
     fn report_waits(&mut self, ctx: &mut RunContext) {
-        let waits = match &self.phase {
+        let description = match &self.phase {
             RolloutPhase::Batch => {
                 let wait_of =
                     |name, turn: &Turn| turn.wait(turn_context(&self.params, &self.group, name, ctx));
-                self.turns.iter().filter_map(|(name, turn)| Some((name, wait_of(name, turn)?))).collect()
+                let waits: Vec<_> =
+                    self.turns.iter().filter_map(|(name, turn)| Some((name, wait_of(name, turn)?))).collect();
+                describe_waits(&waits, &self.params)
             }
-            RolloutPhase::Asking(_) => self.group.waits(),
-            RolloutPhase::Holding(leader, _) => {
-                vec![(&leader.name, Wait::Successor(leader.election.clone()))]
-            }
-            RolloutPhase::Resuming
-            | RolloutPhase::Pausing(_)
-            | RolloutPhase::Closing(_)
-            | RolloutPhase::Done => Vec::new(),
-        };
-        let description = match self.phase {
             RolloutPhase::Pausing(_) => Some(describe_pause(&self.params)),
-            _ => describe_waits(&waits, &self.params),
+            RolloutPhase::Asking(_) => describe_waits(&self.group.waits(), &self.params),
+            RolloutPhase::Holding(leader, _) => {
+                Some(Wait::Successor(leader.election.clone()).describe(&leader.name, &self.params))
+            }
+            RolloutPhase::Resuming | RolloutPhase::Closing(_) | RolloutPhase::Done => None,
         };
         let label = self.label();
         ctx.out.progress.extend(self.wait_reports.update(description, &label, ctx.now));

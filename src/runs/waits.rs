@@ -20,7 +20,7 @@ pub(super) enum Wait {
 }
 
 impl Wait {
-    fn describe(&self, name: &NodeName, params: &RunParams) -> String {
+    pub(super) fn describe(&self, name: &NodeName, params: &RunParams) -> String {
         match self {
             Wait::Restart => format!("waiting for '{name}' to restart"),
             Wait::Check => {

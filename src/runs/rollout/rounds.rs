@@ -57,20 +57,17 @@ impl Rollout {
     }
 
     /// Checks whether another member can now replace each leader in the next batch, and if so starts a new round of
-    /// status queries. Ends the run at `deadline`.
-    pub(super) fn look_for_successor(&mut self, deadline: Moment, ctx: &mut RunContext) {
+    /// status queries. At `deadline`, ends the run with a timeout for `held`.
+    pub(super) fn look_for_successor(&mut self, held: HeldLeader, deadline: Moment, ctx: &mut RunContext) {
+        if ctx.now >= deadline {
+            let HeldLeader { name, election } = held;
+            let why = format!("no other member is standby in election '{election}'; the script has not run");
+            self.handle_objection(&name, Objection::Result(JobResult::Timeout.with_message(why)), ctx);
+            return self.close(ctx);
+        }
         match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
-            Ok(_) if ctx.now < deadline => self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now),
-            Err(leader) if ctx.now < deadline => self.phase = RolloutPhase::Holding(leader, deadline),
-            Ok(_) | Err(_) => {
-                let RolloutPhase::Holding(HeldLeader { name, election }, _) = self.phase.clone() else {
-                    return;
-                };
-                let why =
-                    format!("no other member is standby in election '{election}'; the script has not run");
-                self.handle_objection(&name, Objection::Result(JobResult::Timeout.with_message(why)), ctx);
-                self.close(ctx);
-            }
+            Ok(_) => self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now),
+            Err(leader) => self.phase = RolloutPhase::Holding(leader, deadline),
         }
     }
 
