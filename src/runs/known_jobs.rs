@@ -42,8 +42,9 @@ enum JobStage {
 enum JobOrigin {
     #[default]
     ThisProcess,
-    /// An earlier agent process has started the script. `boot` is the boot id of the host at that time.
-    EarlierProcess { boot: Option<u64> },
+    /// An earlier agent process has started the script. `boot` is the boot id of the host at that time, and `is_logged`
+    /// is set if an earlier process has also logged the result.
+    EarlierProcess { boot: Option<u64>, is_logged: bool },
 }
 
 #[derive(Debug, Default)]
@@ -62,8 +63,6 @@ struct KnownJob {
     /// Time until which the job keeps other rollouts of its handler from starting.
     claims_until: Moment,
     stage: JobStage,
-    /// Whether this agent or an earlier one has logged the result.
-    is_logged: bool,
 }
 
 impl KnownJob {
@@ -73,10 +72,9 @@ impl KnownJob {
             kind: JobKind::Script(record.name),
             caller: record.caller,
             reboot: record.reboot,
-            origin: JobOrigin::EarlierProcess { boot: record.boot },
+            origin: JobOrigin::EarlierProcess { boot: record.boot, is_logged },
             claims_until: if record.is_rollout { Moment::NEVER } else { Moment::ZERO },
             stage: JobStage::Started,
-            is_logged,
             ..KnownJob::default()
         }
     }
@@ -98,17 +96,14 @@ impl KnownJob {
     }
 
     /// Logs the result of the job, unless an earlier agent process has logged it. Every job result on this member
-    /// passes through this function.
-    fn finalize(&mut self, outcome: &JobOutcome, out: &mut JobOutput) {
-        if self.is_logged {
-            return;
-        }
-        self.is_logged = true;
-        let level = if outcome.result == JobResult::Ok { log::Level::Info } else { log::Level::Warn };
+    /// passes through this function once.
+    fn finalize(&self, outcome: &JobOutcome, out: &mut JobOutput) {
         let origin = match self.origin {
             JobOrigin::ThisProcess => "",
-            JobOrigin::EarlierProcess { .. } => "; it began before this agent started",
+            JobOrigin::EarlierProcess { is_logged: false, .. } => "; it began before this agent started",
+            JobOrigin::EarlierProcess { is_logged: true, .. } => return,
         };
+        let level = if outcome.result == JobResult::Ok { log::Level::Info } else { log::Level::Warn };
         log::log!(target: "agent", level, "{} has ended: {outcome}{origin}", self.label());
         out.events.push(JobEvent::Logged(self.id));
     }
@@ -293,7 +288,7 @@ impl Jobs {
             // a reboot, it has to receive the outcome first.
             let mut restarted = None;
             if let JobStage::Ended { outcome, .. } = &job.stage
-                && let JobOrigin::EarlierProcess { boot } = job.origin
+                && let JobOrigin::EarlierProcess { boot, .. } = job.origin
                 && request.is_legacy
             {
                 let evidence = RebootEvidence::on_target(boot, self.host);
@@ -359,7 +354,6 @@ impl Jobs {
             deadline,
             claims_until: if options.is_rollout { Moment::NEVER } else { Moment::ZERO },
             stage: JobStage::Waiting,
-            is_logged: false,
         };
         let user = user.map(|user| format!(" for the user '{user:.64}'")).unwrap_or_default();
         log::info!(target: "agent", "{} ({}) begins{user}, with the text {:?}", job.label(), query.source.addr, decode_utf8_lossy(&payload));
