@@ -58,43 +58,40 @@ pub fn decode_request(bytes: &[u8]) -> Result<HistoryRequest, Problem> {
 
 pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
     let RunLabel { id, date, handler, payload, is_payload_cut, caller, user } = &entry.label;
-    let encode_with_label = |kind: u8, fields_of_part: Vec<(&str, Value)>| {
-        let mut fields = vec![
-            ("ID", number(Some(id.0))),
-            ("Date", number(u64::try_from(date.as_millis()).ok())),
-            ("Name", Value::Bytes(handler.as_bytes())),
-            ("Payload", Value::Bytes(payload.as_bytes())),
-            ("Cut", Value::Switch(*is_payload_cut)),
-            ("Caller", Value::Bytes(caller.as_bytes())),
-            ("User", optional_name(user)),
-            ("Running", Value::Switch(entry.is_running)),
-        ];
-        fields.extend(fields_of_part);
-        encode(kind, &fields)
-    };
+    let mut fields = vec![
+        ("ID", number(Some(id.0))),
+        ("Date", number(u64::try_from(date.as_millis()).ok())),
+        ("Name", Value::Bytes(handler.as_bytes())),
+        ("Payload", Value::Bytes(payload.as_bytes())),
+        ("Cut", Value::Switch(*is_payload_cut)),
+        ("Caller", Value::Bytes(caller.as_bytes())),
+        ("User", optional_name(user)),
+        ("Running", Value::Switch(entry.is_running)),
+    ];
     match &entry.part {
-        RunPart::Target(TargetPart { name, step, outcome, reboot, has_check, boot }) => encode_with_label(
-            TARGET_ENTRY,
-            vec![
+        RunPart::Target(TargetPart { name, step, outcome, reboot, has_check, boot }) => {
+            let outcome = encode_outcome(outcome);
+            fields.extend([
                 ("Target", Value::Bytes(name.as_bytes())),
                 ("Step", position(STEPS.iter().position(|known| known == step))),
-                ("Outcome", Value::Bytes(&encode_outcome(outcome))),
+                ("Outcome", Value::Bytes(&outcome)),
                 ("Reboot", Value::Switch(*reboot)),
                 ("Check", Value::Switch(*has_check)),
                 ("Boot", number(*boot)),
-            ],
-        ),
+            ]);
+            encode(TARGET_ENTRY, &fields)
+        }
         RunPart::Caller(CallerPart { results, unfinished, stop_reason }) => {
             let groups: Vec<Vec<u8>> = results.iter().map(encode_group).collect();
-            encode_with_label(
-                CALLER_ENTRY,
-                vec![
-                    ("Results", Value::List(&groups.iter().map(Vec::as_slice).collect::<Vec<_>>())),
-                    ("Unfinished", Value::List(&unfinished.iter().map(Text::as_bytes).collect::<Vec<_>>())),
-                    ("Stopped", Value::Switch(stop_reason.is_some())),
-                    ("Reason", optional_name(stop_reason)),
-                ],
-            )
+            let groups: Vec<&[u8]> = groups.iter().map(Vec::as_slice).collect();
+            let unfinished: Vec<&[u8]> = unfinished.iter().map(Text::as_bytes).collect();
+            fields.extend([
+                ("Results", Value::List(&groups)),
+                ("Unfinished", Value::List(&unfinished)),
+                ("Stopped", Value::Switch(stop_reason.is_some())),
+                ("Reason", optional_name(stop_reason)),
+            ]);
+            encode(CALLER_ENTRY, &fields)
         }
     }
 }
