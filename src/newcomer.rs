@@ -15,8 +15,8 @@ use crate::model::Label;
 use crate::wire::envelope::{Envelope, Side};
 use crate::wire::message::Source;
 use crate::wire::seal::{Keyring, SharedKeyring};
-use crate::wire::stream::{self, StreamMessage, StreamReader};
-use crate::wire::{Dialect, WireError, call_back};
+use crate::wire::stream::{self, StreamReader};
+use crate::wire::{Dialect, call_back};
 use answer::{Answer, Silence};
 use rustix::net::{AddressFamily, SocketType};
 use std::io::{self, ErrorKind, Read, Write};
@@ -83,12 +83,9 @@ impl Newcomer {
             Err(_) => return Answer::Silent(Silence::NoConnection),
         };
         match self.exchange(stream) {
-            Ok(message) => Answer::from_message(message, &self.source, self.keys_checksum),
-            Err(ExchangeError::Unreadable(why)) => Answer::from_wire_error(&why),
-            Err(ExchangeError::Io(why)) if why.kind() == ErrorKind::WouldBlock => {
-                Answer::Silent(Silence::NoResponse)
-            }
-            Err(ExchangeError::Io(why)) => Answer::Silent(Silence::Closed(why)),
+            Ok(answer) => answer,
+            Err(why) if why.kind() == ErrorKind::WouldBlock => Answer::Silent(Silence::NoResponse),
+            Err(why) => Answer::Silent(Silence::Closed(why)),
         }
     }
 
@@ -103,8 +100,8 @@ impl Newcomer {
         Ok(stream)
     }
 
-    /// Sends the request, and returns the response.
-    fn exchange(&self, mut stream: TcpStream) -> Result<StreamMessage, ExchangeError> {
+    /// Sends the request, and interprets the response.
+    fn exchange(&self, mut stream: TcpStream) -> io::Result<Answer> {
         let request = stream::encode(Dialect::Native, &call_back::request(self.source.clone()));
         let request = self.envelope.wrap_request(request).map_err(|why| io::Error::other(why.to_string()))?;
         stream.write_all(&request)?;
@@ -115,24 +112,13 @@ impl Newcomer {
             let length = stream.read(&mut chunk)?;
             received.extend_from_slice(&chunk[..length]);
             match self.envelope.read_stream_message(Side::Acceptor, &mut reader, &mut received) {
-                Ok(Some(response)) => return Ok(response),
-                Ok(None) if length == 0 => return Err(io::Error::other("no response").into()),
+                Ok(Some(message)) => {
+                    return Ok(Answer::from_message(message, &self.source, self.keys_checksum));
+                }
+                Ok(None) if length == 0 => return Err(io::Error::other("no response")),
                 Ok(None) => {}
-                Err(why) => return Err(ExchangeError::Unreadable(why)),
+                Err(why) => return Ok(Answer::from_wire_error(&why)),
             }
         }
-    }
-}
-
-/// Reason why a connection has not produced a response.
-enum ExchangeError {
-    Io(io::Error),
-    /// The received bytes cannot be decrypted or decoded.
-    Unreadable(WireError),
-}
-
-impl From<io::Error> for ExchangeError {
-    fn from(error: io::Error) -> ExchangeError {
-        ExchangeError::Io(error)
     }
 }
