@@ -77,8 +77,7 @@ impl DropLog {
 
     /// Logs all events without regard to the interval, because the agent stops.
     pub(super) fn flush(&mut self) {
-        self.0.iter_mut().for_each(|entry| entry.due = Moment::ZERO);
-        self.tick(Moment::ZERO);
+        self.tick(Moment::NEVER);
         self.0.clear();
     }
 

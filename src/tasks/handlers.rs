@@ -194,11 +194,9 @@ pub(super) struct HandlerQueues {
 
 impl HandlerQueues {
     pub(super) fn new(timeout: Option<Duration>) -> HandlerQueues {
-        let warning_limit = RateLimit::new(1, WARNING_INTERVAL);
-        let responses = Responses::default();
         HandlerQueues {
             queues: Vec::new(),
-            responses,
+            responses: Responses::default(),
             unreported: UnreportedEvents::default(),
             early_reports: Vec::new(),
             drop_log: DropLog::default(),
@@ -207,7 +205,7 @@ impl HandlerQueues {
             last_unprotected: 0,
             timeout,
             dropped: 0,
-            warning_limit,
+            warning_limit: RateLimit::new(1, WARNING_INTERVAL),
         }
     }
 
