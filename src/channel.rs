@@ -469,7 +469,7 @@ mod tests {
         let start = Instant::now();
         let now = || Moment::from_start(start.elapsed());
         let deadline = now() + Duration::from_micros(1300);
-        messages.wait(deadline, |at| Some(at.remaining_at(now())));
+        messages.wait(deadline, |at| Some(at.since(now())));
         assert!(now() >= deadline);
     }
 

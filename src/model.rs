@@ -28,7 +28,7 @@ mod tags;
 mod text;
 mod waiting_event;
 
-pub use address::{HostPort, SeedAddress, canonical_addr, canonical_ip, is_unicast};
+pub use address::{HostPort, SeedAddress, canonical_addr, is_unicast};
 pub(crate) use address::{invalid_host_error, is_dns_name, is_valid_host};
 pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
 #[cfg(feature = "internals")]

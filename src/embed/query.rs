@@ -160,7 +160,7 @@ impl Query {
     /// Returns the time until the sender stops waiting for responses. A slow reader can receive a query that has
     /// already timed out, so check this time before you start an action that must not run late.
     pub fn time_left(&self) -> Duration {
-        self.0.deadline.remaining_at(self.0.handle.now())
+        self.0.deadline.since(self.0.handle.now())
     }
 
     /// Sends the response, which can have up to 1,024 bytes. A member can respond only once.

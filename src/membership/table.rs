@@ -23,7 +23,7 @@ use super::row_store::Rows;
 use super::vivaldi::Vivaldi;
 use crate::model::{
     Incarnation, LamportClock, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, Tags, TagsError,
-    Versions, canonical_ip,
+    Versions,
 };
 use crate::telemetry::{RateLimit, counters};
 use index::{Index, IndexedRow};
@@ -115,7 +115,7 @@ impl Members {
     ) -> Result<Members, TagsError> {
         let mut clock = LamportClock::new(config.ceilings);
         clock.increment();
-        let addr = SocketAddr::new(canonical_ip(me.addr.ip()), me.addr.port());
+        let addr = SocketAddr::new(me.addr.ip().to_canonical(), me.addr.port());
         let versions =
             config.detection_time.map_or(Versions::OURS, |time| Versions::OURS.with_detection_time(time));
         let mut row = Row::new(me.name.clone(), addr, &me.tags.encode()?, versions, now);

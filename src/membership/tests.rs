@@ -347,7 +347,7 @@ impl TestMember {
     /// Returns the remaining suspicion timeout of a member.
     pub(crate) fn suspicion_time(&self, node: &str) -> Duration {
         match &self.members.row(node).expect("unknown member").state {
-            State::Suspect(suspicion) => suspicion.deadline().remaining_at(self.now),
+            State::Suspect(suspicion) => suspicion.deadline().since(self.now),
             other => panic!("{node} is not suspected but {other:?}"),
         }
     }

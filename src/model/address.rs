@@ -64,7 +64,7 @@ impl HostPort {
 
     /// Returns the socket address if the host is an IP address.
     pub fn socket_addr(&self) -> Option<SocketAddr> {
-        self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(canonical_ip(ip), self.port))
+        self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip.to_canonical(), self.port))
     }
 }
 
@@ -180,15 +180,11 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// Returns the canonical form of an address: an IPv4 address mapped into IPv6 (`::ffff:a.b.c.d`) becomes the IPv4
-/// address. Without this, the two forms of one address would be taken for different hosts.
-pub fn canonical_ip(ip: IpAddr) -> IpAddr {
-    ip.to_canonical()
-}
-
-/// Returns the canonical form of a socket address. IPv6 addresses keep their scope id.
+/// Returns the canonical form of a socket address: an IPv4 address mapped into IPv6 (`::ffff:a.b.c.d`) becomes the IPv4
+/// address. Without this, the two forms of one address would be taken for different hosts. IPv6 addresses keep their
+/// scope id.
 pub fn canonical_addr(addr: SocketAddr) -> SocketAddr {
-    match canonical_ip(addr.ip()) {
+    match addr.ip().to_canonical() {
         IpAddr::V4(ip) => SocketAddr::new(ip.into(), addr.port()),
         IpAddr::V6(_) => addr,
     }
@@ -198,7 +194,7 @@ pub fn canonical_addr(addr: SocketAddr) -> SocketAddr {
 /// Messages to a multicast or broadcast address reach many hosts, so an attacker could forge any number of members at
 /// such an address, receive their pings and respond for all of them.
 pub fn is_unicast(ip: IpAddr) -> bool {
-    let ip = canonical_ip(ip);
+    let ip = ip.to_canonical();
     !(ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::V4(Ipv4Addr::BROADCAST))
 }
 
@@ -310,8 +306,6 @@ mod tests {
 
     #[test]
     fn mapped_ipv4_address_equals_the_plain_one() {
-        let mapped: IpAddr = "::ffff:10.0.0.1".parse().unwrap();
-        assert_eq!(canonical_ip(mapped), "10.0.0.1".parse::<IpAddr>().unwrap());
         let same = |text: &str| canonical_addr(text.parse().unwrap()).to_string();
         assert_eq!(same("[::ffff:10.0.0.1]:80"), "10.0.0.1:80");
         assert_eq!(same("[fe80::1%3]:80"), "[fe80::1%3]:80");

@@ -44,11 +44,6 @@ impl Moment {
     pub fn minus(self, duration: Duration) -> Moment {
         Moment(self.0.saturating_sub(saturating_nanos(duration)))
     }
-
-    /// Returns the duration from `now` to `self`, or zero if `self` has passed.
-    pub fn remaining_at(self, now: Moment) -> Duration {
-        self.since(now)
-    }
 }
 
 fn saturating_nanos(duration: Duration) -> i64 {

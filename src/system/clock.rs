@@ -24,7 +24,7 @@ impl Clock {
 
     /// Returns the time until `moment`, or zero if it has passed. Returns `None` for [`Moment::NEVER`].
     pub(crate) fn time_until(&self, moment: Moment) -> Option<Duration> {
-        (moment != Moment::NEVER).then(|| moment.remaining_at(self.now()))
+        (moment != Moment::NEVER).then(|| moment.since(self.now()))
     }
 }
 

@@ -4,7 +4,7 @@
 //! The reader is a cursor over a complete buffer and never recurses. It accepts both MessagePack's old "raw" type and
 //! the newer `str` and `bin` types. Nil stands for any empty value.
 
-use crate::model::{NodeName, Problem, Text, canonical_ip};
+use crate::model::{NodeName, Problem, Text};
 use rmp::Marker;
 use rmp::decode::NumValueReadError;
 use std::collections::BTreeMap;
@@ -187,7 +187,7 @@ impl<'a> Reader<'a> {
             self.skip_value()?;
             return Ok(Ipv4Addr::UNSPECIFIED.into());
         }
-        self.read_ip().map(canonical_ip)
+        self.read_ip().map(|ip| ip.to_canonical())
     }
 
     pub(crate) fn is_next_a_list(&self) -> bool {

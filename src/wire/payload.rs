@@ -3,7 +3,7 @@
 
 pub mod keys;
 
-use crate::model::{Member, Problem, Status, canonical_ip, problem};
+use crate::model::{Member, Problem, Status, problem};
 use crate::wire::msgpack::{DecodeError, Reader, Record, Writer};
 use std::net::SocketAddr;
 
@@ -45,7 +45,7 @@ pub fn write_conflict_response(member: Option<&Member>) -> Vec<u8> {
     };
     w.write_map_len(11);
     w.field("Name").write_bytes(member.name.as_bytes());
-    w.field("Addr").write_ip(canonical_ip(member.addr.ip()));
+    w.field("Addr").write_ip(member.addr.ip().to_canonical());
     w.field("Port").write_uint(member.addr.port());
     w.field("Tags").write_text_map(&member.meta.tags().0);
     let status = STATUSES.iter().position(|status| *status == member.status);
@@ -63,7 +63,7 @@ pub fn read_conflict_response(bytes: &[u8]) -> Result<Option<NameHolder>, Proble
         return Ok(None);
     }
     read_payload(CONFLICT_RESPONSE, bytes, |r| {
-        let ip = canonical_ip(r.field("Addr").read_ip()?);
+        let ip = r.field("Addr").read_ip()?.to_canonical();
         let status = r.field("Status").read_int::<usize>()?.checked_sub(1).and_then(|at| STATUSES.get(at));
         Ok(Some(NameHolder {
             addr: SocketAddr::new(ip, r.field("Port").read_int()?),

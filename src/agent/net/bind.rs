@@ -17,7 +17,7 @@
 //! Public, loopback and link-local addresses are advertised only if they are configured.
 
 use super::host::{Host, InterfaceAddr};
-use crate::model::{canonical_ip, compact, is_unicast};
+use crate::model::{compact, is_unicast};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
@@ -202,7 +202,7 @@ fn is_link_local(ip: IpAddr) -> bool {
 }
 
 fn require_unicast(flag: &str, addr: SocketAddr) -> io::Result<SocketAddr> {
-    match canonical_ip(addr.ip()) {
+    match addr.ip().to_canonical() {
         ip if !ip.is_unspecified() && !is_unicast(ip) => {
             Err(io::Error::other(format!("Invalid {flag} address: {ip} is not the address of a host")))
         }

@@ -1,6 +1,6 @@
 //! Network configuration of this host: the addresses of its interfaces, and its default routes.
 
-use crate::model::{canonical_ip, compact};
+use crate::model::compact;
 use crate::system::netlink::Netlink;
 use std::io;
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ impl Host {
             .into_iter()
             .filter(|i| !is_floating(i.ip()))
             .map(|i| InterfaceAddr {
-                ip: canonical_ip(i.ip()),
+                ip: i.ip().to_canonical(),
                 up: i.is_oper_up(),
                 is_temporary: is_temporary(i.ip()),
                 interface: i.name,

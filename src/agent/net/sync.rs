@@ -400,7 +400,7 @@ impl SyncActor {
         let Some((stream, state)) = self.remove_stream(token) else { return };
         let StreamState::Outbound(purpose) = state else { return };
         if let StreamMessage::PushPull(_) = message {
-            let left = stream.deadline.remaining_at(self.shared.now());
+            let left = stream.deadline.since(self.shared.now());
             metrics::PUSH_PULL_TIME.record_time(self.tcp_timeout().saturating_sub(left));
         }
         self.run_protocol(|protocol, ctx| protocol.handle_response(purpose, stream.peer, message, ctx));

@@ -566,7 +566,7 @@ impl RpcActor {
             });
             if self.clients.is_empty()
                 || now >= deadline
-                || !self.poll_sockets(events, Some(deadline.remaining_at(now)))
+                || !self.poll_sockets(events, Some(deadline.since(now)))
             {
                 break;
             }

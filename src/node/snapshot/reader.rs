@@ -126,7 +126,7 @@ impl SnapshotReader {
 mod tests {
     use super::super::line::{ClockKind, Line};
     use super::*;
-    use crate::model::{LamportTime, NodeName, canonical_ip, is_unicast};
+    use crate::model::{LamportTime, NodeName, is_unicast};
     use proptest::prelude::*;
     use std::net::SocketAddr;
 
@@ -262,7 +262,7 @@ mod tests {
         .prop_map(|chars| NodeName::new(chars.into_iter().collect::<String>()).unwrap());
         let addr = (any::<std::net::IpAddr>(), 1u16..)
             .prop_filter("reachable", |(ip, _)| is_unicast(*ip))
-            .prop_map(|(ip, port)| SocketAddr::new(canonical_ip(ip), port));
+            .prop_map(|(ip, port)| SocketAddr::new(ip.to_canonical(), port));
         let kind = prop_oneof![Just(ClockKind::Member), Just(ClockKind::Event), Just(ClockKind::Query)];
         prop_oneof![
             (name.clone(), addr).prop_map(|(name, addr)| Line::Alive(name, addr)),

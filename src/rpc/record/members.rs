@@ -1,6 +1,6 @@
 //! Records for members: the list of members, join, leave and tags.
 
-use crate::model::{Member, MemberEventKind, Text, Versions, canonical_ip};
+use crate::model::{Member, MemberEventKind, Text, Versions};
 use crate::rpc::codec::{Field, Item, record};
 use crate::wire::msgpack::{DecodeError, Reader};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
@@ -116,7 +116,7 @@ impl From<&Member> for MemberInfo {
     fn from(member: &Member) -> MemberInfo {
         let versions = member.versions;
         MemberInfo {
-            addr: WireAddr(canonical_ip(member.addr.ip())),
+            addr: WireAddr(member.addr.ip().to_canonical()),
             delegate_cur: versions.delegate_cur,
             delegate_max: versions.delegate_max,
             delegate_min: versions.delegate_min,

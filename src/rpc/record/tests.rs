@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::messaging::QueryProgress;
+use crate::model::Text;
 use crate::model::{Incarnation, Member, NodeName, Status, Tags, Versions};
-use crate::model::{Text, canonical_ip};
 use crate::rpc::codec::{decode, encode};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -241,7 +241,7 @@ proptest! {
         let header = ReplyHeader { error, seq };
         prop_assert_eq!(decode::<ReplyHeader>(&encode(&header)).unwrap(), header);
         for ip in [IpAddr::from(v6.to_be_bytes()), IpAddr::from(v4.to_be_bytes())] {
-            let addr = WireAddr(canonical_ip(ip));
+            let addr = WireAddr(ip.to_canonical());
             prop_assert_eq!(decode::<WireAddr>(&encode(&addr)).unwrap(), addr);
             prop_assert_eq!(encode(&addr).len(), if addr.0.is_ipv4() { 6 } else { 18 });
         }

@@ -1,6 +1,6 @@
 //! Encoding and decoding of memberlist's messages, except push/pull.
 
-use crate::model::{Incarnation, NodeName, Versions, canonical_ip};
+use crate::model::{Incarnation, NodeName, Versions};
 use crate::wire::error::WireError;
 use crate::wire::message::{
     Ack, Alive, Dead, IndirectPing, Message, Nack, Ping, ProbeMessage, Source, Suspect,
@@ -73,7 +73,7 @@ fn write_indirect_ping(m: &IndirectPing) -> Vec<u8> {
 }
 
 fn read_indirect_ping(r: &Record) -> Result<IndirectPing, DecodeError> {
-    let ip = canonical_ip(r.field("Target").read_ip()?);
+    let ip = r.field("Target").read_ip()?.to_canonical();
     Ok(IndirectPing {
         seq_no: r.field("SeqNo").read_int()?,
         target: SocketAddr::new(ip, r.field("Port").read_int()?),

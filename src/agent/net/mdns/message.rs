@@ -1,7 +1,6 @@
 //! Creates and parses the multicast DNS messages of agents (RFC 6762 and 6763). Does no I/O.
 
 use crate::agent::net::srv_lookup::{new_query, parse_srv_targets};
-use crate::model::canonical_ip;
 use simple_dns::rdata::{A, AAAA, PTR, RData, SRV, TXT};
 use simple_dns::{CLASS, Label, Name, Packet, PacketFlag, ResourceRecord, TYPE};
 use std::net::{IpAddr, SocketAddr};
@@ -117,7 +116,7 @@ impl Instance {
             |record: &ResourceRecord<'_>| record.ttl > 0 && record.name.is_subdomain_of(&self.service);
         let agents = parse_srv_targets(message, is_agent).into_iter();
         let addrs =
-            agents.flat_map(|agent| agent.addrs.into_iter().map(move |ip| (canonical_ip(ip), agent.port)));
+            agents.flat_map(|agent| agent.addrs.into_iter().map(move |ip| (ip.to_canonical(), agent.port)));
         addrs.map(SocketAddr::from).collect()
     }
 }
