@@ -33,7 +33,7 @@ pub(crate) use address::{invalid_host_error, is_dns_name, is_valid_host};
 pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
 #[cfg(feature = "internals")]
 pub use coordinate::MAX_EXTENT;
-pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT};
+pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT, Point};
 pub use duration::{format_duration, parse_duration};
 pub use event::{
     Event, EventKey, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, StampTag, UserEvent,

@@ -6,7 +6,7 @@
 //! Network Coordinate Systems", ToN 2010), a median filter for outliers, and gravity against drift (Ledlie et al.,
 //! "Network Coordinates in the Wild", §3 and §5).
 
-use crate::model::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT, Problem, problem};
+use crate::model::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT, Point, Problem, problem};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ impl<const D: usize> Vivaldi<D> {
             return Err(problem!("a round trip of {:.1} s is implausible", round_trip.as_secs_f64()));
         }
         let seconds = round_trips.record_and_get_median(round_trip.as_secs_f64());
-        let mut point = Point::from_coordinate(&self.coordinate);
+        let mut point: Point<D> = *self.coordinate;
         point.update_vivaldi(other, seconds, rng);
 
         // Use the distance without adjustments, because the new adjustment must not depend on the previous ones.
@@ -112,43 +112,10 @@ impl<const D: usize> Vivaldi<D> {
     }
 }
 
-/// Coordinate during an update, when it may be outside the valid range.
-#[derive(Clone, Copy, Debug)]
-struct Point<const D: usize> {
-    position: [f64; D],
-    error: f64,
-    adjustment: f64,
-    height: f64,
-}
-
 impl<const D: usize> Point<D> {
-    fn from_coordinate(coordinate: &Coordinate<D>) -> Self {
-        Point {
-            position: *coordinate.position(),
-            error: coordinate.error(),
-            adjustment: coordinate.adjustment(),
-            height: coordinate.height(),
-        }
-    }
-
     /// Returns the coordinate if it is in the valid range.
     fn into_coordinate(self) -> Option<Coordinate<D>> {
         Coordinate::new(self.position, self.error, self.adjustment, self.height).ok()
-    }
-
-    /// Returns the estimated round-trip time in seconds, without adjustments.
-    fn raw_distance_secs(&self, other: &Coordinate<D>) -> f64 {
-        vector_length(&self.displacement_from(other)) + self.height + other.height()
-    }
-
-    fn distance_secs(&self, other: &Coordinate<D>) -> f64 {
-        let raw = self.raw_distance_secs(other);
-        let adjusted = raw + self.adjustment + other.adjustment();
-        if adjusted > 0.0 { adjusted } else { raw }
-    }
-
-    fn displacement_from(&self, other: &Coordinate<D>) -> [f64; D] {
-        std::array::from_fn(|i| self.position[i] - other.position()[i])
     }
 
     /// Moves the point as if a spring connected it to the other member. The point moves further if its own error is
@@ -157,7 +124,7 @@ impl<const D: usize> Point<D> {
         let round_trip = round_trip.max(ZERO_THRESHOLD);
         let estimate = clamp_distance(self.distance_secs(other), round_trip);
         let relative_error = (estimate - round_trip).abs() / round_trip;
-        let weight = self.error / (self.error + other.error()).max(ZERO_THRESHOLD);
+        let weight = self.error / (self.error + other.error).max(ZERO_THRESHOLD);
         let share = ERROR_GAIN * weight;
         self.error = (share * relative_error + (1.0 - share) * self.error).min(MAX_ERROR);
         self.apply_force(POSITION_GAIN * weight * (round_trip - estimate), other, rng);
@@ -174,13 +141,13 @@ impl<const D: usize> Point<D> {
     /// Moves the point away from `other`, or towards it if the force is negative. The point's height changes too, so
     /// that the sum of the two heights grows or shrinks by the same factor as the distance.
     fn apply_force(&mut self, force: f64, other: &Coordinate<D>, rng: &mut Rng) {
-        let vector = self.displacement_from(other);
+        let vector: [f64; D] = std::array::from_fn(|i| self.position[i] - other.position[i]);
         let distance = vector_length(&vector);
         if distance > ZERO_THRESHOLD {
             for (own, step) in self.position.iter_mut().zip(vector) {
                 *own += step / distance * force;
             }
-            let height = self.height + (self.height + other.height()) * force / distance;
+            let height = self.height + (self.height + other.height) * force / distance;
             self.height = height.max(MIN_HEIGHT);
         } else {
             // The two points coincide, so move in a random direction.

@@ -5,6 +5,7 @@
 //! computes the coordinates.
 
 use super::problem::Problem;
+use std::ops::Deref;
 use std::time::Duration;
 
 /// Number of dimensions of the Euclidean part (Serf's `Dimensionality`). More dimensions do not improve the estimates
@@ -18,75 +19,22 @@ pub const MAX_ERROR: f64 = 1.5;
 /// Minimum and initial height of a coordinate, in seconds (Serf's `HeightMin`).
 pub const MIN_HEIGHT: f64 = 10.0e-6;
 
-/// A valid coordinate: all components are finite and within [`MAX_EXTENT`] and [`MAX_ERROR`].
+/// Components of a coordinate, which may be outside the valid range, for example during an update.
 ///
 /// `D` is the number of dimensions. It is a parameter so that experiments can try values other than Serf's.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Coordinate<const D: usize = DIMENSIONS> {
-    position: [f64; D],
-    error: f64,
-    adjustment: f64,
-    height: f64,
+pub struct Point<const D: usize> {
+    /// Euclidean part, in seconds.
+    pub position: [f64; D],
+    /// Error estimate, which has no unit. The smaller it is, the more reliable the coordinate.
+    pub error: f64,
+    /// Average difference between observed and estimated round-trip times, in seconds.
+    pub adjustment: f64,
+    /// Latency between the host and the core of the network, in seconds.
+    pub height: f64,
 }
 
-impl<const D: usize> Coordinate<D> {
-    /// Creates a coordinate, or returns an error that names the component that is out of range. All arguments are in
-    /// seconds, except `error`, which has no unit.
-    ///
-    /// `height` is the latency between the host and the core of the network. `adjustment` is the average difference
-    /// between observed and estimated round-trip times. `error` states how uncertain the coordinate is.
-    pub fn new(position: [f64; D], error: f64, adjustment: f64, height: f64) -> Result<Self, Problem> {
-        // The range check also rejects NaN.
-        let check = |part: &str, value: f64, min, max| {
-            let is_valid = (min..=max).contains(&value);
-            is_valid.then_some(()).ok_or_else(|| format!("its {part} {value} is out of range"))
-        };
-        for value in position {
-            check("position", value, -MAX_EXTENT, MAX_EXTENT)?;
-        }
-        check("error", error, 0.0, MAX_ERROR)?;
-        check("adjustment", adjustment, -MAX_EXTENT, MAX_EXTENT)?;
-        check("height", height, 0.0, MAX_EXTENT)?;
-        Ok(Coordinate { position, error, adjustment, height })
-    }
-
-    /// Returns the initial coordinate of all members, with the maximum error.
-    pub const fn origin() -> Self {
-        Coordinate { position: [0.0; D], error: MAX_ERROR, adjustment: 0.0, height: MIN_HEIGHT }
-    }
-
-    /// Like [`Coordinate::new`], but takes the position as a slice and checks its number of dimensions.
-    pub fn from_parts(position: &[f64], error: f64, adjustment: f64, height: f64) -> Result<Self, Problem> {
-        let position =
-            position.try_into().map_err(|_| format!("{} dimensions instead of {D}", position.len()))?;
-        Coordinate::new(position, error, adjustment, height)
-    }
-
-    /// Returns the Euclidean part, in seconds.
-    pub fn position(&self) -> &[f64; D] {
-        &self.position
-    }
-
-    /// Returns the error estimate. The smaller it is, the more reliable the coordinate.
-    pub fn error(&self) -> f64 {
-        self.error
-    }
-
-    /// Returns the average difference between observed and estimated round-trip times, in seconds.
-    pub fn adjustment(&self) -> f64 {
-        self.adjustment
-    }
-
-    /// Returns the latency between the host and the core of the network, in seconds.
-    pub fn height(&self) -> f64 {
-        self.height
-    }
-
-    /// Returns the estimated round-trip time between two members.
-    pub fn distance_to(&self, other: &Self) -> Duration {
-        Duration::from_secs_f64(self.distance_secs(other))
-    }
-
+impl<const D: usize> Point<D> {
     /// Returns the estimated round-trip time in seconds. The adjustments of the two coordinates are left out if they
     /// would make the estimate zero or negative.
     pub fn distance_secs(&self, other: &Self) -> f64 {
@@ -99,6 +47,55 @@ impl<const D: usize> Coordinate<D> {
     pub fn raw_distance_secs(&self, other: &Self) -> f64 {
         let squares = self.position.iter().zip(&other.position).map(|(a, b)| (a - b).powi(2));
         squares.sum::<f64>().sqrt() + self.height + other.height
+    }
+}
+
+/// A valid coordinate: all components are finite and within [`MAX_EXTENT`] and [`MAX_ERROR`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Coordinate<const D: usize = DIMENSIONS>(Point<D>);
+
+impl<const D: usize> Coordinate<D> {
+    /// Creates a coordinate, or returns an error that names the component that is out of range. [`Point`] describes the
+    /// components.
+    pub fn new(position: [f64; D], error: f64, adjustment: f64, height: f64) -> Result<Self, Problem> {
+        // The range check also rejects NaN.
+        let check = |part: &str, value: f64, min, max| {
+            let is_valid = (min..=max).contains(&value);
+            is_valid.then_some(()).ok_or_else(|| format!("its {part} {value} is out of range"))
+        };
+        for value in position {
+            check("position", value, -MAX_EXTENT, MAX_EXTENT)?;
+        }
+        check("error", error, 0.0, MAX_ERROR)?;
+        check("adjustment", adjustment, -MAX_EXTENT, MAX_EXTENT)?;
+        check("height", height, 0.0, MAX_EXTENT)?;
+        Ok(Coordinate(Point { position, error, adjustment, height }))
+    }
+
+    /// Returns the initial coordinate of all members, with the maximum error.
+    pub const fn origin() -> Self {
+        Coordinate(Point { position: [0.0; D], error: MAX_ERROR, adjustment: 0.0, height: MIN_HEIGHT })
+    }
+
+    /// Like [`Coordinate::new`], but takes the position as a slice and checks its number of dimensions.
+    pub fn from_parts(position: &[f64], error: f64, adjustment: f64, height: f64) -> Result<Self, Problem> {
+        let position =
+            position.try_into().map_err(|_| format!("{} dimensions instead of {D}", position.len()))?;
+        Coordinate::new(position, error, adjustment, height)
+    }
+
+    /// Returns the estimated round-trip time between two members.
+    pub fn distance_to(&self, other: &Self) -> Duration {
+        Duration::from_secs_f64(self.distance_secs(other))
+    }
+}
+
+/// Permits reading the components. They cannot be changed, so that the coordinate stays valid.
+impl<const D: usize> Deref for Coordinate<D> {
+    type Target = Point<D>;
+
+    fn deref(&self) -> &Point<D> {
+        &self.0
     }
 }
 

@@ -12,11 +12,11 @@ pub const MAX_PAYLOAD: usize = 256;
 /// Encodes a coordinate as the payload of an ack.
 pub fn encode(coordinate: &Coordinate) -> Vec<u8> {
     let mut w = Writer::start_message(VERSION, 4);
-    w.field("Adjustment").write_float(coordinate.adjustment());
-    w.field("Error").write_float(coordinate.error());
-    w.field("Height").write_float(coordinate.height());
-    w.field("Vec").write_list_len(coordinate.position().len());
-    coordinate.position().iter().for_each(|part| w.write_float(*part));
+    w.field("Adjustment").write_float(coordinate.adjustment);
+    w.field("Error").write_float(coordinate.error);
+    w.field("Height").write_float(coordinate.height);
+    w.field("Vec").write_list_len(coordinate.position.len());
+    coordinate.position.iter().for_each(|part| w.write_float(*part));
     w.out
 }
 
@@ -66,8 +66,8 @@ mod tests {
     #[test]
     fn recorded_payload_is_decoded_and_encoded_unchanged() {
         let coordinate = decode(&captured()).unwrap().unwrap();
-        assert!((1.30..1.31).contains(&coordinate.error()));
-        assert!((43e-6..45e-6).contains(&coordinate.height()), "{coordinate:?}");
+        assert!((1.30..1.31).contains(&coordinate.error));
+        assert!((43e-6..45e-6).contains(&coordinate.height), "{coordinate:?}");
         assert_eq!(encode(&coordinate), captured());
         assert_eq!(captured().len(), 130);
     }

@@ -176,7 +176,7 @@ pub(super) fn status_page_json(
             status: member.status.as_str(),
             since: now.since(since).as_secs(),
             rtt: rtt.map(|(here, there)| here.distance_to(&there).as_micros() as u64),
-            at: there.map(|there| there.position().iter().chain([&there.height()]).map(micros).collect()),
+            at: there.map(|there| there.position.iter().chain([&there.height]).map(micros).collect()),
         })
     };
     stream_members(before, "\n]}\n", list, row)

@@ -147,7 +147,7 @@ fn height_represents_an_access_link() {
     });
     // Serf's limit of 0.0028 holds only for its own seed. The median of several seeds is 0.0034 in both programs.
     let swarms = check::<2>("circle", |_| circle.clone(), 0.0036, 0.064);
-    let height = |swarm: &Swarm<2>, i: usize| swarm.members[i].coordinate().height();
+    let height = |swarm: &Swarm<2>, i: usize| swarm.members[i].coordinate().height;
     assert!(median(swarms.iter().map(|s| height(s, 0)).collect()) >= 0.97 * RADIUS);
     let others = |s: &Swarm<2>| (1..25).map(|i| height(s, i)).fold(0.0, f64::max);
     assert!(median(swarms.iter().map(others).collect()) <= 0.03 * RADIUS);
@@ -160,7 +160,7 @@ fn gravity_moves_drifting_members_towards_the_origin() {
     let square = truth(4, |i, j| if i % 2 == 0 && j % 2 == 0 { DISTANCE.hypot(DISTANCE) } else { DISTANCE });
     let off_centre = |swarm: &Swarm<2>| {
         let middle = |axis: usize| {
-            let along = swarm.members.iter().map(|m| m.coordinate().position()[axis]);
+            let along = swarm.members.iter().map(|m| m.coordinate().position[axis]);
             let (least, most) = along.fold((f64::MAX, f64::MIN), |(a, b), p| (a.min(p), b.max(p)));
             (least + most) / 2.0
         };
@@ -218,13 +218,13 @@ fn update_moves_the_coordinate_along_the_connecting_line() {
     let mut me = Vivaldi { coordinate: at(1.0, 0.5), ..Vivaldi::default() };
     let mut rng = Rng::with_seed(1);
     me.observe_round_trip(&at(0.0, 0.5), ms(2000), &mut RoundTrips::default(), &mut rng).unwrap();
-    let [first, rest @ ..] = me.coordinate().position();
+    let [first, rest @ ..] = me.coordinate().position;
     // The force moves the point by an eighth of the missing second. Gravity has little influence.
     assert!((first - 1.125).abs() < 0.001, "{first}");
     assert!(rest.iter().all(|part| part.abs() < 1e-9));
     // The adjustment is half of the remaining difference, averaged over twenty measurements.
-    assert!((me.coordinate().adjustment() - 0.875 / 40.0).abs() < 0.001);
-    assert!((me.coordinate().error() - (0.125 * 0.5 + 0.875 * 0.5)).abs() < 1e-3);
+    assert!((me.coordinate().adjustment - 0.875 / 40.0).abs() < 0.001);
+    assert!((me.coordinate().error - (0.125 * 0.5 + 0.875 * 0.5)).abs() < 1e-3);
 }
 
 #[test]
@@ -232,10 +232,10 @@ fn forged_distant_coordinate_has_little_influence() {
     let mut me = Vivaldi { coordinate: at(0.0, 0.1), ..Vivaldi::default() };
     let mut rng = Rng::with_seed(1);
     me.observe_round_trip(&at(10.0, 0.0), ms(1), &mut RoundTrips::default(), &mut rng).unwrap();
-    let moved = me.coordinate().position()[0];
+    let moved = me.coordinate().position[0];
     // The movement is a quarter of nine milliseconds, not of ten seconds.
     assert!((moved - 0.002_25).abs() < 1e-5, "{moved}");
-    assert!(me.coordinate().adjustment().abs() < 0.001);
+    assert!(me.coordinate().adjustment.abs() < 0.001);
 }
 
 #[test]
@@ -275,9 +275,9 @@ proptest! {
         for (from, other, nanos) in observations {
             let _ = me.observe_round_trip(&other, Duration::from_nanos(nanos), &mut round_trips[from], &mut rng);
             let c = me.coordinate();
-            let again = Coordinate::new(*c.position(), c.error(), c.adjustment(), c.height());
+            let again = Coordinate::new(c.position, c.error, c.adjustment, c.height);
             prop_assert_eq!(again, Ok(*c));
-            prop_assert!(c.height() >= MIN_HEIGHT);
+            prop_assert!(c.height >= MIN_HEIGHT);
         }
     }
 }

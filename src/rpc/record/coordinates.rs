@@ -57,10 +57,10 @@ impl Field for Position {
 impl From<Option<&Coordinate>> for CoordinateReply {
     fn from(coordinate: Option<&Coordinate>) -> CoordinateReply {
         let coord = coordinate.map(|c| CoordinateRecord {
-            adjustment: c.adjustment(),
-            error: c.error(),
-            height: c.height(),
-            vec: Position(c.position().to_vec()),
+            adjustment: c.adjustment,
+            error: c.error,
+            height: c.height,
+            vec: Position(c.position.to_vec()),
         });
         CoordinateReply { ok: coord.is_some(), coord: coord.unwrap_or_default() }
     }
