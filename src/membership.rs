@@ -83,9 +83,7 @@ pub use restoration::Listing;
 #[cfg(feature = "internals")]
 pub use restoration::RESTORATION_TIMEOUT;
 pub use retry_join::RetryJoin;
-pub use rings::{
-    Direction, REPAIR_RING, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,
-};
+pub use rings::{Direction, REPAIR_RING, TREE_RING, members_between, neighbours, ring_position};
 pub use row::{ProbeRecord, Row, State};
 pub use seeds::{SeedOrigin, Seeds};
 #[cfg(feature = "internals")]

@@ -9,7 +9,7 @@ use super::row::Row;
 use crate::model::NodeName;
 use siphasher::sip::SipHasher24;
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Unbounded};
 
 /// Index of the ring for tree broadcast. Index 1 is reserved, because some agents of version 1.0.0 send a second copy
 /// of each broadcast on that ring. Such a copy is handled like the first.
@@ -156,23 +156,9 @@ pub fn neighbours(
 
 /// Returns the members between the positions `start` and `end`, both excluded. If the positions are equal, returns the
 /// whole ring except the member at that position.
-pub fn members_between(
-    ring: &Ring,
-    start: u64,
-    end: u64,
-) -> Box<dyn Iterator<Item = (&u64, &NodeName)> + '_> {
-    if start < end {
-        return Box::new(ring.range((Excluded(start), Excluded(end))));
-    }
-    Box::new(ring.range((Excluded(start), Unbounded)).chain(ring.range(..end)))
-}
-
-/// Returns the first member between the positions `start`, which is included, and `end`, which is excluded.
-pub fn first_member_in_range(ring: &Ring, start: u64, end: u64) -> Option<(u64, &NodeName)> {
-    let found = if start < end {
-        ring.range((Included(start), Excluded(end))).next()
-    } else {
-        ring.range(start..).chain(ring.range(..end)).next()
-    };
-    found.map(|(at, name)| (*at, name))
+pub fn members_between(ring: &Ring, start: u64, end: u64) -> impl Iterator<Item = (&u64, &NodeName)> {
+    let wraps_around = start >= end;
+    let upper_bound = if wraps_around { Unbounded } else { Excluded(end) };
+    let wrapped = wraps_around.then(|| ring.range(..end));
+    ring.range((Excluded(start), upper_bound)).chain(wrapped.into_iter().flatten())
 }

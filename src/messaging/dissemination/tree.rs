@@ -1,8 +1,6 @@
 //! Division of the ring into ranges, and selection of the member that forwards broadcasts in each range.
 
-use crate::membership::{
-    Direction, Members, Row, TREE_RING, first_member_in_range, members_between, neighbours, ring_position,
-};
+use crate::membership::{Direction, Members, Row, TREE_RING, members_between, neighbours, ring_position};
 use crate::model::NodeName;
 
 /// Number of parts into which a range of the ring is divided. With eight, a broadcast reaches a hundred members in
@@ -51,17 +49,13 @@ pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'
     children
 }
 
-/// Adds the children for the ring range from `start` to `stop`. The first member that is not suspected forwards the
-/// broadcast to the rest of the range. Suspected members before it receive a copy, but forward nothing.
-fn push_children<'a>(members: &'a Members, mut start: u64, stop: u64, children: &mut Vec<TreeChild<'a>>) {
-    let ring = members.rings().tree_ring();
-    for num_suspects in 0.. {
-        if start == stop {
-            return;
-        }
-        let Some((at, name)) = first_member_in_range(ring, start, stop) else { return };
-        start = at.wrapping_add(1);
-        let Some(child) = leaf(members, at, name) else { continue };
+/// Adds the children for the ring range from `start`, which is included, to `stop`, which is excluded. The first member
+/// that is not suspected forwards the broadcast to the rest of the range. Suspected members before it receive a copy,
+/// but forward nothing.
+fn push_children<'a>(members: &'a Members, start: u64, stop: u64, children: &mut Vec<TreeChild<'a>>) {
+    let in_range = members_between(members.rings().tree_ring(), start.wrapping_sub(1), stop);
+    for (num_suspects, (at, name)) in in_range.enumerate() {
+        let Some(child) = leaf(members, *at, name) else { continue };
         if child.row.is_alive() || num_suspects >= MAX_SKIPPED {
             return children.push(TreeChild { end: stop, ..child });
         }

@@ -7,7 +7,7 @@ use fastrand::Rng;
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token};
 use serf::membership::{
-    Config, Effects, Members, Profile, SelfDescription, TREE_RING, first_member_in_range, ring_position,
+    Config, Effects, Members, Profile, SelfDescription, TREE_RING, members_between, ring_position,
 };
 use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
 use serf::model::{Incarnation, LamportTime, Moment, NodeName, Tags, UserEvent, Versions};
@@ -314,10 +314,10 @@ impl Datagrams {
         let mut end = ring_position(&NodeName::new(AGENT)?, TREE_RING);
         let steps = if self.ltime.is_multiple_of(8) { 8 } else { 1 };
         for _ in 0..steps {
-            let start = end.wrapping_add(1);
             let table = self.table.lock().expect("no panic");
-            end = first_member_in_range(table.members.rings().tree_ring(), start, start)
-                .map_or(end, |(at, _)| at);
+            end = members_between(table.members.rings().tree_ring(), end, end)
+                .next()
+                .map_or(end, |(at, _)| *at);
         }
         let forward = Message::from(DisseminationMessage::from(Forward { ring: TREE_RING, end }));
         let at = self.rng.usize(0..self.sockets.len());
