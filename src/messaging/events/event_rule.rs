@@ -105,7 +105,7 @@ pub struct Encounter<'a> {
 
 #[derive(Debug)]
 pub struct EventRule {
-    clocks: ClusterClocks,
+    pub(super) clocks: ClusterClocks,
     /// Events that earlier processes of this agent have handled.
     handled: HandledEvents,
     /// Minimum Lamport time of the events to run, if their stamps cannot decide.
@@ -233,29 +233,9 @@ impl EventRule {
         meeting
     }
 
-    pub fn standing(&self) -> Standing {
-        self.clocks.standing()
-    }
-
     pub fn set_primary_key(&mut self, fingerprint: Option<u32>) {
         self.is_recorded &= self.primary_key == fingerprint;
         self.primary_key = fingerprint;
-    }
-
-    /// Returns the stamp for an event that this member sends now.
-    pub fn stamp(&mut self, now: Moment) -> Option<Stamp> {
-        self.clocks.stamp_event(now)
-    }
-
-    /// Returns the time of the cluster, if this member has a running clock.
-    pub fn present(&self, now: Moment) -> Option<Stamp> {
-        self.clocks.present(now)
-    }
-
-    /// Returns whether this member has the running clock that `stamp` refers to. Otherwise it needs a sync before it
-    /// can decide about the event.
-    pub fn can_date(&self, stamp: Stamp) -> bool {
-        self.clocks.can_date(stamp)
     }
 
     /// Advances the cluster clock past the stamp of an event, so that any member that later joins through this member

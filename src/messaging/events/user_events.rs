@@ -122,7 +122,7 @@ impl UserEvents {
     /// Returns the stored events and all clocks, to send to another member. `query_ltime` is the query clock.
     pub fn history(&self, query_ltime: LamportTime, now: Moment) -> EventHistory {
         let state = &mut *self.lock();
-        state.store.restore_stamps(|stamp| state.rule.can_date(stamp));
+        state.store.restore_stamps(|stamp| state.rule.clocks.can_date(stamp));
         let events = state.store.to_vec();
         let cluster = Some(state.rule.view(&events, now));
         EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster }
@@ -145,7 +145,7 @@ impl UserEvents {
         if name.len() + payload.len() > state.size_limit {
             return Err(EventTooLarge::Text(state.size_limit));
         }
-        let stamp = state.rule.stamp(now);
+        let stamp = state.rule.clocks.stamp_event(now);
         let event = UserEvent { ltime: state.clock.time(), name, payload, coalesce, stamp };
         if serf_encoded_size(&event.clone().into()) > state.size_limit {
             return Err(EventTooLarge::Encoded(state.size_limit));
@@ -206,7 +206,7 @@ impl UserEvents {
     }
 
     pub fn standing(&self) -> Standing {
-        self.lock().rule.standing()
+        self.lock().rule.clocks.standing()
     }
 
     /// Records the fingerprint of the primary key after a change of the keyring.
@@ -216,13 +216,13 @@ impl UserEvents {
 
     /// Returns the present time on the clock of the cluster, if this agent knows it.
     pub fn cluster_time(&self, now: Moment) -> Option<Stamp> {
-        self.lock().rule.present(now)
+        self.lock().rule.clocks.present(now)
     }
 
     /// Returns whether this agent has the running clock that `stamp` refers to. Otherwise it needs a sync before it can
     /// decide about the event.
     pub fn can_date(&self, stamp: Stamp) -> bool {
-        self.lock().rule.can_date(stamp)
+        self.lock().rule.clocks.can_date(stamp)
     }
 
     /// Updates the clock of the cluster with the time of another member.

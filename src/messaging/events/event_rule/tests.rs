@@ -48,11 +48,11 @@ fn upgraded() -> EventMemory {
 fn stamp_decides_whatever_the_lamport_time_is() {
     let mut member = member();
     let mut new = start(EventMemory::default(), 5);
-    let foreign = start(EventMemory::default(), 6).stamp(at(30));
+    let foreign = start(EventMemory::default(), 6).clocks.stamp_event(at(30));
     new.meet(encounter(Some(&member.view(&[], at(20))), 10, Occasion::Other), at(20));
     let judge = |ltime, stamp| new.judge(&event(ltime, stamp), Arrival::Sync, at(30));
-    assert_eq!(judge(99, member.stamp(at(19))), Err(SkipReason::BeforeJoin));
-    assert_eq!(judge(1, member.stamp(at(21))), Ok(()));
+    assert_eq!(judge(99, member.clocks.stamp_event(at(19))), Err(SkipReason::BeforeJoin));
+    assert_eq!(judge(1, member.clocks.stamp_event(at(21))), Ok(()));
     assert_eq!(judge(99, foreign), Err(SkipReason::OtherCluster));
     assert_eq!(judge(9, None), Err(SkipReason::BeforeJoinByLamportTime));
     assert_eq!(judge(10, None), Ok(()));
@@ -61,7 +61,7 @@ fn stamp_decides_whatever_the_lamport_time_is() {
 #[test]
 fn handled_event_is_skipped_with_and_without_its_stamp() {
     let mut member = member();
-    let stamp = member.stamp(at(10));
+    let stamp = member.clocks.stamp_event(at(10));
     let mut memory = EventMemory { cluster: member.take_record(at(20)).unwrap(), ..EventMemory::default() };
     memory.handled.raise_floor(LamportTime(3));
     memory.handled.insert(event(7, stamp).key());
@@ -75,7 +75,7 @@ fn handled_event_is_skipped_with_and_without_its_stamp() {
 #[test]
 fn replay_runs_past_events_only_for_a_new_cluster() {
     let mut member = member();
-    let past = event(1, member.stamp(at(10)));
+    let past = event(1, member.clocks.stamp_event(at(10)));
     let view = member.view(&[], at(20));
     let skipping = encounter(Some(&view), 10, Occasion::Other);
     let replaying = Encounter { past_events: PastEvents::Replay, ..skipping };
@@ -88,7 +88,7 @@ fn replay_runs_past_events_only_for_a_new_cluster() {
     let mut stranger = start(EventMemory::default(), 2);
     stranger
         .meet(encounter(Some(&start(EventMemory::default(), 3).view(&[], at(3))), 1, Occasion::Other), at(3));
-    let foreign = event(1, stranger.stamp(at(10)));
+    let foreign = event(1, stranger.clocks.stamp_event(at(10)));
     new.meet(encounter(Some(&stranger.view(&[], at(30))), 10, Occasion::Other), at(30));
     assert_eq!(new.judge(&foreign, Arrival::Sync, at(30)), Err(SkipReason::BeforeJoin));
 
@@ -112,7 +112,7 @@ fn without_clocks_only_the_first_sync_and_a_join_of_a_stranger_exclude_events() 
             (0..40).find(|ltime| rule.judge(&event(*ltime, None), Arrival::Sync, at(3)).is_ok()),
             Some(first_due)
         );
-        assert_eq!(rule.stamp(at(3)), None);
+        assert_eq!(rule.clocks.stamp_event(at(3)), None);
         let record = ClusterRecord {
             belonging: Belonging::Undated,
             min_time: LamportTime(first_due),
@@ -126,7 +126,7 @@ fn without_clocks_only_the_first_sync_and_a_join_of_a_stranger_exclude_events() 
 #[test]
 fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade() {
     let mut member = member();
-    let stamp = member.stamp(at(10));
+    let stamp = member.clocks.stamp_event(at(10));
     let mut rule = start(upgraded(), 20);
     rule.meet(encounter(Some(&member.view(&[], at(20))), 15, Occasion::Other), at(20));
     assert_eq!(rule.judge(&event(9, stamp), Arrival::Sync, at(20)), Err(SkipReason::PossiblyHandled));
@@ -135,7 +135,7 @@ fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade
         rule.judge(&event(10, stamp), Arrival::Sync, at(20) + SETTLING_TIME),
         Err(SkipReason::BeforeJoin)
     );
-    assert_eq!(rule.stamp(at(21)), member.stamp(at(21)));
+    assert_eq!(rule.clocks.stamp_event(at(21)), member.clocks.stamp_event(at(21)));
 }
 
 /// Returns the memory of a member that has stopped at this time.
@@ -158,7 +158,7 @@ fn memory_with_key(fingerprint: u32) -> EventMemory {
 #[test]
 fn only_a_replaced_key_counts_as_a_move() {
     let standing = |memory, keys: &[u32]| {
-        EventRule::new(memory, keys, PastEvents::Skip, at(20), Rng::with_seed(20)).standing()
+        EventRule::new(memory, keys, PastEvents::Skip, at(20), Rng::with_seed(20)).clocks.standing()
     };
     for keys in [&[6, 7][..], &[7, 6], &[]] {
         assert_eq!(standing(memory_with_key(6), keys), Standing::Resumed, "{keys:?}");
@@ -178,7 +178,7 @@ fn hosts_with_other_keys_bring_no_clock_into_a_new_cluster() {
     assert_eq!(first.take_record(at(21)), Some(memory.cluster.clone()), "the keys may be a mistake");
     sync(&mut first, &mut seed, 21);
     assert_eq!(first.take_record(at(21)).unwrap().primary_key, Some(7));
-    let past = event(5, seed.stamp(at(30)));
+    let past = event(5, seed.clocks.stamp_event(at(30)));
     let mut second = start_moved(40);
     sync(&mut second, &mut first, 40);
     assert_eq!(second.judge(&past, Arrival::Sync, at(40)), Err(SkipReason::BeforeJoin));
@@ -188,7 +188,7 @@ fn hosts_with_other_keys_bring_no_clock_into_a_new_cluster() {
 fn host_with_other_keys_runs_what_it_has_missed_if_its_cluster_has_them_too() {
     let memory = memory_with_key(6);
     let mut restarted = start(memory.clone(), 20);
-    let missed = event(5, restarted.stamp(at(21)));
+    let missed = event(5, restarted.clocks.stamp_event(at(21)));
     let mut returned = EventRule::new(memory, &[7], PastEvents::Skip, at(30), Rng::with_seed(30));
     sync(&mut returned, &mut restarted, 30);
     assert_eq!(returned.judge(&missed, Arrival::Sync, at(30)), Ok(()));
@@ -201,15 +201,15 @@ fn event_from_after_the_start_runs_although_its_lamport_time_is_below_the_floor(
     memory.handled.raise_floor(LamportTime(2000));
     let mut restarted = start(memory, 20);
     sync(&mut restarted, &mut member, 20);
-    let verdicts =
-        [9, 30].map(|sent| restarted.judge(&event(5, member.stamp(at(sent))), Arrival::Sync, at(40)));
+    let verdicts = [9, 30]
+        .map(|sent| restarted.judge(&event(5, member.clocks.stamp_event(at(sent))), Arrival::Sync, at(40)));
     assert_eq!(verdicts, [Err(SkipReason::PossiblyHandled), Ok(())]);
 }
 
 #[test]
 fn member_that_returns_through_a_new_seed_replays_nothing() {
     let mut member = member();
-    let past = event(1, member.stamp(at(5)));
+    let past = event(1, member.clocks.stamp_event(at(5)));
     let mut joined = start(EventMemory::default(), 9);
     sync(&mut joined, &mut member, 10);
     let mut restarted =
@@ -223,7 +223,8 @@ fn lamport_time_decides_about_a_datagram_from_just_before_the_join() {
     let mut member = member();
     let mut new = start(EventMemory::default(), 5);
     new.meet(encounter(Some(&member.view(&[], at(20))), 10, Occasion::Other), at(20));
-    let mut judge = |ltime, sent, arrival| new.judge(&event(ltime, member.stamp(at(sent))), arrival, at(21));
+    let mut judge =
+        |ltime, sent, arrival| new.judge(&event(ltime, member.clocks.stamp_event(at(sent))), arrival, at(21));
     assert_eq!(judge(10, 16, Arrival::Datagram), Ok(()));
     assert_eq!(judge(9, 16, Arrival::Datagram), Err(SkipReason::BeforeJoinByLamportTime));
     assert_eq!(judge(10, 15, Arrival::Datagram), Err(SkipReason::BeforeJoin));
