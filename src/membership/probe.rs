@@ -69,7 +69,7 @@ pub struct Prober {
     rounds: Vec<ProbeRound>,
     /// Member whose probe has caused a roll call that has not begun yet.
     roll_call_cause: Option<NodeName>,
-    relay: Relay,
+    pub(super) relay: Relay,
     leave_verifier: LeaveVerifier,
     /// Whether the latest probe was meant for this agent's neighbour on the repair ring. Such probes alternate with
     /// probes of random members.
@@ -473,18 +473,6 @@ impl Prober {
             TcpPingResult::Failed => return,
         }
         self.record_contact(members);
-    }
-
-    /// Pings a member on behalf of another one.
-    pub fn handle_indirect_ping(
-        &mut self,
-        msg: &IndirectPing,
-        members: &Members,
-        now: Moment,
-        rng: &mut Rng,
-        effects: &mut Effects,
-    ) {
-        self.relay.handle_indirect_ping(msg, members, now, rng, effects);
     }
 
     /// Handles an ack for a probe of this agent, or forwards an ack for an indirect ping.

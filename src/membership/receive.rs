@@ -27,7 +27,9 @@ pub fn handle_batch(
         match message {
             Message::Probe(message) => match message {
                 ProbeMessage::Ping(m) => handle_ping(&m, from, members, effects),
-                ProbeMessage::IndirectPing(m) => prober.handle_indirect_ping(&m, members, now, rng, effects),
+                ProbeMessage::IndirectPing(m) => {
+                    prober.relay.handle_indirect_ping(&m, members, now, rng, effects)
+                }
                 ProbeMessage::Ack(m) => {
                     if let Some(outcome) = prober.handle_ack(m, from, members, now, effects) {
                         members.update_coordinate(&outcome, rng);

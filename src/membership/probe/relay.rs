@@ -25,7 +25,7 @@ struct PendingIndirectPing {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Relay {
+pub(crate) struct Relay {
     /// Indirect pings that other members have requested, keyed by the sequence number of the ping that this agent sent.
     indirect_pings: BTreeMap<u32, PendingIndirectPing>,
 }
@@ -43,7 +43,7 @@ impl Relay {
     }
 
     /// Pings a member on behalf of another one.
-    pub(super) fn handle_indirect_ping(
+    pub(crate) fn handle_indirect_ping(
         &mut self,
         msg: &IndirectPing,
         members: &Members,
