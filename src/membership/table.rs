@@ -113,8 +113,6 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) -> Result<Members, TagsError> {
-        let mut clock = LamportClock::new(config.ceilings);
-        clock.increment();
         let addr = SocketAddr::new(me.addr.ip().to_canonical(), me.addr.port());
         let versions =
             config.detection_time.map_or(Versions::OURS, |time| Versions::OURS.with_detection_time(time));
@@ -123,6 +121,7 @@ impl Members {
         row.native_only = config.native_only;
         let mut members = Members {
             awareness: Awareness::new(config.awareness_max),
+            clock: LamportClock::new(config.ceilings),
             vivaldi: config.coordinates.then(Box::default),
             configured: config.detection_time.map(|_| Box::new(config.clone())),
             config,
@@ -132,7 +131,6 @@ impl Members {
             removed: RemovedMembers::default(),
             restoration: Restoration::default(),
             name_reclaims: NameReclaims::default(),
-            clock,
             local_status: LocalStatus::Alive,
             leave_purpose: LeavePurpose::Stop,
             deferred_incarnation_raise: None,

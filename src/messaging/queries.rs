@@ -97,10 +97,8 @@ pub struct Queries {
 
 impl Queries {
     pub fn new(limits: QueryLimits, ceilings: Ceilings) -> Self {
-        let mut clock = LamportClock::new(ceilings);
-        clock.increment();
         Queries {
-            clock,
+            clock: LamportClock::new(ceilings),
             seen: BTreeMap::new(),
             hashes: RandomState::new(),
             seen_queries: 0,

@@ -118,8 +118,8 @@ impl Ceilings {
     }
 }
 
-/// A Lamport clock. It starts at 0 and never decreases or wraps.
-#[derive(Clone, Copy, Debug, Default)]
+/// A Lamport clock. It starts at 1, as in Serf, and never decreases or wraps.
+#[derive(Clone, Copy, Debug)]
 pub struct LamportClock {
     time: LamportTime,
     ceilings: Ceilings,
@@ -128,7 +128,7 @@ pub struct LamportClock {
 impl LamportClock {
     /// Creates a clock that rejects times above the ceilings.
     pub fn new(ceilings: Ceilings) -> LamportClock {
-        LamportClock { time: LamportTime::ZERO, ceilings }
+        LamportClock { time: LamportTime(1), ceilings }
     }
 
     /// Returns the Lamport time for the next message of this member.
@@ -136,10 +136,8 @@ impl LamportClock {
         self.time
     }
 
-    /// Increments the clock and returns the new time.
-    pub fn increment(&mut self) -> LamportTime {
+    pub fn increment(&mut self) {
         self.time = self.time.next();
-        self.time
     }
 
     /// Advances the clock past `seen`, the Lamport time of a received message.
@@ -199,8 +197,9 @@ mod tests {
 
     #[test]
     fn witness_advances_the_clock_beyond_the_received_time() {
-        let mut c = LamportClock::default();
-        assert_eq!(c.increment(), LamportTime(1));
+        let mut c = LamportClock::new(Ceilings::default());
+        c.increment();
+        assert_eq!(c.time(), LamportTime(2));
         assert!(c.witness(LamportTime(41), NOW));
         assert_eq!(c.time(), LamportTime(42));
         assert!(c.witness(LamportTime(41), NOW));
@@ -211,10 +210,10 @@ mod tests {
 
     #[test]
     fn no_message_can_raise_a_clock_to_its_maximum() {
-        let mut c = LamportClock::default();
+        let mut c = LamportClock::new(Ceilings::default());
         let ceiling = Ceilings::default().max_lamport_time(NOW);
         assert!(!c.witness(LamportTime(u64::MAX), NOW) && !c.witness(ceiling.next(), NOW));
-        assert_eq!(c.time(), LamportTime::ZERO);
+        assert_eq!(c.time(), LamportTime(1));
         assert!(c.witness(ceiling, NOW));
         // The next message is accepted when it arrives.
         assert!(

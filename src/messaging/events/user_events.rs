@@ -90,8 +90,7 @@ impl UserEvents {
     /// Creates an empty store.
     pub fn new(settings: UserEventSettings, now: Moment, rng: &mut Rng) -> Self {
         let UserEventSettings { size_limit, ceilings, past_events, keys, mut memory } = settings;
-        let mut clock = LamportClock::new(ceilings);
-        clock.increment();
+        let clock = LamportClock::new(ceilings);
         // Discard implausibly high Lamport times, so that a damaged snapshot cannot make the agent skip all future
         // events.
         if !clock.is_within_ceiling(memory.handled.floor().previous(), now) {
