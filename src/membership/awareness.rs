@@ -2,27 +2,23 @@
 
 use std::time::Duration;
 
-/// Local health score between 0 (healthy) and a limit. Missed acks, missing nacks and refutations raise the score;
-/// successful probes lower it. A higher score makes this agent probe other members more slowly.
-#[derive(Clone, Copy, Debug)]
+/// Local health score between 0 (healthy) and [`Awareness::MAX_SCORE`]. Missed acks, missing nacks and refutations
+/// raise the score; successful probes lower it. A higher score makes this agent probe other members more slowly.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Awareness {
     score: u32,
-    max: u32,
 }
 
 impl Awareness {
     /// Minimum score at which this agent counts as unhealthy. Such an agent misses most acks, so the failures that it
     /// detects are probably caused by its own network or load.
     pub const UNHEALTHY: u32 = 2;
+    /// Maximum score (S in Lifeguard). It is one less than memberlist's `AwarenessMaxMultiplier`.
+    pub const MAX_SCORE: u32 = 7;
 
-    /// Creates a score of 0, which means healthy. The score always stays below `max`.
-    pub fn new(max: u32) -> Self {
-        Awareness { score: 0, max: max.max(1) }
-    }
-
-    /// Adds `delta` to the score, and clamps the result to the range `0..max`.
+    /// Adds `delta` to the score, and clamps the result to the range `0..=MAX_SCORE`.
     pub fn apply_delta(&mut self, delta: i32) {
-        self.score = self.score.saturating_add_signed(delta).min(self.max - 1);
+        self.score = self.score.saturating_add_signed(delta).min(Awareness::MAX_SCORE);
     }
 
     /// Returns the current score. 0 means healthy.
@@ -42,7 +38,7 @@ mod tests {
 
     #[test]
     fn score_stays_within_bounds_and_scales_timeouts() {
-        let mut a = Awareness::new(8);
+        let mut a = Awareness::default();
         a.apply_delta(-1);
         assert_eq!(a.score(), 0);
         a.apply_delta(100);

@@ -58,8 +58,6 @@ pub struct Config {
     pub probe_timeout: Duration,
     /// Number of members that receive an indirect ping request for a member that sent no ack (k in SWIM §3.1).
     pub indirect_checks: usize,
-    /// Upper bound of the local health score, exclusive (S + 1 in Lifeguard).
-    pub awareness_max: u32,
     /// Multiplier of the minimum suspicion timeout, which is `suspicion_mult` × log10(n) probe intervals.
     pub suspicion_mult: u32,
     /// Factor by which the maximum suspicion timeout exceeds the minimum. The maximum applies as long as no other
@@ -119,7 +117,6 @@ impl Config {
             probe_interval: Duration::from_secs(1),
             probe_timeout: Duration::from_millis(500),
             indirect_checks: 3,
-            awareness_max: 8,
             suspicion_mult: 4,
             suspicion_max_timeout_mult: 6,
             crash_patience: Duration::from_secs(2),

@@ -120,7 +120,7 @@ impl Members {
         row.incarnation = Incarnation::FIRST;
         row.native_only = config.native_only;
         let mut members = Members {
-            awareness: Awareness::new(config.awareness_max),
+            awareness: Awareness::default(),
             clock: LamportClock::new(config.ceilings),
             vivaldi: config.coordinates.then(Box::default),
             configured: config.detection_time.map(|_| Box::new(config.clone())),

@@ -1,7 +1,7 @@
 //! Agreement between the membership tables of a cluster, and an upper bound for the time until it is reached.
 
 use crate::world::World;
-use serf::membership::{Config, Members};
+use serf::membership::{Awareness, Config, Members};
 use serf::model::{Incarnation, NodeName, Status};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -168,7 +168,7 @@ impl World {
 /// 7. Two groups that have declared each other failed need two contacts: one to learn about it, and one to refute it.
 ///    Members within each group need the same. Separated groups are joined every [`REJOIN_EVERY`].
 pub(crate) fn settling_bound(config: &Config, n: usize) -> Duration {
-    let health = config.probe_interval * (config.awareness_max * (config.awareness_max + 1) / 2);
+    let health = config.probe_interval * (1..=Awareness::MAX_SCORE + 1).sum::<u32>();
     let probed = config.probe_interval * 20;
     let suspected = config.suspicion_timeouts(n).1;
     let ticks = config.retransmit_limit(n) / config.gossip_nodes as u32 + 1;
