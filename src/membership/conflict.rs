@@ -57,9 +57,6 @@ impl Members {
 
     /// Assigns names to the processes that claim them, if the previous holders have failed or left.
     pub(super) fn process_name_reclaims(&mut self, now: Moment, effects: &mut Effects) {
-        if self.name_reclaims.next_deadline() > now {
-            return;
-        }
         let suspicion_window =
             self.awareness.scale_timeout(self.config.probe_interval) * SUSPICION_WINDOW_INTERVALS;
         let (holders_to_notify, granted) =
