@@ -102,16 +102,16 @@ impl Stamp {
     }
 }
 
-/// Reliability of a member's reading of a clock.
+/// Reliability of a member's reading of a clock. The numbers are the encoding in messages and snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accuracy {
     /// The clock has run without interruption on some member since it was started, so its time is exact.
-    Running,
+    Running = 0,
     /// The member has restarted, so the time is only a lower bound. The time of the join is exact.
-    Resumed,
+    Resumed = 1,
     /// The member has received the clock from a member whose time was only a lower bound. The recorded join time can be
     /// too early by as much as the clock is behind.
-    Borrowed,
+    Borrowed = 2,
 }
 
 impl Accuracy {
@@ -140,9 +140,7 @@ impl ClockReading {
         out.extend(Stamp { cluster: self.cluster, time: self.time }.to_bytes());
         out.extend(self.joined.to_bytes());
         out.extend(self.linked.to_bytes());
-        out.push(
-            Accuracy::ALL.iter().position(|accuracy| *accuracy == self.accuracy).unwrap_or_default() as u8
-        );
+        out.push(self.accuracy as u8);
     }
 
     /// Returns `None` if the bytes are not a valid reading.
