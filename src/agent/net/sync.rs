@@ -15,8 +15,8 @@ use crate::model::Moment;
 use crate::node::inputs::EventInput;
 use crate::node::output::StreamOutput;
 use crate::node::stream_protocol::{
-    DeltaSessionId, JoinId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure,
-    StreamId, StreamProtocol, StreamPurpose, response_ack,
+    DeltaSessionId, JoinId, PendingSync, StreamContext, StreamEffect, StreamFailure, StreamId,
+    StreamProtocol, StreamPurpose, response_ack,
 };
 use crate::system::acceptor::Acceptor;
 use crate::system::sockets::check_is_reachable_from;
@@ -48,7 +48,7 @@ const MAX_OUTBOUND_PER_HOST: usize = 32;
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Current task of a stream.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 enum StreamState {
     /// Inbound stream that has not received a complete request yet.
     AwaitingRequest,
@@ -77,8 +77,6 @@ pub(crate) struct SyncActor {
     rng: Rng,
     streams: BTreeMap<Token, (Stream, StreamState)>,
     next_token: usize,
-    /// Streams of the delta syncs that this agent has started.
-    outbound_sessions: BTreeMap<OutboundSessionId, Token>,
     /// Running joins whose results have to be reported.
     joins: BTreeMap<JoinId, JoinRequest>,
     acceptor: Acceptor,
@@ -160,7 +158,6 @@ impl SyncActor {
             rng: parts.rng,
             streams: BTreeMap::new(),
             next_token: FIRST_STREAM,
-            outbound_sessions: BTreeMap::new(),
             joins: BTreeMap::new(),
             acceptor: Acceptor::new("memberlist", "a stream"),
             pending_syncs: VecDeque::new(),
@@ -308,7 +305,9 @@ impl SyncActor {
     fn session_token(&self, session_id: DeltaSessionId) -> Option<Token> {
         match session_id {
             DeltaSessionId::Inbound(stream) => Some(Token(stream.0)),
-            DeltaSessionId::Outbound(id) => self.outbound_sessions.get(&id).copied(),
+            DeltaSessionId::Outbound(id) => self.streams.iter().find_map(|(token, (_, state))| {
+                (*state == StreamState::Outbound(StreamPurpose::DeltaSync(id))).then_some(*token)
+            }),
         }
     }
 
@@ -318,7 +317,6 @@ impl SyncActor {
         let Some((stream, _)) = self.streams.get_mut(&token) else { return };
         stream.extend_deadline(now + MESSAGE_TIMEOUT);
         if last {
-            self.outbound_sessions.retain(|_, other| *other != token);
             return self.send_reply(token, StreamMessage::Delta(message));
         }
         // Only send here, and leave reading the peer's next message to the main loop. Handling that message here would
@@ -357,9 +355,6 @@ impl SyncActor {
         let now = self.shared.now();
         match Stream::connect(to, (now, now + self.tcp_timeout()), self.options.clone(), message) {
             Ok(stream) => {
-                if let StreamState::Outbound(StreamPurpose::DeltaSync(id)) = &state {
-                    self.outbound_sessions.insert(*id, Token(self.next_token));
-                }
                 if let Some(token) = self.register_stream(stream, state)
                     && let Some((stream, _)) = self.streams.get_mut(&token)
                 {
@@ -496,14 +491,10 @@ impl SyncActor {
 
     fn remove_stream(&mut self, token: Token) -> Option<(Stream, StreamState)> {
         let (mut stream, state) = self.streams.remove(&token)?;
-        match &state {
-            StreamState::Outbound(StreamPurpose::DeltaSync(id)) => drop(self.outbound_sessions.remove(id)),
-            StreamState::Outbound(_) => {}
-            // An inbound stream in any state may have been part of a delta sync, so always clean up.
-            _ => {
-                self.stream_protocol.handle_stream_closed(StreamId(token.0));
-                self.pending_syncs.retain(|sync| sync.inbound_stream() != Some(StreamId(token.0)));
-            }
+        // An inbound stream in any state may have been part of a delta sync, so always clean up.
+        if state.is_inbound() {
+            self.stream_protocol.handle_stream_closed(StreamId(token.0));
+            self.pending_syncs.retain(|sync| sync.inbound_stream() != Some(StreamId(token.0)));
         }
         // Deregistering fails only for a socket that is not registered.
         let _ = self.poll.registry().deregister(&mut stream.socket);
