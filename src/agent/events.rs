@@ -6,7 +6,6 @@
 use super::channels::{EVENT_FETCH_INTERVAL, ToEvents, ToLifecycle, ToSync};
 use super::hooks::{EndReason, OnEnd, OnEvent, OnHistory, OnJobEvent, Requester};
 use super::shared_state::SharedState;
-use super::snapshot::SnapshotSender;
 use crate::channel::ParkedReceiver;
 use crate::model::{Event, Moment};
 use crate::node::EventProtocol;
@@ -35,8 +34,6 @@ pub(crate) struct EventActor {
     /// Callers that wait for replies, by the id of their request.
     pub requesters: BTreeMap<RequestId, Box<dyn Requester>>,
     pub last_request: RequestId,
-    /// Records changes for the snapshot. `None` if no snapshot is configured.
-    pub snapshot: Option<SnapshotSender>,
     /// Time at which the thread wakes up to fetch events that are not urgent.
     pub next_event_fetch: Moment,
     /// Number of times that user events were delivered and recorded during the current batch of messages. The
@@ -72,7 +69,7 @@ impl Actor for EventActor {
             self.publish_query_clock();
             self.shared.gauges.is_name_contested.store(self.event_protocol.is_name_contested(), Relaxed);
             if std::mem::take(&mut self.user_events_in_batch) > 1
-                && let Some(snapshot) = &self.snapshot
+                && let Some(snapshot) = self.shared.snapshot.get()
             {
                 snapshot.wake();
             }
@@ -139,7 +136,7 @@ impl EventActor {
         let claimant = table.claimant.take();
         drop(table);
         self.schedule_event_fetch();
-        let has_snapshot = self.snapshot.is_some();
+        let has_snapshot = self.shared.snapshot.get().is_some();
         self.run_protocol(|protocol, ctx| {
             protocol.handle_member_events(events, claimant, ctx);
             if has_snapshot {
@@ -182,7 +179,7 @@ impl EventActor {
             key_changes,
             name_lost,
         } = output;
-        if let Some(snapshot) = &self.snapshot {
+        if let Some(snapshot) = self.shared.snapshot.get() {
             snapshot_lines.iter().for_each(|line| snapshot.record_line(line));
             // A stream or the embedding program acts on a user event at once, so a restart must not deliver the event
             // again. The first event of a batch is written immediately, and the others together at the end of the batch.

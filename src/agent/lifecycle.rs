@@ -9,7 +9,6 @@ use super::hooks::{EndReason, OnEnd};
 use super::keys::KeyringStore;
 use super::net::address_watch::AddressWatch;
 use super::shared_state::SharedState;
-use super::snapshot::SnapshotSender;
 use crate::channel::Receiver;
 use crate::config::AgentConfig;
 use crate::membership::RetryJoin;
@@ -36,7 +35,6 @@ pub(super) struct LifecycleActor {
     pub(super) on_end: OnEnd,
     /// `None` if encryption is disabled.
     pub(super) keys: Option<KeyringStore>,
-    pub(super) snapshot: Option<SnapshotSender>,
     /// The thread `serf-mdns`, if discovery is enabled. It is restarted when the agent's address changes.
     pub(super) mdns: Option<Thread>,
     /// Watches whether this host still has the advertised address. `None` if the address cannot change.
@@ -111,7 +109,7 @@ impl LifecycleActor {
             GracefulLeave::begin(broadcast_timeout, &mut self.shared.table.write(), self.shared.now());
         self.shared.finish_table_change(outgoing);
         self.leave = Some(leave);
-        if let Some(snapshot) = &self.snapshot {
+        if let Some(snapshot) = self.shared.snapshot.get() {
             snapshot.record_line(&Line::Leave);
         }
     }

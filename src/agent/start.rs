@@ -19,7 +19,7 @@ use super::net::stream::StreamOptions;
 use super::net::sync::{self, SyncActor, SyncParts};
 use super::running::RunningMember;
 use super::shared_state::{SharedGauges, SharedState};
-use super::snapshot::{Snapshot, SnapshotSender};
+use super::snapshot::Snapshot;
 use super::table::SharedTable;
 use crate::channel::Mailbox;
 use crate::config::AgentConfig;
@@ -184,7 +184,7 @@ impl<'a> PreparedMember<'a> {
         let required_dialect = config.native_only.then_some(Dialect::Native);
         shared.sender.replace_socket(Some(Arc::clone(&udp)));
 
-        let (snapshot_sender, snapshot) = start_snapshot(self.snapshot, &shared, on_end)?;
+        let snapshot = start_snapshot(self.snapshot, &shared, on_end)?;
         let actor = EventActor {
             event_protocol: self.event_protocol,
             shared: Arc::clone(&shared),
@@ -195,7 +195,6 @@ impl<'a> PreparedMember<'a> {
             on_end: Arc::clone(on_end),
             requesters: BTreeMap::new(),
             last_request: RequestId(0),
-            snapshot: snapshot_sender.clone(),
             next_event_fetch: Moment::NEVER,
             user_events_in_batch: 0,
             rng: rng.fork(),
@@ -247,7 +246,6 @@ impl<'a> PreparedMember<'a> {
             config: Box::new(config.clone()),
             on_end: Arc::clone(on_end),
             keys,
-            snapshot: snapshot_sender,
             rejoin,
             retry_join: None,
             leave: None,
@@ -276,11 +274,11 @@ fn start_snapshot(
     snapshot: Option<Snapshot>,
     shared: &SharedState,
     on_end: &OnEnd,
-) -> io::Result<(Option<SnapshotSender>, Option<Thread>)> {
-    let Some(snapshot) = snapshot else { return Ok((None, None)) };
+) -> io::Result<Option<Thread>> {
+    let Some(snapshot) = snapshot else { return Ok(None) };
     let service = snapshot.spawn_writer(shared.table.clone(), shared.clock, panic_callback(on_end))?;
-    shared.snapshot.get_or_init(|| service.sender.clone());
-    Ok((Some(service.sender), Some(service.thread)))
+    shared.snapshot.get_or_init(|| service.sender);
+    Ok(Some(service.thread))
 }
 
 /// Starts the thread of an actor that receives the messages of `mailbox`.
