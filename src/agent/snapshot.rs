@@ -26,9 +26,8 @@ pub(crate) use sender::SnapshotSender;
 
 use super::table::SharedTable;
 use crate::membership::{Completeness, PreviousMembers};
-use crate::messaging::events::event_memory::EventMemory;
-use crate::model::{NodeName, WaitingEvent};
-use crate::node::snapshot::{Clocks, SnapshotState};
+use crate::model::NodeName;
+use crate::node::snapshot::SnapshotState;
 use crate::system::clock::Clock;
 use crate::system::links;
 use crate::system::thread::{OnPanic, Service, Thread};
@@ -53,7 +52,8 @@ fn resolve_path(path: &Path) -> io::Result<Option<PathBuf>> {
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     file: SnapshotFile,
-    state: SnapshotState,
+    /// State that the previous process has stored.
+    pub(crate) state: SnapshotState,
 }
 
 impl Snapshot {
@@ -71,21 +71,6 @@ impl Snapshot {
         let Some(path) = resolve_path(path)? else { return Ok(None) };
         let (file, replayed) = SnapshotFile::open(&path, rejoin, owner).map_err(snapshot_error)?;
         Ok(Some(Snapshot { file, state: replayed.state }))
-    }
-
-    /// Returns the Lamport times in the snapshot.
-    pub(crate) fn lamport_clocks(&self) -> Clocks {
-        self.state.clocks()
-    }
-
-    /// Returns the handled user events and the cluster record that the previous process has stored.
-    pub(crate) fn event_memory(&self) -> EventMemory {
-        self.state.event_memory()
-    }
-
-    /// Returns the user events that still waited for event handlers when the previous process ended.
-    pub(crate) fn waiting_events(&self) -> Vec<WaitingEvent> {
-        self.state.waiting_events()
     }
 
     /// Returns the names and addresses of the members that were alive.

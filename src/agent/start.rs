@@ -85,7 +85,7 @@ impl<'a> PreparedMember<'a> {
             create_polls(&mut sockets).map_err(with_context("Failed to poll the sockets"))?;
         let open = |path| Snapshot::open(path, config.rejoin_after_leave, &config.node_name.to_lossy());
         let snapshot = config.snapshot_path.as_deref().map(open).transpose()?.flatten();
-        let restored_clocks = snapshot.as_ref().map(Snapshot::lamport_clocks).unwrap_or_default();
+        let restored_clocks = snapshot.as_ref().map(|snapshot| snapshot.state.clocks()).unwrap_or_default();
         let me = SelfDescription { name: config.node_name.clone(), addr: sockets.endpoints.advertise, tags };
 
         let rules = protocol_config(config, &envelope);
@@ -161,7 +161,7 @@ impl<'a> PreparedMember<'a> {
     /// Returns the user events that still waited for event handlers when the previous process ended, or `None` if the
     /// member has no snapshot.
     pub(crate) fn waiting_events(&self) -> Option<Vec<WaitingEvent>> {
-        self.snapshot.as_ref().map(Snapshot::waiting_events)
+        self.snapshot.as_ref().map(|snapshot| snapshot.state.waiting_events())
     }
 
     /// Lets the caller record the user events that match an event handler, with [`Handle::record_event_progress`]. By
@@ -266,7 +266,7 @@ fn user_event_settings(
         ceilings: rules.ceilings,
         past_events: PastEvents::from_replay_flag(config.replay_on_join),
         keys: envelope.keyring.as_ref().map(|keyring| keyring.load().fingerprints()).unwrap_or_default(),
-        memory: snapshot.map(Snapshot::event_memory).unwrap_or_default(),
+        memory: snapshot.map(|snapshot| snapshot.state.event_memory()).unwrap_or_default(),
     }
 }
 

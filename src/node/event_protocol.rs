@@ -30,7 +30,8 @@ use crate::model::{
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource, RequestId};
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
-use crate::node::snapshot::line::{Clocks, Description, Line};
+use crate::node::snapshot::line::Description;
+use crate::node::snapshot::{Clocks, Line};
 use crate::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
 use crate::telemetry::{RateLimit, counters, metrics};
 use crate::wire::message::{EventHistory, Message, Query};

@@ -5,9 +5,9 @@ use super::*;
 use crate::membership::{Config, Effects, Members, Profile, SelfDescription};
 use crate::model::{
     EventKey, EventProgress, HandlerKey, LamportTime, MemberEvent, MemberEventKind, Moment, Status, Tags,
-    UserEvent, Versions,
+    UserEvent, Versions, WaitingEvent,
 };
-use crate::node::snapshot::{ClockKind, Line};
+use crate::node::snapshot::{ClockKind, Clocks, Line};
 use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::counters;
 use std::fs;
@@ -94,7 +94,7 @@ fn reported_changes_are_written_and_read_again() {
     let scratch = Scratch::new();
     let path = scratch.snapshot();
     let snapshot = open(&path, false);
-    assert_eq!((snapshot.lamport_clocks(), snapshot.last_alive_members()), (Clocks::default(), Vec::new()));
+    assert_eq!((snapshot.state.clocks(), snapshot.last_alive_members()), (Clocks::default(), Vec::new()));
     let Service { sender, mut thread } =
         snapshot.spawn_writer(table(7), Clock::start(), Box::new(|| ())).unwrap();
     sender.record_line(&Line::from_event(&event(MemberEventKind::Join, "a b", 2)));
@@ -115,7 +115,7 @@ fn reported_changes_are_written_and_read_again() {
     let reopened = open(&path, false);
     assert_eq!(reopened.last_alive_members(), [(name("a b"), addr(2))]);
     let expected = Clocks { member: LamportTime(7), event: LamportTime(5), query: LamportTime(9) };
-    assert_eq!(reopened.lamport_clocks(), expected);
+    assert_eq!(reopened.state.clocks(), expected);
 }
 
 #[test]
@@ -253,10 +253,7 @@ fn compaction_keeps_file_small_and_complete() {
     }
     run(actor, &sender);
     let reopened = open(&path, false);
-    assert_eq!(
-        (reopened.last_alive_members().len(), reopened.lamport_clocks().event),
-        (101, LamportTime(100))
-    );
+    assert_eq!((reopened.last_alive_members().len(), reopened.state.clocks().event), (101, LamportTime(100)));
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(
         fs::read_dir(&scratch.0).unwrap().count(),
@@ -308,13 +305,13 @@ fn overwritten_file_gives_space_back_and_repeats_no_event_wherever_it_is_torn() 
         assert_eq!(file.append(b"clock: 1\n").is_ok(), extent == Extent::Everything);
         let mut new = fs::read(&path).unwrap();
         assert!(new.len() < 64 * 1024);
-        assert_eq!(open(&path, false).event_memory().handled.floor(), LamportTime(floor));
+        assert_eq!(open(&path, false).state.event_memory().handled.floor(), LamportTime(floor));
 
         // The guard is active until the end. A disk writes whole sectors, so a crash does not cut the first lines.
         new[..2].copy_from_slice(b"# ");
         for cut in 64..300 {
             fs::write(&path, [&new[..cut], &old[cut..300]].concat()).unwrap();
-            assert!(open(&path, false).event_memory().handled.floor() > LamportTime(20), "{cut}");
+            assert!(open(&path, false).state.event_memory().handled.floor() > LamportTime(20), "{cut}");
         }
     }
 }

@@ -68,7 +68,7 @@ impl SnapshotState {
 
     /// Returns the user events that wait for event handlers, in the order in which they were queued.
     pub fn waiting_events(&self) -> Vec<WaitingEvent> {
-        self.waiting.to_vec()
+        self.waiting.iter().map(|(_, waiting)| waiting.clone()).collect()
     }
 
     pub(super) fn cluster(&self) -> ClusterRecord {
@@ -77,10 +77,6 @@ impl SnapshotState {
 
     pub(super) fn handled(&self) -> &HandledEvents {
         &self.handled
-    }
-
-    pub fn num_members(&self) -> usize {
-        self.members.num_alive()
     }
 
     /// Returns the value for the `event-clock` line, derived from the handled events and the cluster record. Older
@@ -135,7 +131,7 @@ impl SnapshotState {
             self.completeness = Some(Completeness::Unknown);
         }
         let clock = self.clocks.event;
-        let has_met_others = clock > LamportTime::ZERO || self.num_members() > 1;
+        let has_met_others = clock > LamportTime::ZERO || self.alive_members().count() > 1;
         if clock > self.derive_event_clock() || self.cluster.is_none() && has_met_others {
             let min_time = if clock == LamportTime::ZERO { clock } else { clock.next() };
             self.cluster = Some(ClusterRecord { belonging: Belonging::Undated, min_time, primary_key: None });

@@ -30,10 +30,6 @@ impl StoredMembers {
         self.alive.iter().map(|(name, member)| (name, member.addr))
     }
 
-    pub(super) fn num_alive(&self) -> usize {
-        self.alive.len()
-    }
-
     /// Returns whether a restart would restore any member.
     pub(super) fn has_list(&self) -> bool {
         !self.departed.is_empty() || self.alive.values().any(|member| member.description.is_some())

@@ -267,7 +267,7 @@ fn minimum_fits_repeats_no_event_and_is_no_complete_list() {
         assert!(process.file.len() <= room && process.file.ends_with(b"\nleave\n"));
         let stored = process.stored(true);
         let memory = stored.event_memory();
-        assert_eq!((stored.num_members(), memory.handled.floor()), (members, LamportTime(21)));
+        assert_eq!((stored.alive_members().count(), memory.handled.floor()), (members, LamportTime(21)));
         assert_eq!(
             (memory.cluster, stored.previous_members().completeness),
             (dated(10, 0), Completeness::Unknown)

@@ -37,10 +37,6 @@ fn memory_size(waiting: &WaitingEvent) -> usize {
 }
 
 impl WaitingEvents {
-    pub(super) fn to_vec(&self) -> Vec<WaitingEvent> {
-        self.entries.iter().map(|entry| entry.waiting.clone()).collect()
-    }
-
     pub(super) fn insert(&mut self, key: EventKey, waiting: WaitingEvent) -> Result<(), Refusal> {
         if self.entries.iter().any(|entry| entry.key == key) {
             return Err(Refusal::AlreadyStored);
