@@ -20,7 +20,7 @@ const HANDLED: &str = "# handled: ";
 const HANDLED_BEFORE: &str = "# handled-before: ";
 const ACCURACIES: [(Accuracy, &str); 3] =
     [(Accuracy::Running, "r"), (Accuracy::Resumed, "s"), (Accuracy::Borrowed, "b")];
-pub(super) const PREFIXES: [&[u8]; 3] = [CLUSTER.as_bytes(), HANDLED.as_bytes(), HANDLED_BEFORE.as_bytes()];
+pub(super) const PREFIXES: [&str; 3] = [CLUSTER, HANDLED, HANDLED_BEFORE];
 
 /// Snapshot data that is stored in a comment line.
 pub(super) enum Comment {

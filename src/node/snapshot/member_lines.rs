@@ -34,17 +34,8 @@ pub(super) const DATE: &str = "# date: ";
 pub(super) const FORGOT: &str = "# forgot: ";
 pub(super) const COMPLETE: &str = "# complete: ";
 pub(super) const UNDATED: &str = "undated";
-pub(super) const PREFIXES: [&[u8]; 9] = [
-    DETAILS.as_bytes(),
-    FAILED.as_bytes(),
-    LEFT.as_bytes(),
-    PRUNED.as_bytes(),
-    REAPED.as_bytes(),
-    UNLISTED.as_bytes(),
-    DATE.as_bytes(),
-    FORGOT.as_bytes(),
-    COMPLETE.as_bytes(),
-];
+pub(super) const PREFIXES: [&str; 9] =
+    [DETAILS, FAILED, LEFT, PRUNED, REAPED, UNLISTED, DATE, FORGOT, COMPLETE];
 
 pub(super) fn encode_details(ltime: LamportTime, versions: Versions, meta: &Meta) -> String {
     let versions = base64_text::encode(&versions.to_bytes());

@@ -31,7 +31,7 @@ impl MemberParser {
     /// A departure whose details are missing after a crash is ignored.
     pub fn parse(&mut self, line: &[u8]) -> Result<Option<Line>, InvalidLine> {
         let subject = self.subject.take();
-        let Some(prefix) = PREFIXES.iter().find(|prefix| line.starts_with(prefix)) else {
+        let Some(prefix) = PREFIXES.into_iter().find(|prefix| line.starts_with(prefix.as_bytes())) else {
             // Text editors may have added trailing white space.
             let parsed = Line::parse(line).or_else(|InvalidLine| Line::parse(line.trim_ascii_end()))?;
             if let Some(Line::Alive(name, addr)) = &parsed {
@@ -40,14 +40,14 @@ impl MemberParser {
             return Ok(parsed);
         };
         let fields: Vec<&str> = parse_utf8(&line[prefix.len()..])?.split_ascii_whitespace().collect();
-        let parsed = match (parse_utf8(prefix)?, &fields[..]) {
+        let parsed = match (prefix, &fields[..]) {
             (DETAILS, [ltime, versions]) => {
                 add_description(subject, parse_description(ltime, versions, "")?)?
             }
             (DETAILS, [ltime, versions, meta]) => {
                 add_description(subject, parse_description(ltime, versions, meta)?)?
             }
-            (prefix @ (FAILED | LEFT), [name, date, incarnation, addr]) => {
+            (FAILED | LEFT, [name, date, incarnation, addr]) => {
                 let member = LastKnown {
                     addr: parse_address(addr.as_bytes())?,
                     meta: Meta::from([]),
@@ -58,7 +58,7 @@ impl MemberParser {
                 self.subject = Some(Subject::Departed(parse_departure(name, date, LamportTime::ZERO, fate)?));
                 return Ok(None);
             }
-            (prefix @ (PRUNED | REAPED), [name, date, ltime]) => {
+            (PRUNED | REAPED, [name, date, ltime]) => {
                 let fate = if prefix == PRUNED { Fate::Pruned } else { Fate::Reaped };
                 Line::Departed(parse_departure(name, date, parse_time(ltime.as_bytes())?, fate)?)
             }

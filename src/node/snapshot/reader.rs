@@ -13,10 +13,10 @@ use super::state::SnapshotState;
 use super::waiting_lines::{self, WaitingParser};
 
 /// Prefixes of lines that occur only in snapshots.
-const UNIQUE_PREFIXES: [&[u8]; 5] =
-    [b"alive: ", b"not-alive: ", b"event-clock: ", b"query-clock: ", b"coordinate: "];
+const UNIQUE_PREFIXES: [&str; 5] =
+    ["alive: ", "not-alive: ", "event-clock: ", "query-clock: ", "coordinate: "];
 /// Prefixes of snapshot lines that also occur in other files, such as settings and word lists.
-const COMMON_PREFIXES: [&[u8]; 2] = [b"clock: ", b"leave"];
+const COMMON_PREFIXES: [&str; 2] = ["clock: ", "leave"];
 
 /// Incremental parser for a snapshot file. The result does not depend on the size of the chunks.
 #[derive(Debug, Default)]
@@ -97,7 +97,8 @@ impl SnapshotReader {
     /// because a power failure can leave them in any file.
     fn classify_line(&mut self, is_torn: bool) {
         let line = self.line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.line);
-        let begins = |key: &&[u8]| line.starts_with(key) || is_torn && key.starts_with(line);
+        let begins =
+            |key: &&str| line.starts_with(key.as_bytes()) || is_torn && key.as_bytes().starts_with(line);
         let is_unique = UNIQUE_PREFIXES.iter().any(begins);
         let is_blank = line.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
         self.is_unique |= is_unique && !is_blank;

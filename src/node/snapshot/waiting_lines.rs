@@ -22,8 +22,7 @@ const WAITING: &str = "# waiting: ";
 const MORE: &str = "# more: ";
 const PROTECTED: &str = "# protected: ";
 const DEQUEUED: &str = "# dequeued: ";
-pub(super) const PREFIXES: [&[u8]; 4] =
-    [WAITING.as_bytes(), MORE.as_bytes(), PROTECTED.as_bytes(), DEQUEUED.as_bytes()];
+pub(super) const PREFIXES: [&str; 4] = [WAITING, MORE, PROTECTED, DEQUEUED];
 
 /// Maximum length of the part of a body in one line, in bytes.
 const MAX_PART_BYTES: usize = 900;
