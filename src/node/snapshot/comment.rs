@@ -10,38 +10,17 @@
 //! # handled-before: 17                 any event before this Lamport time may have been handled
 //! ```
 
-use super::field::{InvalidLine, parse_time, parse_utf8};
+use super::field::{InvalidLine, parse_time};
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord};
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, EventKey, LamportTime, MAX_MAIN_CLOCKS};
 
-const CLUSTER: &str = "# cluster: ";
+pub(super) const CLUSTER: &str = "# cluster: ";
 const KEY: &str = "key=";
-const HANDLED: &str = "# handled: ";
-const HANDLED_BEFORE: &str = "# handled-before: ";
+pub(super) const HANDLED: &str = "# handled: ";
+pub(super) const HANDLED_BEFORE: &str = "# handled-before: ";
 const ACCURACIES: [(Accuracy, &str); 3] =
     [(Accuracy::Running, "r"), (Accuracy::Resumed, "s"), (Accuracy::Borrowed, "b")];
 pub(super) const PREFIXES: [&str; 3] = [CLUSTER, HANDLED, HANDLED_BEFORE];
-
-/// Snapshot data that is stored in a comment line.
-pub(super) enum Comment {
-    Cluster(ClusterRecord),
-    Handled(EventKey),
-    HandledBefore(LamportTime),
-}
-
-/// Parses a comment. Returns `Ok(None)` if the comment has no meaning for this program.
-pub(super) fn parse(line: &[u8]) -> Result<Option<Comment>, InvalidLine> {
-    let parsed = if let Some(value) = line.strip_prefix(CLUSTER.as_bytes()) {
-        Comment::Cluster(parse_cluster(parse_utf8(value)?)?)
-    } else if let Some(value) = line.strip_prefix(HANDLED.as_bytes()) {
-        Comment::Handled(parse_key(parse_utf8(value)?)?)
-    } else if let Some(value) = line.strip_prefix(HANDLED_BEFORE.as_bytes()) {
-        Comment::HandledBefore(parse_time(value)?)
-    } else {
-        return Ok(None);
-    };
-    Ok(Some(parsed))
-}
 
 pub(super) fn encode_cluster(record: &ClusterRecord) -> String {
     let (word, clocks) = match &record.belonging {
@@ -69,7 +48,7 @@ pub(super) fn encode_handled_before(floor: LamportTime) -> String {
     format!("{HANDLED_BEFORE}{floor}\n")
 }
 
-fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
+pub(super) fn parse_cluster(text: &str) -> Result<ClusterRecord, InvalidLine> {
     let mut words = text.split(' ');
     let kind = words.next().ok_or(InvalidLine)?;
     let min_time = parse_time(words.next().ok_or(InvalidLine)?.as_bytes())?;

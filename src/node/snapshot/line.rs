@@ -13,7 +13,7 @@
 //!
 //! `reader` reads whole files, and `state` applies the lines.
 
-use super::comment::{self, Comment};
+use super::comment::{self, CLUSTER, HANDLED, HANDLED_BEFORE};
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use super::member_lines;
 use crate::membership::{Completeness, DatedDeparture};
@@ -78,14 +78,16 @@ impl Line {
     /// Parses a line without its line feed. Returns `Ok(None)` for unknown comments and other lines that are ignored on
     /// purpose. The comments of `member_lines` have a parser of their own.
     pub fn parse(line: &[u8]) -> Result<Option<Line>, InvalidLine> {
-        if line.starts_with(b"#") {
-            return Ok(comment::parse(line)?.map(|comment| match comment {
-                Comment::Cluster(record) => Line::Cluster(record),
-                Comment::Handled(key) => Line::Handled(key),
-                Comment::HandledBefore(floor) => Line::HandledBefore(floor),
-            }));
+        if let Some(value) = line.strip_prefix(CLUSTER.as_bytes()) {
+            return Ok(Some(Line::Cluster(comment::parse_cluster(parse_utf8(value)?)?)));
         }
-        if line.starts_with(b"coordinate: ") {
+        if let Some(value) = line.strip_prefix(HANDLED.as_bytes()) {
+            return Ok(Some(Line::Handled(comment::parse_key(parse_utf8(value)?)?)));
+        }
+        if let Some(value) = line.strip_prefix(HANDLED_BEFORE.as_bytes()) {
+            return Ok(Some(Line::HandledBefore(parse_time(value)?)));
+        }
+        if line.starts_with(b"#") || line.starts_with(b"coordinate: ") {
             return Ok(None);
         }
         if line == b"leave" {
