@@ -165,9 +165,7 @@ impl StreamProtocol {
             StreamMessage::DepartureRequest(request) => self.handle_departure_request(stream, request, ctx),
             StreamMessage::Ping(ping) if ping.node.as_bytes() == CALL_BACK.as_bytes() => {
                 let keys = self.keyring.as_ref().map_or(0, |keys| keys.load().checksum());
-                let reply = change_table(ctx, |members, rng, effects| {
-                    call_back::handle_request(&ping.source, peer, keys, members, rng, effects)
-                });
+                let reply = call_back::handle_request(&ping.source, peer, keys, ctx);
                 ctx.effects.push(StreamEffect::Response(stream, write_reply(&ping, &reply)));
             }
             StreamMessage::Ping(ping) => {
@@ -229,16 +227,15 @@ impl StreamProtocol {
 
     /// Handles a message that is normally received in a datagram.
     fn handle_user_message(&mut self, message: Message, peer: SocketAddr, ctx: &mut StreamContext) {
-        let now = ctx.now;
         match message {
             Message::Serf(message) => {
                 ctx.output.datagram_inputs.push(DatagramInput::ReceivedOnStream(peer, message));
             }
             Message::Membership(MembershipMessage::JoinIntent(m)) => {
-                change_table(ctx, |members, _, effects| members.handle_join_intent(&m, now, effects));
+                change_table(ctx, |members, now, effects| members.handle_join_intent(&m, now, effects));
             }
             Message::Membership(MembershipMessage::LeaveIntent(m)) => {
-                change_table(ctx, |members, _, effects| members.handle_leave_intent(&m, now, effects));
+                change_table(ctx, |members, now, effects| members.handle_leave_intent(&m, now, effects));
             }
             Message::Membership(
                 MembershipMessage::Alive(_) | MembershipMessage::Suspect(_) | MembershipMessage::Dead(_),
@@ -246,7 +243,7 @@ impl StreamProtocol {
             | Message::Probe(_)
             | Message::Dissemination(_) => {
                 // memberlist also rejects these messages on streams.
-                if let Some(permit) = self.allow_warning(peer, "datagram message", now) {
+                if let Some(permit) = self.allow_warning(peer, "datagram message", ctx.now) {
                     log::debug!(target: "memberlist", "{peer} sent a message over TCP that is only valid in a datagram{permit}");
                 }
             }
@@ -408,9 +405,8 @@ impl StreamProtocol {
                 ctx.table.members.record_sync_result(&node, true);
             }
             (StreamPurpose::VerifyState { node, since }, StreamMessage::PushPull(remote_state)) => {
-                let now = ctx.now;
                 let response = (peer, &remote_state.rows[..]);
-                change_table(ctx, |members, _, effects| {
+                change_table(ctx, |members, now, effects| {
                     members.handle_verified_state(&node, since, response, now, effects)
                 });
                 self.merge_push_pull(remote_state, HistorySource::Response, Occasion::Other, ctx);

@@ -4,11 +4,11 @@
 //! would see it later. The table does not change. `wire/call_back.rs` has the messages, and `newcomer.rs` is the side
 //! that asks.
 
-use crate::membership::{Effects, Members, Row, StreamRequest, Target};
+use super::effects::StreamContext;
+use crate::membership::{Row, StreamRequest, Target, Transmit};
 use crate::model::Versions;
 use crate::wire::call_back::CallBackReply;
 use crate::wire::message::{Message, Ping, Source};
-use fastrand::Rng;
 use std::net::SocketAddr;
 
 /// Maximum number of other members in the reply.
@@ -18,10 +18,9 @@ pub(super) fn handle_request(
     source: &Source,
     peer: SocketAddr,
     keys_checksum: u32,
-    members: &Members,
-    rng: &mut Rng,
-    effects: &mut Effects,
+    ctx: &mut StreamContext,
 ) -> CallBackReply {
+    let members = &ctx.table.members;
     let Source { node, addr } = source;
     // This check also keeps the pings from reaching a host that has not asked for them.
     if addr.ip() != peer.ip() {
@@ -32,13 +31,14 @@ pub(super) fn handle_request(
         return CallBackReply::NameTaken { at: row.addr, is_active: row.is_active() };
     }
     let to = Target::for_member(*addr, &Versions::OURS);
-    let call = Ping { seq_no: rng.u32(..), node: node.clone(), source: members.local_source() };
-    effects.send(to, Message::from(call.clone()));
-    effects.streams.push(StreamRequest::Ping { to, ping: call });
-    let mut others = members.random_rows(MAX_SEEDS, rng, |row: &Row| row.is_alive() && row.addr != *addr);
+    let call = Ping { seq_no: ctx.rng.u32(..), node: node.clone(), source: members.local_source() };
+    let datagram = Transmit::new(to, vec![Message::from(call.clone())]);
+    ctx.output.outgoing.transmits.push(Transmit { allow_piggyback: true, ..datagram });
+    ctx.output.outgoing.streams.push(StreamRequest::Ping { to, ping: call });
+    let mut others = members.random_rows(MAX_SEEDS, ctx.rng, |row: &Row| row.is_alive() && row.addr != *addr);
     // A member that is down cannot learn of the new host, so the new host must be able to contact it later.
     let is_down = |row: &Row| !row.is_alive() && row.addr != *addr;
-    others.extend(members.random_rows(MAX_SEEDS - others.len(), rng, is_down));
+    others.extend(members.random_rows(MAX_SEEDS - others.len(), ctx.rng, is_down));
     let seeds = [members.local_row()].into_iter().chain(others).map(|row| row.addr).collect();
     CallBackReply::Accepted { keys_checksum, seeds }
 }

@@ -348,10 +348,9 @@ impl DeltaSession {
     /// Merges a chunk of received rows, and queues a correction for each outdated row. `room` is the number of bytes
     /// that are still available for corrections.
     fn merge_chunk(&mut self, rows: &[PeerRow], room: &mut usize, ctx: &mut StreamContext) {
-        let now = ctx.now;
         let budget = &mut self.budget;
         let corrections =
-            change_table(ctx, |members, _, effects| members.merge_chunk(rows, budget, now, effects));
+            change_table(ctx, |members, now, effects| members.merge_chunk(rows, budget, now, effects));
         let corrections = corrections.into_iter().take_while(|row| {
             *room = room.saturating_sub(row.memory_size());
             *room > 0

@@ -92,10 +92,9 @@ impl StreamProtocol {
         page: DeparturePage,
         ctx: &mut StreamContext,
     ) {
-        let now = ctx.now;
         let mut has_learned = false;
         merge_in_chunks(&page.departures, ctx, |departures, ctx| {
-            change_table(ctx, |members, _, effects| {
+            change_table(ctx, |members, now, effects| {
                 for AgedDeparture { departure, age_ms } in departures {
                     let age = Duration::from_millis(*age_ms);
                     has_learned |= members.merge_departure(departure.clone(), age, now, effects);
@@ -106,7 +105,7 @@ impl StreamProtocol {
             // Other members may lack the same departures. Schedule another request, whose receiver can then fetch them
             // from this agent.
             self.is_departure_request_due = true;
-            self.push_pull_schedule.schedule_after_join(now, ctx.rng);
+            self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
         }
         let pages = earlier_pages + 1;
         if let Some(last) = page.departures.last().filter(|_| page.has_more && pages < MAX_PAGES) {

@@ -36,8 +36,7 @@ impl StreamProtocol {
         let standing = self.user_events.standing();
         let meeting = self.user_events.meet(encounter, ctx.now);
         let is_first = !std::mem::replace(&mut self.has_synced, true);
-        let now = ctx.now;
-        change_table(ctx, |members, _, effects| {
+        change_table(ctx, |members, now, effects| {
             if is_first && has_entered_cluster(standing, &encounter, meeting) {
                 members.forget_previous_cluster(now, effects);
             } else if is_first {

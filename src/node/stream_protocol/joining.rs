@@ -33,11 +33,10 @@ impl StreamProtocol {
         if ctx.table.members.is_leaving_for_good() {
             return ctx.effects.push(StreamEffect::Joined(id, Err(JoinError::Cancelled)));
         }
-        let now = ctx.now;
-        change_table(ctx, |members, _, effects| members.set_alive(now, effects));
+        change_table(ctx, |members, now, effects| members.set_alive(now, effects));
         let targets: Vec<JoinTarget> = targets.into_iter().map(Into::into).collect();
         let is_alone = ctx.table.members.num_active() <= 1;
-        self.joins.insert(id, Join::new(&targets, errors, replay, is_alone, now));
+        self.joins.insert(id, Join::new(&targets, errors, replay, is_alone, ctx.now));
         for target in targets {
             contact_address(id, target.addr, ctx);
         }
@@ -46,15 +45,14 @@ impl StreamProtocol {
 
     /// Records that one address of a join has responded. The first such response makes this agent announce its join.
     pub(super) fn handle_address_joined(&mut self, id: JoinId, peer: SocketAddr, ctx: &mut StreamContext) {
-        let now = ctx.now;
         let members = &mut ctx.table.members;
         if let Some(seed) = members.active_row_at(peer).map(|row| row.name.clone()) {
             members.record_sync_result(&seed, true);
         }
         let Some(join) = self.joins.get_mut(&id) else { return };
         if join.record_success() && !ctx.table.members.is_leaving_for_good() {
-            change_table(ctx, |members, _, effects| members.announce_join(now, effects));
-            self.push_pull_schedule.schedule_after_join(now, ctx.rng);
+            change_table(ctx, |members, now, effects| members.announce_join(now, effects));
+            self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
         }
         self.finish_join_if_complete(id, ctx);
     }

@@ -17,7 +17,6 @@ impl StreamProtocol {
         occasion: Occasion,
         ctx: &mut StreamContext,
     ) {
-        let now = ctx.now;
         let PushPull { ltime, rows, intents, event_history, .. } = remote_state;
         // An agent whose seed list contains its own address syncs with itself. That does not count as joining a
         // cluster.
@@ -31,7 +30,7 @@ impl StreamProtocol {
                 && event_history.cluster.as_ref().is_none_or(|it| it.standing == Standing::Alone);
             let founds_cluster =
                 is_lone && source == HistorySource::Request && self.user_events.standing() == Standing::Alone;
-            let completeness = ctx.table.members.completeness(now);
+            let completeness = ctx.table.members.completeness(ctx.now);
             self.meet(sender.map(|row| &row.node), &event_history, occasion, ctx);
             // If two lone agents meet, they found a new cluster, which has no stopped members that this agent could
             // lack. So restore the completeness that `meet` may have reset.
@@ -39,15 +38,15 @@ impl StreamProtocol {
                 change_table(ctx, |members, _, effects| members.set_completeness(completeness, effects));
             }
         }
-        ctx.table.members.witness_time(ltime, now);
+        ctx.table.members.witness_time(ltime, ctx.now);
         let mut budget = ctx.table.members.rebroadcast_budget(false);
         merge_in_chunks(&rows, ctx, |rows, ctx| {
-            change_table(ctx, |members, _, effects| {
+            change_table(ctx, |members, now, effects| {
                 rows.iter().for_each(|row| members.merge_row(row, &mut budget, now, effects));
             });
         });
         merge_in_chunks(&intents, ctx, |intents, ctx| {
-            change_table(ctx, |members, _, effects| members.merge_intents(intents, now, effects));
+            change_table(ctx, |members, now, effects| members.merge_intents(intents, now, effects));
         });
         if !is_from_myself {
             // Request the departures now only if no delta sync follows. After a partial state, the delta sync sends the

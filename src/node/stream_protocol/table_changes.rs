@@ -2,7 +2,7 @@
 
 use super::effects::StreamContext;
 use crate::membership::{Effects, Members};
-use fastrand::Rng;
+use crate::model::Moment;
 
 /// Maximum number of entries that are merged while the table is locked. Merging a large state at once could take 100
 /// ms, during which this agent would not respond to pings.
@@ -26,10 +26,10 @@ pub(super) fn merge_in_chunks<T>(
 /// `change`.
 pub(super) fn change_table<T>(
     ctx: &mut StreamContext,
-    change: impl FnOnce(&mut Members, &mut Rng, &mut Effects) -> T,
+    change: impl FnOnce(&mut Members, Moment, &mut Effects) -> T,
 ) -> T {
     let mut effects = Effects::default();
-    let result = change(&mut ctx.table.members, ctx.rng, &mut effects);
+    let result = change(&mut ctx.table.members, ctx.now, &mut effects);
     ctx.output.outgoing.append(ctx.table.queue_effects(effects, None));
     result
 }
