@@ -278,7 +278,7 @@ impl Node {
                 NextAttempt::Rejoined => {}
                 NextAttempt::Join(rejoin) => self.start_rejoin(rejoin, now, out),
                 NextAttempt::KeepSeeds(seeds) => {
-                    self.stream_protocol.add_seeds(seeds, SeedOrigin::FromSnapshot)
+                    self.stream_protocol.seeds.add(seeds, SeedOrigin::FromSnapshot)
                 }
             },
         }

@@ -26,7 +26,7 @@ fn start_with_seed(n: usize, seed: u64, config: Config) -> World {
     let addr = world.processes[0].addr.to_string();
     for pid in 1..n {
         world.with_node(pid, |node, _, _| {
-            node.stream_protocol.add_seeds(vec![addr.clone()], SeedOrigin::Configured)
+            node.stream_protocol.seeds.add(vec![addr.clone()], SeedOrigin::Configured)
         });
     }
     world

@@ -26,8 +26,8 @@ impl World {
         if seeds.is_empty() {
             return;
         }
-        let texts = seeds.iter().map(SocketAddr::to_string).collect();
-        self.with_node(pid, |node, _, _| node.stream_protocol.add_seeds(texts, SeedOrigin::Configured));
+        let texts: Vec<_> = seeds.iter().map(SocketAddr::to_string).collect();
+        self.with_node(pid, |node, _, _| node.stream_protocol.seeds.add(texts, SeedOrigin::Configured));
         let process = &mut self.processes[pid];
         let schedule = RetryJoin::new(RETRY_INTERVAL, UNLIMITED, process.clock.local(self.now));
         process.seed_join = Some(SeedJoin { seeds, schedule, attempt: None });

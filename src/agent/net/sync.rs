@@ -175,7 +175,7 @@ impl SyncActor {
             ToSync::Join(request) => self.handle_join_request(request),
             ToSync::JoinAddressesResolved(request, addrs, errors) => self.start_join(request, addrs, errors),
             ToSync::AddSeeds(seeds, origin) => {
-                self.stream_protocol.add_seeds(seeds, origin);
+                self.stream_protocol.seeds.add(seeds, origin);
                 self.publish_seeds();
             }
             ToSync::RemoveSeeds(seeds) => {

@@ -5,15 +5,9 @@ use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
 use super::join_state::{Join, JoinError, JoinId};
 use super::join_target::JoinTarget;
 use super::table_changes::change_table;
-use crate::membership::SeedOrigin;
 use std::net::SocketAddr;
 
 impl StreamProtocol {
-    /// Adds seeds, given as host names or addresses.
-    pub fn add_seeds(&mut self, seeds: Vec<String>, origin: SeedOrigin) {
-        self.seeds.add(seeds, origin);
-    }
-
     pub fn next_join_id(&mut self) -> JoinId {
         self.next_join += 1;
         JoinId(self.next_join)
