@@ -315,7 +315,12 @@ impl StreamProtocol {
                 return;
             }
             PendingSync::DeltaSync { node, to, is_newcomer } => {
-                return self.start_session((node, to), is_newcomer, event_history, members, rng, effects);
+                self.next_session_id += 1;
+                let id = OutboundSessionId(self.next_session_id);
+                let (session, hello) = DeltaSession::open(node, is_newcomer, event_history, members, rng);
+                self.sessions.insert(DeltaSessionId::Outbound(id), session);
+                let purpose = StreamPurpose::DeltaSync(id);
+                StreamEffect::Connect { to, message: StreamMessage::Delta(hello), purpose }
             }
             PendingSync::OpenPushPull { to, purpose } => {
                 let is_join = matches!(purpose, StreamPurpose::Join(_) | StreamPurpose::JoinAddress(_));

@@ -2,18 +2,14 @@
 
 use super::delta_session::{DeltaSession, ROWS_PER_STEP, SessionAction};
 use super::effects::{
-    DeltaSessionId, MAX_SESSION_BYTES, OutboundSessionId, StreamContext, StreamEffect, StreamFailure,
-    StreamId, StreamPurpose,
+    DeltaSessionId, MAX_SESSION_BYTES, StreamContext, StreamEffect, StreamFailure, StreamId, StreamPurpose,
 };
 use super::{PendingSync, StreamProtocol};
-use crate::membership::{Members, Target};
+use crate::membership::Members;
 use crate::messaging::events::event_rule::Occasion;
-use crate::model::NodeName;
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::telemetry::counters;
 use crate::wire::delta::{Compare, DeltaMessage, Hello};
-use crate::wire::message::EventHistory;
-use crate::wire::stream::StreamMessage;
 use fastrand::Rng;
 use std::net::SocketAddr;
 
@@ -29,24 +25,6 @@ impl StreamProtocol {
         ctx.output.event_inputs.extend(EventInput::from_remote_history(clocks, HistorySource::Request));
         ctx.effects
             .push(StreamEffect::StartSync(PendingSync::RespondToHello { stream, hello: Box::new(hello) }));
-    }
-
-    pub(super) fn start_session(
-        &mut self,
-        (node, to): (NodeName, Target),
-        is_newcomer: bool,
-        event_history: EventHistory,
-        members: &Members,
-        rng: &mut Rng,
-        effects: &mut Vec<StreamEffect>,
-    ) {
-        self.next_session_id += 1;
-        let id = OutboundSessionId(self.next_session_id);
-        let (session, hello) = DeltaSession::open(node, is_newcomer, event_history, members, rng);
-        self.sessions.insert(DeltaSessionId::Outbound(id), session);
-        let message = StreamMessage::Delta(hello);
-        let purpose = StreamPurpose::DeltaSync(id);
-        effects.push(StreamEffect::Connect { to, message, purpose });
     }
 
     pub(super) fn handle_sync_message(

@@ -391,15 +391,8 @@ fn unexpected_messages_end_the_sync() {
                     let to = Target::for_member(addr(INITIATOR), &Versions::OURS);
                     let members = &other.table.members;
                     let rng = &mut other.rng;
-                    let node = (name(INITIATOR), to);
-                    other.protocol.start_session(
-                        node,
-                        false,
-                        EventHistory::default(),
-                        members,
-                        rng,
-                        &mut effects,
-                    );
+                    let sync = PendingSync::DeltaSync { node: name(INITIATOR), to, is_newcomer: false };
+                    other.protocol.start_sync(sync, EventHistory::default(), members, rng, &mut effects);
                     let [StreamEffect::Connect { message, .. }] = &effects[..] else { panic!("{effects:?}") };
                     message.clone()
                 }
