@@ -34,7 +34,7 @@ use crate::node::snapshot::line::Description;
 use crate::node::snapshot::{Clocks, Line};
 use crate::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
 use crate::telemetry::{RateLimit, counters, metrics};
-use crate::wire::message::{EventHistory, Message, Query};
+use crate::wire::message::{EventHistory, Message, Query, ResponseKind};
 use crate::wire::payload::keys::KeyStorage;
 use crate::wire::seal::SharedKeyring;
 use fastrand::Rng;
@@ -350,7 +350,8 @@ impl EventProtocol {
             }
             EventInput::Request(request_id, request) => self.submit_request(request_id, request, ctx),
             EventInput::Respond { query, payload, request_id } => {
-                self.send_client_response(query, payload, request_id, ctx);
+                let result = self.send_response(query, ResponseKind::Payload, payload, ctx);
+                ctx.output.replies.push((request_id, EventReply::Responded(result)));
             }
             EventInput::HandlerResponse { query, response: Some(payload) } => {
                 self.send_handler_response(query, payload, ctx);

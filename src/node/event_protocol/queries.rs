@@ -94,17 +94,6 @@ impl EventProtocol {
         Ok(())
     }
 
-    pub(super) fn send_client_response(
-        &mut self,
-        query: QueryKey,
-        payload: Vec<u8>,
-        request_id: RequestId,
-        ctx: &mut EventContext,
-    ) {
-        let result = self.send_response(query, ResponseKind::Payload, payload, ctx);
-        ctx.output.replies.push((request_id, EventReply::Responded(result)));
-    }
-
     /// Sends an event handler's response to a query. If several handlers respond, only the first response within the
     /// size limit is sent.
     pub(super) fn send_handler_response(&mut self, key: QueryKey, payload: Vec<u8>, ctx: &mut EventContext) {

@@ -156,6 +156,10 @@ fn find_query(output: &EventOutput) -> Query {
     output.datagram_inputs.iter().find_map(query).expect("a query is broadcast")
 }
 
+fn client_response(query: QueryKey, payload: &[u8]) -> EventInput {
+    EventInput::Respond { query, payload: payload.to_vec(), request_id: CLIENT }
+}
+
 #[test]
 fn event_is_recorded_before_delivery_and_broadcast_by_its_sender() {
     let mut agent = TestEventProtocol::with(&["a"], None);
@@ -278,7 +282,7 @@ fn decline_is_sent_once_and_a_late_response_is_still_sent() {
         assert_eq!(describe(&received), ["keep query-clock: 5", "send 1", "deliver load"]);
         assert!(describe(&agent.run(|c, ctx| c.decline_query(key, ctx))).is_empty(), "ack: {request_ack}");
         // The client has started its stream after the query was declined.
-        let late = agent.run(|c, ctx| c.send_client_response(key, b"1".to_vec(), CLIENT, ctx));
+        let late = agent.run(|c, ctx| c.handle_input(client_response(key, b"1"), ctx));
         assert_eq!(describe(&late), ["send 1", "responded true"]);
         let second = agent.run(|c, ctx| c.send_handler_response(key, b"2".to_vec(), ctx));
         assert!(describe(&second).is_empty(), "{:?}", describe(&second));
@@ -340,9 +344,9 @@ fn rpc_stream_can_respond_after_handlers_declined() {
         describe(&agent.run(|c, ctx| c.decline_query(key, ctx))).is_empty(),
         "the stream may still respond"
     );
-    let responded = agent.run(|c, ctx| c.send_client_response(key, b"2".to_vec(), CLIENT, ctx));
+    let responded = agent.run(|c, ctx| c.handle_input(client_response(key, b"2"), ctx));
     assert_eq!(describe(&responded), ["response me", "done", "responded true"]);
-    let second = agent.run(|c, ctx| c.send_client_response(key, b"2".to_vec(), CLIENT, ctx));
+    let second = agent.run(|c, ctx| c.handle_input(client_response(key, b"2"), ctx));
     assert_eq!(describe(&second), ["responded false"]);
 }
 
