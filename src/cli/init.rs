@@ -111,7 +111,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         return Err(Failure::Misuse("-reset takes no other flags".into()));
     }
     if flags.is_enabled(&TOKEN) {
-        let token = create_token().map_err(failure)?;
+        let token = create_token()?;
         console.print_error_line(
             "This token contains the key of the cluster. Keep it as secret as a root password.",
         );
@@ -121,16 +121,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if flags.is_enabled(&RESET) {
         return reset::run(console);
     }
-    let token = if flags.is_enabled(&JOIN) {
-        Some(read_token(console).map_err(|why| failure(Problem::new(why)))?)
-    } else {
-        None
-    };
+    let token = if flags.is_enabled(&JOIN) { Some(read_token(console).map_err(Problem::new)?) } else { None };
     set_up_host(flags.text_value(&BIND), token.as_ref(), console)
-}
-
-fn failure(problem: Problem) -> Failure {
-    Failure::Message(problem.to_string())
 }
 
 fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console<'_>) -> Result<(), Failure> {
@@ -148,7 +140,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
     let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
     let config = change
         .write_settings()
-        .map_err(|why| failure(problem!("{why}\n{}", describe_restoration(&change, change.undo()))))?;
+        .map_err(|why| problem!("{why}\n{}", describe_restoration(&change, change.undo())))?;
     // Back up the snapshot only for a join, because only a join adds members of another cluster to it.
     let snapshot =
         config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join).map(SnapshotBackup::save);
@@ -158,7 +150,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
         token,
         is_interrupted: &is_interrupted,
     };
-    let agent = restart.run().map_err(|why| failure(problem!("{why}\n{}", roll_back(&change, snapshot))))?;
+    let agent = restart.run().map_err(|why| problem!("{why}\n{}", roll_back(&change, snapshot)))?;
     let was_disabled = agent.is_some() && boot::enable_after_reset()?;
     print_changes(&facts, &plan, &change, &config, console)?;
     let Some(agent) = agent else {
