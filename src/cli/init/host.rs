@@ -23,6 +23,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time for which a starting or exiting agent is expected to have its snapshot locked without accepting RPC
 /// connections.
 const TRANSITION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time for the agent to exit. Not all service managers wait for that.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// State of this host before `serf init` changes it.
 pub(super) struct InitFacts {
@@ -307,6 +309,20 @@ impl AgentState {
     pub(super) fn answering(&self) -> Option<&RunningAgent> {
         if let AgentState::Answering(agent) = self { Some(agent) } else { None }
     }
+}
+
+/// Stops the service, and waits until `is_running` returns false. Returns whether the agent has exited in time.
+pub(super) fn stop_service_and_wait(is_running: &dyn Fn() -> bool) -> bool {
+    // Ignore the result, because stopping also fails if the agent is not running.
+    drop(service::stop());
+    let start = Instant::now();
+    while is_running() {
+        if start.elapsed() > STOP_TIMEOUT {
+            return false;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    true
 }
 
 /// Returns whether an agent has locked the configured snapshot or the default snapshot. Both are checked because

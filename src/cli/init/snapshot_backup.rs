@@ -2,18 +2,14 @@
 //! host no longer has, and a later `serf init` would conclude that this cluster has locked the host out.
 
 use super::files::remove_if_present;
+use super::host::stop_service_and_wait;
 use crate::agent::is_snapshot_in_use;
-use crate::system::{links, service, with_context};
+use crate::system::{links, with_context};
 use rustix::fs::OFlags;
 use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
-
-/// Maximum time for the agent to exit. Not all service managers wait for that.
-pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Snapshot as it was before the agent was restarted.
 pub(super) struct SnapshotBackup<'a> {
@@ -40,7 +36,9 @@ impl SnapshotBackup<'_> {
         let path = self.path;
         let restore = || {
             let saved = self.saved?;
-            stop_agent(path)?;
+            if !stop_service_and_wait(&|| is_snapshot_in_use(path)) {
+                return Err(io::Error::other("an agent still uses it"));
+            }
             match saved {
                 Some(file) => file.write_back(path),
                 None => remove_if_present(path),
@@ -48,20 +46,6 @@ impl SnapshotBackup<'_> {
         };
         restore().map_err(with_context(&path.display().to_string()))
     }
-}
-
-/// Stops the service, and waits until no agent uses the snapshot.
-fn stop_agent(snapshot: &Path) -> io::Result<()> {
-    // Ignore the result, because stopping also fails if the agent has not started.
-    drop(service::stop());
-    let start = Instant::now();
-    while is_snapshot_in_use(snapshot) {
-        if start.elapsed() > STOP_TIMEOUT {
-            return Err(io::Error::other("an agent still uses it"));
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
 }
 
 impl SavedFile {

@@ -4,19 +4,17 @@ use super::judgement::Membership;
 use crate::agent::open_if_locked;
 use crate::cli::connection::has_no_listener;
 use crate::cli::init::exclusion::find_refusal;
-use crate::cli::init::host::{AgentState, POLL_INTERVAL, RunningAgent, connect, holds_snapshot};
-use crate::cli::init::snapshot_backup::STOP_TIMEOUT;
+use crate::cli::init::host::{AgentState, RunningAgent, connect, holds_snapshot, stop_service_and_wait};
 use crate::config::{AgentConfig, BesideSnapshot};
 use crate::membership::Contact;
 use crate::model::{Problem, Text};
 use crate::newcomer::RefusalReason;
 use crate::rpc::record::RetireCall;
 use crate::system::links;
-use crate::system::service::{self, WORKING_FOLDER};
+use crate::system::service::WORKING_FOLDER;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Instant;
 
 /// Whether the other members were told that this host leaves permanently.
 #[derive(Clone, Copy)]
@@ -97,15 +95,9 @@ pub(super) fn find_running_jobs(config: &AgentConfig) -> Vec<String> {
 
 /// Stops the service, and waits until no agent is left that could write its files again.
 pub(super) fn stop_service(config: &AgentConfig) -> Result<(), Problem> {
-    // Ignore the result, because stopping also fails if the agent has already exited.
-    drop(service::stop());
     let is_running = || holds_snapshot(config) || !connect(config).is_err_and(|why| has_no_listener(&why));
-    let start = Instant::now();
-    while is_running() {
-        if start.elapsed() > STOP_TIMEOUT {
-            return Err("An agent is still running. Stop it, and repeat this command.".into());
-        }
-        std::thread::sleep(POLL_INTERVAL);
+    if !stop_service_and_wait(&is_running) {
+        return Err("An agent is still running. Stop it, and repeat this command.".into());
     }
     Ok(())
 }
