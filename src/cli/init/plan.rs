@@ -4,7 +4,7 @@
 use super::address::advertised_address;
 use super::decision::{Action, Decision, find_up_to_date_agent};
 use super::host::{InitFacts, RunningAgent, StoredKeys};
-use super::settings::OwnSettings;
+use super::settings::{OWN_FILE, OwnSettings};
 use super::token::Token;
 use crate::cli::keygen::random_key;
 use crate::model::{Problem, problem};
@@ -40,13 +40,23 @@ pub(super) enum ExpectedMembers {
 }
 
 impl ExpectedMembers {
+    /// Checks that the agent lists the expected members.
+    pub(super) fn check(&self, agent: &RunningAgent) -> Result<(), Problem> {
+        match self {
+            ExpectedMembers::OneOf(addrs) if !agent.lists_one_of(addrs) => {
+                Err("The agent is running, but has not joined the cluster.".into())
+            }
+            ExpectedMembers::Any if !agent.has_other_members() => Err(problem!(
+                "The agent finds no other member. Check that one is running. To change its address while none is, edit \
+                 {OWN_FILE} yourself."
+            )),
+            ExpectedMembers::None | ExpectedMembers::Any | ExpectedMembers::OneOf(_) => Ok(()),
+        }
+    }
+
     /// Returns whether the currently running agent already lists the expected members.
     fn are_met(&self, facts: &InitFacts) -> bool {
-        facts.agent.as_ref().is_some_and(|agent| match self {
-            ExpectedMembers::None => true,
-            ExpectedMembers::Any => agent.has_other_members(),
-            ExpectedMembers::OneOf(addrs) => agent.lists_one_of(addrs),
-        })
+        facts.agent.as_ref().is_some_and(|agent| self.check(agent).is_ok())
     }
 }
 

@@ -4,7 +4,6 @@ use super::address::announced_address;
 use super::exclusion::check_is_not_excluded;
 use super::host::{POLL_INTERVAL, RunningAgent, ask_agent, connect, load_keys};
 use super::plan::ExpectedMembers;
-use super::settings::OWN_FILE;
 use super::token::Token;
 use crate::config::AgentConfig;
 use crate::model::{Context, NodeName, Problem, problem};
@@ -87,7 +86,7 @@ impl Restart<'_> {
                 Ok(agent) if !agent.follows(self.config) => {
                     return Err(problem!("The agent does not use the settings in {CONFIG_FOLDER}."));
                 }
-                Ok(agent) => match self.check_members(&agent) {
+                Ok(agent) => match self.expected_members.check(&agent) {
                     Ok(()) => return Ok(agent),
                     Err(problem) => problem,
                 },
@@ -100,19 +99,6 @@ impl Restart<'_> {
                 return Err(problem);
             }
             std::thread::sleep(POLL_INTERVAL);
-        }
-    }
-
-    fn check_members(&self, agent: &RunningAgent) -> Result<(), Problem> {
-        match self.expected_members {
-            ExpectedMembers::OneOf(addrs) if !agent.lists_one_of(addrs) => {
-                Err("The agent is running, but has not joined the cluster.".into())
-            }
-            ExpectedMembers::Any if !agent.has_other_members() => Err(problem!(
-                "The agent finds no other member. Check that one is running. To change its address while none is, edit \
-                 {OWN_FILE} yourself."
-            )),
-            ExpectedMembers::None | ExpectedMembers::Any | ExpectedMembers::OneOf(_) => Ok(()),
         }
     }
 }
