@@ -39,7 +39,7 @@ pub(crate) use handle::{Handle, SubmitError};
 pub(crate) use hooks::{EndReason, Hooks, Requester, Watchdog};
 pub(crate) use keys::KeyringStore;
 pub(crate) use net::bind::{AddressNeeded, Endpoints, missing_address_error};
-pub(crate) use net::host::Host;
+pub(crate) use net::host::{Host, InterfaceAddr};
 pub(crate) use net::resolve::{look_up_host, resolve_addr};
 pub(crate) use running::RunningMember;
 pub(crate) use snapshot::{find_snapshot_holder, is_snapshot_in_use, open_if_locked};

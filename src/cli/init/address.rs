@@ -1,5 +1,6 @@
 //! Chooses the address of the agent among those of this host. This module does no I/O.
 
+use crate::agent::InterfaceAddr;
 use crate::config::AgentConfig;
 use crate::model::{Network, Problem};
 use std::fmt;
@@ -7,17 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 
 /// Number of bits that a temporary IPv6 address shares with the address from which the kernel derives it.
 const TEMPORARY_PREFIX_LEN: u8 = 64;
-
-/// Address of this host that other hosts can reach.
-#[derive(Clone, Debug)]
-#[cfg_attr(test, derive(PartialEq))]
-pub(super) struct HostAddress {
-    pub(super) ip: IpAddr,
-    pub(super) interface: String,
-    /// Whether this is a temporary IPv6 address. The kernel replaces such addresses regularly, so they must not be
-    /// written to the configuration.
-    pub(super) is_temporary: bool,
-}
 
 /// Network route from this host to the seeds of the join token.
 #[derive(Clone, Copy)]
@@ -31,9 +21,9 @@ pub(super) enum Route {
 }
 
 pub(super) struct HostNetwork {
-    /// Addresses of this host that other hosts can reach. An error is reported only if the list is needed to choose an
-    /// address.
-    pub(super) addresses: Result<Vec<HostAddress>, Problem>,
+    /// Addresses of this host that other hosts can reach. The kernel replaces the temporary ones regularly, so they
+    /// must not be written to the configuration. An error is reported only if the list is needed to choose an address.
+    pub(super) addresses: Result<Vec<InterfaceAddr>, Problem>,
     pub(super) route: Route,
 }
 
@@ -61,12 +51,12 @@ pub(super) enum AddressError {
 pub(super) struct Choices {
     /// Command that the user has to repeat with `-bind`.
     pub(super) command: &'static str,
-    pub(super) addresses: Vec<HostAddress>,
+    pub(super) addresses: Vec<InterfaceAddr>,
 }
 
 impl fmt::Display for Choices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for HostAddress { ip, interface, .. } in &self.addresses {
+        for InterfaceAddr { ip, interface, .. } in &self.addresses {
             write!(f, "\n    {} -bind={ip}    ({interface})", self.command)?;
         }
         Ok(())

@@ -1,8 +1,8 @@
 //! Reads the facts about this host: its configuration, its files, its addresses, and the state of its agent.
 
-use super::address::{HostAddress, HostNetwork, Route, announced_address, is_other_host};
+use super::address::{HostNetwork, Route, announced_address, is_other_host};
 use super::settings::{OWN_FILE, OwnSettings};
-use crate::agent::{Host, KeyringStore, is_snapshot_in_use};
+use crate::agent::{Host, InterfaceAddr, KeyringStore, is_snapshot_in_use};
 use crate::cli::connection::has_no_listener;
 use crate::cli::service_access::check_service_access;
 use crate::config::{AgentConfig, Flags, KeySource, LoadedConfig, SettingsChecksum, StoredFiles};
@@ -206,12 +206,9 @@ impl PeerHistory {
     }
 }
 
-fn read_addresses() -> Result<Vec<HostAddress>, Problem> {
+fn read_addresses() -> Result<Vec<InterfaceAddr>, Problem> {
     let host = Host::detect().map_err(Problem::new)?;
-    let reachable = host.addrs.into_iter().filter(|addr| addr.is_reachable());
-    Ok(reachable
-        .map(|addr| HostAddress { ip: addr.ip, interface: addr.interface, is_temporary: addr.is_temporary })
-        .collect())
+    Ok(host.addrs.into_iter().filter(InterfaceAddr::is_reachable).collect())
 }
 
 fn find_route(seeds: &[SocketAddr]) -> Route {

@@ -1,7 +1,8 @@
 //! Tables of hosts, and of what `serf init` decides for them.
 
-use super::super::address::{Choices, HostAddress, HostNetwork, Route};
+use super::super::address::{Choices, HostNetwork, Route};
 use super::*;
+use crate::agent::InterfaceAddr;
 use crate::config::{AgentConfig, SettingsChecksum};
 use crate::model::Label;
 use crate::rpc::record::{AgentInfo, MemberInfo};
@@ -24,8 +25,8 @@ fn keys(byte: u8) -> Keyring {
     Keyring::new(Key::new(&[byte; 32]).unwrap())
 }
 
-fn host_address(ip: &str, interface: &str) -> HostAddress {
-    HostAddress { ip: ip.parse().unwrap(), interface: interface.into(), is_temporary: false }
+fn host_address(ip: &str, interface: &str) -> InterfaceAddr {
+    InterfaceAddr { ip: ip.parse().unwrap(), interface: interface.into(), up: true, is_temporary: false }
 }
 
 fn member(gossip_addr: SocketAddr) -> MemberInfo {
@@ -122,7 +123,7 @@ impl Case {
 
     /// Replaces the addresses of the host with [`TEMPORARY_IP`].
     fn with_only_temporary_address(self) -> Case {
-        let temporary = HostAddress { is_temporary: true, ..host_address(TEMPORARY_IP, "eth0") };
+        let temporary = InterfaceAddr { is_temporary: true, ..host_address(TEMPORARY_IP, "eth0") };
         self.with(|facts| facts.network.addresses = Ok(vec![temporary]))
     }
 
