@@ -29,12 +29,15 @@ pub(super) enum Detail {
 }
 
 /// Member whose record is missing or incomplete.
+#[derive(Serialize)]
 pub(super) struct Gap {
     pub(super) name: Text,
     pub(super) reason: GapReason,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Reason why a record is missing or incomplete. The names of the variants appear in the JSON output.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum GapReason {
     NoSnapshot,
     Damaged,
@@ -70,21 +73,6 @@ impl GapReason {
         )
     }
 
-    fn as_str(self) -> &'static str {
-        match self {
-            GapReason::NoSnapshot => "no-snapshot",
-            GapReason::Damaged => "damaged",
-            GapReason::OtherKey => "other-key",
-            GapReason::Outdated => "outdated",
-            GapReason::Unwritten => "unwritten",
-            GapReason::Left => "left",
-            GapReason::Unsupported => "unsupported",
-            GapReason::Unreadable => "unreadable",
-            GapReason::Down => "down",
-            GapReason::NoResponse => "no-response",
-        }
-    }
-
     fn heading(self) -> &'static str {
         match self {
             GapReason::NoSnapshot => "No record from before the agent's start (no snapshot)",
@@ -115,7 +103,7 @@ pub(super) struct Listing {
 struct Document<'a> {
     runs: Vec<RunObject<'a>>,
     drained: &'a Vec<Text>,
-    missing: Vec<GapObject<'a>>,
+    missing: &'a [Gap],
 }
 
 #[derive(Serialize)]
@@ -142,12 +130,6 @@ struct MemberObject<'a> {
     output: Option<Cow<'a, str>>,
     truncated: bool,
     drained: bool,
-}
-
-#[derive(Serialize)]
-struct GapObject<'a> {
-    name: &'a Text,
-    reason: &'static str,
 }
 
 impl Listing {
@@ -288,8 +270,7 @@ impl Listing {
                 members: members.collect(),
             });
         }
-        let missing = self.gaps.iter().map(|gap| GapObject { name: &gap.name, reason: gap.reason.as_str() });
-        console.print_json(&Document { runs, drained: &self.drained, missing: missing.collect() })
+        console.print_json(&Document { runs, drained: &self.drained, missing: &self.gaps })
     }
 }
 
