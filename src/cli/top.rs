@@ -98,7 +98,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     start("serf-signals", Box::new(move || forward_signals(signals, &to_signals)))?;
     let terminal = Terminal::open()?;
     start("serf-keys", Box::new(move || forward_keys(&to_keys)))?;
-    let deliver = move |update| sender.send(Input::AgentUpdate(Box::new(update))).is_ok();
+    // Sending fails only after the main loop has ended, when the process is about to exit.
+    let deliver = move |update| drop(sender.send(Input::AgentUpdate(Box::new(update))));
     start("serf-link", Box::new(move || poller::poll_agent(client, &agent, &deliver)))?;
     let top = Top {
         terminal,

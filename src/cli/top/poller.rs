@@ -7,6 +7,7 @@ use super::cluster::AgentUpdate;
 use crate::model::{Coordinate, MemberEventKind, Text};
 use crate::rpc::attention::is_running;
 use crate::rpc::{Client, ClientConfig, ClientError, Record};
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// Time between two requests for the agent's statistics.
@@ -24,23 +25,19 @@ const ROUND_TIME: Duration = Duration::from_millis(200);
 const NEXT_ROUND: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Function that passes an update to the screen. Returns false if the screen has been closed.
-pub(super) type Deliver = dyn Fn(AgentUpdate) -> bool;
+/// Function that passes an update to the screen.
+pub(super) type Deliver = dyn Fn(AgentUpdate);
 
-/// Passes updates from the agent to the screen, and reconnects when the connection is lost. Returns when the screen has
-/// been closed.
-pub(super) fn poll_agent(first: Client, config: &ClientConfig, deliver: &Deliver) {
+/// Passes updates from the agent to the screen, and reconnects when the connection is lost. Runs until the process
+/// exits.
+pub(super) fn poll_agent(first: Client, config: &ClientConfig, deliver: &Deliver) -> ! {
     let mut client = Ok(first);
     loop {
-        let ended = client.and_then(|client| AgentPoller::new(client, deliver)?.run());
-        let lost = match ended {
-            Ok(()) => return,
-            Err(ClientError::Closed) => "it has closed the connection".to_string(),
-            Err(error) => error.to_string(),
-        };
-        if !deliver(AgentUpdate::Lost(lost)) {
-            return;
-        }
+        let Err(error) = client.and_then(|client| AgentPoller::new(client, deliver)?.run());
+        deliver(AgentUpdate::Lost(match error {
+            ClientError::Closed => "it has closed the connection".to_string(),
+            error => error.to_string(),
+        }));
         std::thread::sleep(RECONNECT_PAUSE);
         client = Client::connect(config);
     }
@@ -85,19 +82,19 @@ impl AgentPoller<'_> {
         })
     }
 
-    /// Polls the agent until the screen has been closed. Returns an error if the connection fails.
-    fn run(mut self) -> Result<(), ClientError> {
-        let mut is_open = (self.deliver)(AgentUpdate::Connected);
-        while is_open {
+    /// Polls the agent until the connection fails.
+    fn run(mut self) -> Result<Infallible, ClientError> {
+        (self.deliver)(AgentUpdate::Connected);
+        loop {
             let now = Instant::now();
             if now >= self.list_due {
-                is_open &= self.poll_members()?;
+                self.poll_members()?;
             }
             if now >= self.stats_due {
-                is_open &= self.poll_stats()?;
+                self.poll_stats()?;
             }
             if now >= self.trips_due {
-                is_open &= self.poll_round_trips()?;
+                self.poll_round_trips()?;
             }
             let due = self.list_due.min(self.stats_due).min(self.trips_due);
             match self.client.next_record(Some(due.saturating_duration_since(Instant::now()))) {
@@ -105,7 +102,7 @@ impl AgentPoller<'_> {
                     if line.to_lossy().contains(" serf: EventMember") {
                         self.list_due = self.list_due.min(self.changes_due);
                     }
-                    is_open &= (self.deliver)(AgentUpdate::Log(line));
+                    (self.deliver)(AgentUpdate::Log(line));
                 }
                 Ok(Some((_, Record::Members(_)))) => self.list_due = self.list_due.min(self.changes_due),
                 Ok(Some(_)) | Err(ClientError::TimedOut(_)) => {}
@@ -113,33 +110,34 @@ impl AgentPoller<'_> {
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
     }
 
-    fn poll_members(&mut self) -> Result<bool, ClientError> {
+    fn poll_members(&mut self) -> Result<(), ClientError> {
         let members = self.client.members()?;
         self.names = members.iter().filter(|it| is_running(it)).map(|it| it.name.clone()).collect();
         let thousands = u32::try_from(1 + members.len() / 1000).unwrap_or(u32::MAX);
         let now = Instant::now();
         self.list_due = now + LIST_INTERVAL.saturating_mul(thousands);
         self.changes_due = now + LIST_INTERVAL_AFTER_CHANGE.saturating_mul(thousands);
-        Ok((self.deliver)(AgentUpdate::Members(members)))
+        (self.deliver)(AgentUpdate::Members(members));
+        Ok(())
     }
 
-    fn poll_stats(&mut self) -> Result<bool, ClientError> {
+    fn poll_stats(&mut self) -> Result<(), ClientError> {
         let info = self.client.agent_info()?;
         self.me = info.name.clone();
         self.stats_due = Instant::now() + STATS_INTERVAL;
-        Ok((self.deliver)(AgentUpdate::Stats(Box::new(info))))
+        (self.deliver)(AgentUpdate::Stats(Box::new(info)));
+        Ok(())
     }
 
     /// Estimates the round-trip times of as many members as possible within the time limit. The next call continues
     /// with the other members.
-    fn poll_round_trips(&mut self) -> Result<bool, ClientError> {
+    fn poll_round_trips(&mut self) -> Result<(), ClientError> {
         let started = Instant::now();
         self.trips_due = started + RTT_INTERVAL;
-        let Some(me) = self.me.clone() else { return Ok(true) };
-        let Some(here) = self.fetch_coordinate(&me)? else { return Ok(true) };
+        let Some(me) = self.me.clone() else { return Ok(()) };
+        let Some(here) = self.fetch_coordinate(&me)? else { return Ok(()) };
         let mut trips = Vec::new();
         for requested in 0..self.names.len() {
             if requested == MAX_ROUND || started.elapsed() >= ROUND_TIME {
@@ -152,7 +150,8 @@ impl AgentPoller<'_> {
                 trips.push((name, here.distance_to(&there)));
             }
         }
-        Ok((self.deliver)(AgentUpdate::RoundTrips(trips)))
+        (self.deliver)(AgentUpdate::RoundTrips(trips));
+        Ok(())
     }
 
     /// Returns the network coordinate of a member. Returns `None` if the coordinate is unknown or invalid, or if the
