@@ -37,9 +37,9 @@ pub(super) struct RunCommand<'a> {
     timeout: Duration,
     /// Marker file that exists while the command still has to run. `None` if the output is a pipe or device.
     marker_file: Option<PathBuf>,
-    is_pending: bool,
+    /// Earliest time at which the command runs. `None` if the command is not pending.
+    next_attempt: Option<Instant>,
     retry: Duration,
-    retry_at: Instant,
     running: SharedProcess,
 }
 
@@ -57,10 +57,9 @@ impl<'a> RunCommand<'a> {
         Some(RunCommand {
             text,
             timeout: flags.duration_value(&flags::RUN_TIMEOUT).unwrap_or(flags::DEFAULT_RUN_TIMEOUT),
-            is_pending: marker_file.as_ref().is_some_and(|marker_file| marker_file.exists()),
+            next_attempt: marker_file.as_deref().is_some_and(Path::exists).then(Instant::now),
             marker_file,
             retry: RETRY,
-            retry_at: Instant::now(),
             running: SharedProcess { process: Arc::default(), clock: Clock::start() },
         })
     }
@@ -87,31 +86,31 @@ impl<'a> RunCommand<'a> {
     /// Marks the command as pending. Call this function before you change the file, so that the command is not lost if
     /// this process crashes in between.
     pub(super) fn mark_pending(&mut self) {
-        self.is_pending = true;
+        self.next_attempt = Some(Instant::now());
         self.retry = RETRY;
-        self.retry_at = Instant::now();
         self.write_marker_file();
     }
 
     /// Returns the delay until the next attempt, or `None` if the command is not pending.
     pub(super) fn time_until_next_attempt(&self) -> Option<Duration> {
-        self.is_pending.then(|| self.retry_at.saturating_duration_since(Instant::now()))
+        self.next_attempt.map(|time| time.saturating_duration_since(Instant::now()))
     }
 
     /// Runs the command if it is pending and the backoff after the last failure is over. Returns false if the command
     /// is still pending.
     pub(super) fn run_if_pending(&mut self) -> Result<bool, Failure> {
-        if !self.is_pending || Instant::now() < self.retry_at {
-            return Ok(!self.is_pending);
+        let Some(next_attempt) = self.next_attempt else { return Ok(true) };
+        if Instant::now() < next_attempt {
+            return Ok(false);
         }
         if let Err(why) = self.running.run_to_completion(self.text, self.timeout) {
-            self.retry_at = Instant::now() + self.retry;
+            self.next_attempt = Some(Instant::now() + self.retry);
             self.retry = (self.retry * 2).min(MAX_RETRY);
             // Write the marker file again, because another process may have removed it.
             self.write_marker_file();
             return Err(Failure::with_context(&format!("Error running '{}'", self.text), why));
         }
-        self.is_pending = false;
+        self.next_attempt = None;
         let _ = self.marker_file.as_ref().map(fs::remove_file);
         Ok(true)
     }
