@@ -132,7 +132,8 @@ impl Netlink {
         push_attribute(&mut request, RTA_DST, &octets(ip));
         self.get(RTM_GETROUTE, &request, &mut |body| {
             let attributes = body.get(12..).filter(|_| body.get(7) == Some(&RTN_UNICAST));
-            found = attributes.and_then(|it| find_attribute(it, RTA_OIF)).map(u32::from_ne_bytes);
+            found =
+                attributes.and_then(|it| read_at(find_attribute(it, RTA_OIF)?, 0)).map(u32::from_ne_bytes);
         })?;
         Ok(found)
     }
@@ -263,37 +264,29 @@ fn parse_ethernet_address(body: &[u8]) -> Option<HardwareAddress> {
     let link_type = u16::from_ne_bytes(read_at(body, 2)?);
     let flags = u32::from_ne_bytes(read_at(body, 8)?);
     let attributes = body.get(16..).filter(|_| link_type == ARPHRD_ETHER && flags & IFF_NOARP == 0)?;
-    find_attribute(attributes, IFLA_ADDRESS).map(HardwareAddress)
+    read_at(find_attribute(attributes, IFLA_ADDRESS)?, 0).map(HardwareAddress)
 }
 
-/// Returns the first bytes of the value of an attribute.
-fn find_attribute<const N: usize>(mut attributes: &[u8], kind: u16) -> Option<[u8; N]> {
-    while u16::from_ne_bytes(read_at(attributes, 2)?) != kind {
+/// Returns the value of an attribute.
+fn find_attribute(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    loop {
         let length = usize::from(u16::from_ne_bytes(read_at(attributes, 0)?));
+        if u16::from_ne_bytes(read_at(attributes, 2)?) == kind {
+            return attributes.get(4..length);
+        }
         attributes = attributes.get(length.max(4).next_multiple_of(4)..)?;
     }
-    read_at(attributes, 4)
 }
 
 fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
     let [_, prefix_len, flags, _] = read_at(body, 0)?;
-    let mut ip = None;
-    let mut has_expired = false;
-    let mut rest = body.get(8..)?;
-    while let Some(length) = read_at(rest, 0).map(|length| usize::from(u16::from_ne_bytes(length))) {
-        let kind = u16::from_ne_bytes(read_at(rest, 2)?);
-        let value = rest.get(4..length)?;
-        // If both attributes exist, IFA_ADDRESS can be the other end of a tunnel.
-        if kind == IFA_LOCAL || kind == IFA_ADDRESS && ip.is_none() {
-            ip = read_at::<16>(value, 0).map(IpAddr::from).or(read_at::<4>(value, 0).map(IpAddr::from));
-        }
-        if kind == IFA_CACHEINFO {
-            let valid_seconds = u32::from_ne_bytes(read_at(value, 4)?);
-            has_expired = valid_seconds == 0;
-        }
-        rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-    }
-    let network = Network { ip: ip?, prefix_len };
+    let attributes = body.get(8..)?;
+    // If both attributes exist, IFA_ADDRESS can be the other end of a tunnel.
+    let octets = find_attribute(attributes, IFA_LOCAL).or_else(|| find_attribute(attributes, IFA_ADDRESS))?;
+    let ip = read_at::<16>(octets, 0).map(IpAddr::from).or(read_at::<4>(octets, 0).map(IpAddr::from))?;
+    let valid_seconds = find_attribute(attributes, IFA_CACHEINFO).and_then(|times| read_at(times, 4));
+    let has_expired = valid_seconds.map(u32::from_ne_bytes) == Some(0);
+    let network = Network { ip, prefix_len };
     let is_floating = flags & (IFA_F_DEPRECATED | IFA_F_PERMANENT) == IFA_F_DEPRECATED
         && network == Network::single(network.ip);
     let interface = u32::from_ne_bytes(read_at(body, 4)?);
