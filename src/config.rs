@@ -37,7 +37,6 @@ mod reading;
 mod sources;
 mod stored_files;
 pub(crate) mod text_file;
-mod warning;
 
 pub use crate::tasks::EventScript;
 pub use addresses::RpcAddress;

@@ -295,7 +295,7 @@ impl AgentConfig {
             }
         }
         let config = AgentConfig::from_raw(&mut raw)?;
-        raw.warnings.first().map_or(Ok(config), |warning| Err(warning.text().into()))
+        raw.warnings.first().map_or(Ok(config), |warning| Err(warning.text.as_str().into()))
     }
 
     /// Returns whether the agent is configured to look for other members.

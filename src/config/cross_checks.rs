@@ -3,9 +3,8 @@
 
 use super::addresses::{RpcAddress, parse_advertise_address, parse_listen_address};
 use super::options::{OptionSpec, setting_spec};
-use super::raw::{RawConfig, Value, ValueSource, invalid_value_message};
+use super::raw::{ConfigWarning, RawConfig, Value, ValueSource, invalid_value_message};
 use super::reading::Setting;
-use super::warning::ConfigWarning;
 use crate::model::{
     MAX_STRICT_NAME_LEN, NodeName, Problem, SeedAddress, Tags, TagsError, Versions, format_duration, problem,
 };
@@ -104,7 +103,8 @@ pub(super) fn read_tags(raw: &mut RawConfig) -> Result<Tags, Problem> {
     }
     if let Some(role) = raw.text_or_default(const { setting_spec("role") }) {
         source = raw.value_source("role");
-        raw.warnings.push(ConfigWarning::Deprecation("'Role' has been replaced with 'Tags'"));
+        let text = "'Role' has been replaced with 'Tags'".to_string();
+        raw.warnings.push(ConfigWarning { heading: "Deprecation warning", text });
         tags.0.insert("role".into(), role);
     }
     tags.encode().map_err(|e| tags_error(&source, &e))?;
@@ -154,10 +154,10 @@ pub(super) fn read_join_addresses(raw: &mut RawConfig, row: &OptionSpec) -> Resu
     let mut warnings = Vec::new();
     for Value { text, source, .. } in raw.all_values(row.key()) {
         if let Err(why) = SeedAddress::parse(&text.to_lossy(), 0) {
-            warnings.push(ConfigWarning::General(format!("{source}: '{text}' cannot be joined: {why}")));
+            warnings.push(format!("{source}: '{text}' cannot be joined: {why}"));
         }
     }
-    raw.warnings.append(&mut warnings);
+    warnings.into_iter().for_each(|text| raw.warn(text));
     Vec::read(raw, row)
 }
 

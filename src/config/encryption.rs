@@ -75,7 +75,7 @@ fn parse_configured_key(text: &str, source: &ValueSource) -> Result<Key, Problem
 fn read_key_file(path: &Path, raw: &mut RawConfig) -> Result<Key, Problem> {
     let file = TextFile::read(path, FileKind::Key, raw.is_reload)?;
     raw.files.push(path.into());
-    raw.warnings.extend(file.world_readable_warning("the key"));
+    file.warn_if_world_readable("the key", raw);
     let text = Zeroizing::new(decode_utf8_lossy(&file.text).into_owned());
     parse_key(text.trim()).map_err(|what| {
         let line = 1 + text.lines().position(|line| !line.trim().is_empty()).unwrap_or_default();

@@ -61,7 +61,9 @@ fn read_config_file(path: &Path, raw: &mut RawConfig) -> Result<(), Problem> {
     let file = TextFile::read(path, FileKind::Settings, raw.is_reload)?;
     raw.files.push(path.into());
     let secret = json::read_settings(path, &file.text, raw).map_err(|problem| file.error_message(problem))?;
-    raw.warnings.extend(secret.and_then(|key| file.world_readable_warning(&format!("'{key}'"))));
+    if let Some(key) = secret {
+        file.warn_if_world_readable(&format!("'{key}'"), raw);
+    }
     Ok(())
 }
 

@@ -7,7 +7,6 @@ use super::checks::{ObjectValues, parse_json_string};
 use super::cross_checks::tags_error;
 use super::json::{BOOLEAN, TEXT};
 use super::raw::{RawConfig, Value};
-use super::warning::ConfigWarning;
 use crate::election::address::AddressConfig;
 use crate::election::{DEFAULT_SPARE_TIME, MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
@@ -182,12 +181,12 @@ pub(super) fn read_elections(
         }
     }
     let lacks_voters = |election: &&ElectionConfig| election.rules.voters.is_none() && !election.is_witness;
-    raw.warnings.extend(elections.iter().filter(lacks_voters).map(|ElectionConfig { name, .. }| {
-        ConfigWarning::General(format!(
+    for ElectionConfig { name, .. } in elections.iter().filter(lacks_voters) {
+        raw.warn(format!(
             "election '{name}' can have two leaders if the network is divided; set \"voters\" to the number of members \
              that take part"
-        ))
-    }));
+        ));
+    }
     Ok(elections)
 }
 

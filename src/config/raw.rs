@@ -6,7 +6,6 @@
 
 use super::flags::Flags;
 use super::options::{AGENT, DefaultValue, OptionSpec, Syntax, setting_spec};
-use super::warning::ConfigWarning;
 use crate::model::{Problem, Text, problem};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,13 +26,21 @@ pub struct RawConfig {
     pub(super) warnings: Vec<ConfigWarning>,
 }
 
+/// Warning about a configuration that is used nevertheless.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ConfigWarning {
+    /// Words that are printed before the text, such as `Warning`.
+    pub(super) heading: &'static str,
+    pub(super) text: String,
+}
+
 impl RawConfig {
     pub(super) fn warn(&mut self, text: String) {
-        self.warnings.push(ConfigWarning::General(text));
+        self.warnings.push(ConfigWarning { heading: "Warning", text });
     }
 
     pub(super) fn warning_lines(&self) -> Vec<String> {
-        self.warnings.iter().map(ToString::to_string).collect()
+        self.warnings.iter().map(|ConfigWarning { heading, text }| format!("{heading}: {text}")).collect()
     }
 
     /// Adds a value of a setting. As in HashiCorp's Serf, an empty text counts as not set. Zero also counts as not set,

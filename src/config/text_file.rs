@@ -2,7 +2,7 @@
 //! common editors, and adds the line number to errors.
 #![allow(clippy::disallowed_methods, reason = "reads the files")]
 
-use super::warning::ConfigWarning;
+use super::raw::RawConfig;
 use crate::model::{Problem, describe_lookalike, lookalike_hint, problem};
 use crate::system::links;
 use crate::wire::seal::Key;
@@ -142,15 +142,15 @@ impl TextFile {
         self.metadata.permissions().mode() & 0o077
     }
 
-    /// Returns a warning if the file is world-readable. `secret` names the secret that the file contains.
-    pub(super) fn world_readable_warning(&self, secret: &str) -> Option<ConfigWarning> {
-        (self.group_and_other_mode() & READABLE_BY_ALL != 0).then(|| {
-            ConfigWarning::General(format!(
+    /// Adds a warning to `raw` if the file is world-readable. `secret` names the secret that the file contains.
+    pub(super) fn warn_if_world_readable(&self, secret: &str, raw: &mut RawConfig) {
+        if self.group_and_other_mode() & READABLE_BY_ALL != 0 {
+            raw.warn(format!(
                 "everyone on this host can read {secret} in '{0}'; make the agent's user its owner, then run \
                  'chmod 600 {0}'",
                 self.path.display()
-            ))
-        })
+            ));
+        }
     }
 }
 
