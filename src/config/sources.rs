@@ -3,7 +3,6 @@
 use super::cross_checks::host_name;
 use super::raw::{RawConfig, ValueSource};
 use crate::model::{FNV_START, fnv1a};
-use std::fmt;
 use std::path::PathBuf;
 
 /// Checksum of the settings in the configuration files. `serf init` uses it to detect that the running agent needs no
@@ -29,12 +28,6 @@ impl SettingsChecksum {
             add(host_name().unwrap_or_default().as_bytes());
         }
         SettingsChecksum(hash)
-    }
-}
-
-impl fmt::Display for SettingsChecksum {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

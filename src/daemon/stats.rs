@@ -131,7 +131,7 @@ impl StatsSource {
         if let Some(checksum) = keys_checksum {
             out.add_formatted("keys_checksum", checksum);
         }
-        if let Some(checksum) = self.settings_checksum {
+        if let Some(SettingsChecksum(checksum)) = self.settings_checksum {
             out.add_formatted("settings_checksum", checksum);
         }
         out.end_group_unless_empty("checksums");
