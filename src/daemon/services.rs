@@ -54,7 +54,7 @@ impl Services {
         let readiness = ReadinessCheck::new(handle.clone());
         // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
         // servers are ready.
-        let http = config.http_addr.map(|_| HttpState::new(scripts.clone()));
+        let http = config.http_addr.map(|_| HttpState::default());
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         PROCESS_START.set(started.as_secs() as usize);
         let metrics =

@@ -29,7 +29,7 @@ pub(crate) struct StatsSource {
     pub(super) settings_checksum: Option<SettingsChecksum>,
     /// Entries of the group `startup`.
     startup: Vec<(&'static str, String)>,
-    checks: ScriptStatus,
+    pub(super) checks: ScriptStatus,
     /// Whether gossip is encrypted.
     encrypted: bool,
     /// The setting `encrypt_verify_outgoing`.

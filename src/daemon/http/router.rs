@@ -174,7 +174,7 @@ impl Router {
         let version = env!("CARGO_PKG_VERSION");
         let trouble = self.health_problem();
         let events = self.http_state.recent_events();
-        let checks = self.http_state.check_descriptions();
+        let checks = self.stats.checks.check_descriptions();
         let overview = Overview { me, version, trouble, score, checks, events };
         let stats = self.stats.clone().collect_stats(&self.handle, Some(false)).finish();
         let agent = AgentInfo::from(decode::<Stats>(&stats).unwrap_or_default());

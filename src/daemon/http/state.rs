@@ -1,8 +1,7 @@
 //! State that other threads publish for HTTP clients: whether the agent is serving, the auth key, and recent events.
 //! It exists only if `http_addr` is set.
 
-use crate::daemon::executor::ScriptStatus;
-use crate::model::{Event, MemberEventKind, MemberEvents, Meta, NodeName, Text, decode_utf8_lossy};
+use crate::model::{Event, MemberEventKind, MemberEvents, Meta, NodeName, decode_utf8_lossy};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +28,6 @@ struct HttpStateInner {
     recent: Mutex<VecDeque<RecentEvent>>,
     /// Tags of each member in its last event.
     tags: Mutex<BTreeMap<NodeName, Meta>>,
-    checks: ScriptStatus,
 }
 
 /// Event that was delivered on this host.
@@ -50,15 +48,6 @@ pub(super) struct RecentEvent {
 }
 
 impl HttpState {
-    pub(crate) fn new(checks: ScriptStatus) -> HttpState {
-        HttpState(Arc::new(HttpStateInner { checks, ..HttpStateInner::default() }))
-    }
-
-    /// Returns the state and the last output of each health check.
-    pub(super) fn check_descriptions(&self) -> BTreeMap<Text, Text> {
-        self.0.checks.check_descriptions()
-    }
-
     /// Sets whether the agent is serving. It serves once its initial join (`start_join`) has finished, and until it
     /// begins to stop.
     pub(crate) fn set_serving(&self, is_serving: bool) {
