@@ -4,9 +4,7 @@
 use super::executor::JobFiles;
 use super::floating::find_misplaced_address;
 use super::main_loop::Daemon;
-use super::rpc::RpcMessage;
 use super::start::log_warning;
-use super::stats::scripts_by_filter;
 use super::tags::write_tags_file;
 use super::terminal::print_line;
 use crate::config::{AgentConfig, LoadedConfig};
@@ -52,14 +50,13 @@ impl Daemon {
         // The members of a group may have changed, even if the settings have not.
         self.services.set_access(&self.config);
         if changes.is_applied("event_handlers") {
-            self.services.rpc.sender.send(RpcMessage::Handlers(scripts_by_filter(&self.config)));
             self.handle.set_handler_filters(self.config.handler_filters());
         }
         if changes.is_applied("retry_join") {
             self.handle.set_retry_join(self.config.retry_join.clone());
         }
         let checksum = changes.at_restart.is_empty().then_some(sources.checksum);
-        self.services.rpc.sender.send(RpcMessage::Checksum(checksum));
+        self.services.report_settings(&self.config, checksum);
         log::info!(target: "agent", "Reloaded configuration; changed: {}", format_setting_names(&changes.applied));
         if !changes.at_restart.is_empty() {
             log::warn!(target: "agent", "These settings changed and take effect after a restart: {}", format_setting_names(&changes.at_restart));

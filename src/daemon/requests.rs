@@ -189,11 +189,8 @@ impl RequestExecutor for AgentExecutor {
         }
     }
 
-    fn set_event_handlers(&mut self, handlers: BTreeMap<String, String>) {
+    fn report_settings(&mut self, handlers: BTreeMap<String, String>, checksum: Option<SettingsChecksum>) {
         self.stats_source.handlers = handlers;
-    }
-
-    fn set_settings_checksum(&mut self, checksum: Option<SettingsChecksum>) {
         self.stats_source.settings_checksum = checksum;
     }
 

@@ -9,11 +9,11 @@ use super::metrics;
 use super::readiness::ReadinessCheck;
 use super::requests::AgentExecutor;
 use super::rpc::{RpcMessage, RpcSender, RpcServer};
-use super::stats::StatsSource;
+use super::stats::{StatsSource, scripts_by_filter};
 use super::terminal::print_line;
 use crate::agent::{Handle, PreparedMember};
 use crate::channel::Mailbox;
-use crate::config::{AgentConfig, Flags};
+use crate::config::{AgentConfig, Flags, SettingsChecksum};
 use crate::model::{Event, FNV_START, fnv1a};
 use crate::rpc::record::LeaveCall;
 use crate::rpc::server::{CallId, ListBudget, RpcReply};
@@ -134,6 +134,11 @@ impl Services {
             http.set_auth_key(auth_key.clone());
         }
         self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
+    }
+
+    /// Updates the event handlers and the checksum of the settings in the reply to `stats`.
+    pub(super) fn report_settings(&self, config: &AgentConfig, checksum: Option<SettingsChecksum>) {
+        self.rpc.sender.send(RpcMessage::Settings { handlers: scripts_by_filter(config), checksum });
     }
 
     /// Sets whether `/healthz` reports that the agent is serving.

@@ -5,7 +5,6 @@ use super::limits;
 use super::main_loop::{Daemon, DaemonPhase};
 use super::messages::ToMain;
 use super::notify::{self, Notifier};
-use super::rpc::RpcMessage;
 use super::services::Services;
 use super::signals::Signals;
 use super::tags::read_tags_file;
@@ -67,7 +66,7 @@ pub(super) fn start(
     prepared.let_scripts_record_user_events();
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &flags, &prepared, &mailbox, logger)?;
-    services.rpc.sender.send(RpcMessage::Checksum(Some(checksum)));
+    services.report_settings(&config, Some(checksum));
     let main = mailbox.clone();
     let [handlers, for_jobs] = [(); 2].map(|()| services.executor.sender.clone());
     let running = prepared.start(Hooks {

@@ -75,11 +75,8 @@ pub(crate) trait RequestExecutor: Send {
     /// monitors the log. Called before [`RequestExecutor::recent_log_lines`].
     fn set_monitor_level(&mut self, up_to: LevelFilter);
 
-    /// Replaces the list of event handlers in the reply to `stats`. The key is the filter, and the value is the script.
-    fn set_event_handlers(&mut self, handlers: BTreeMap<String, String>);
-
-    /// Replaces the checksum of the settings in the reply to `stats`.
-    fn set_settings_checksum(&mut self, checksum: Option<SettingsChecksum>);
+    /// Replaces the event handlers and the checksum of the settings in the reply to `stats`.
+    fn report_settings(&mut self, handlers: BTreeMap<String, String>, checksum: Option<SettingsChecksum>);
 
     /// Returns the most recent log lines, oldest first, for a client that starts to monitor the log. Some lines may
     /// also arrive as [`RpcMessage::Log`]. Such duplicates are recognised by their line numbers and sent only once.
@@ -322,8 +319,7 @@ impl RpcActor {
                     }
                 }
             }
-            RpcMessage::Handlers(handlers) => self.executor.set_event_handlers(handlers),
-            RpcMessage::Checksum(checksum) => self.executor.set_settings_checksum(checksum),
+            RpcMessage::Settings { handlers, checksum } => self.executor.report_settings(handlers, checksum),
         }
     }
 

@@ -101,8 +101,7 @@ impl RpcSender {
             | RpcMessage::Reply { .. }
             | RpcMessage::RunProgress { .. }
             | RpcMessage::Access { .. }
-            | RpcMessage::Checksum(_)
-            | RpcMessage::Handlers(_) => (true, false),
+            | RpcMessage::Settings { .. } => (true, false),
             RpcMessage::Event(_) | RpcMessage::QueryProgress { .. } => (false, false),
             RpcMessage::Log(_) => (false, self.queue.is_half_full()),
         };
@@ -215,10 +214,9 @@ pub(crate) enum RpcMessage {
     /// New values of `rpc_auth`, which is empty if it is not set, and of `rpc_users`. They travel together, so that an
     /// agent that changes from one to the other is never open in between.
     Access { auth_key: String, users: Option<Vec<String>> },
-    /// New list of event handlers. The key is the filter, and the value is the script.
-    Handlers(BTreeMap<String, String>),
-    /// Checksum of the settings that are in effect. `None` if a reload has found changes that need a restart.
-    Checksum(Option<SettingsChecksum>),
+    /// Settings for the reply to `stats`. In `handlers`, the key is the filter, and the value is the script. `checksum`
+    /// is `None` if a reload has found changes that need a restart.
+    Settings { handlers: BTreeMap<String, String>, checksum: Option<SettingsChecksum> },
 }
 
 impl RpcMessage {
@@ -235,10 +233,7 @@ impl RpcMessage {
                 },
                 RpcMessage::RunProgress { progress, .. } => progress.output_size(),
                 RpcMessage::Log(line) => line.text.len(),
-                RpcMessage::Reply { .. }
-                | RpcMessage::Access { .. }
-                | RpcMessage::Checksum(_)
-                | RpcMessage::Handlers(_) => 0,
+                RpcMessage::Reply { .. } | RpcMessage::Access { .. } | RpcMessage::Settings { .. } => 0,
             }
     }
 }

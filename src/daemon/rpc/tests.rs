@@ -152,9 +152,7 @@ impl RequestExecutor for FakeAgent {
         let _ = self.filters.send(filters);
     }
 
-    fn set_event_handlers(&mut self, _: BTreeMap<String, String>) {}
-
-    fn set_settings_checksum(&mut self, _: Option<crate::config::SettingsChecksum>) {}
+    fn report_settings(&mut self, _: BTreeMap<String, String>, _: Option<crate::config::SettingsChecksum>) {}
 
     fn set_monitor_level(&mut self, up_to: LevelFilter) {
         let _ = self.monitor_levels.send(up_to);
