@@ -93,18 +93,9 @@ impl RpcSender {
     /// Queues a message and wakes the thread. Events are ignored if no client has an event stream. Returns whether
     /// there was enough space. Dropped messages are counted but not logged, because the caller may be the logger.
     pub(crate) fn send(&self, message: RpcMessage) -> bool {
-        let (is_required, is_refused) = match &message {
-            RpcMessage::Event(_) if !self.shared.wants_events.load(Ordering::SeqCst) => return true,
-            // These messages must not be dropped. For example, a client would wait forever for a reply or for the end
-            // of a query.
-            RpcMessage::QueryProgress { progress: QueryProgress::Done, .. }
-            | RpcMessage::Reply { .. }
-            | RpcMessage::RunProgress { .. }
-            | RpcMessage::Access { .. }
-            | RpcMessage::Settings { .. } => (true, false),
-            RpcMessage::Event(_) | RpcMessage::QueryProgress { .. } => (false, false),
-            RpcMessage::Log(_) => (false, self.queue.is_half_full()),
-        };
+        if matches!(message, RpcMessage::Event(_)) && !self.shared.wants_events.load(Ordering::SeqCst) {
+            return true;
+        }
         let large = match &message {
             RpcMessage::QueryProgress { call_id, progress } => {
                 Some((call_id.connection, progress.large_response_size())).filter(|(_, size)| *size > 0)
@@ -117,11 +108,19 @@ impl RpcSender {
         if let Some((client, size)) = large {
             *self.shared.lock_large_responses().entry(client).or_default() += size;
         }
-        let queued = if is_required {
-            self.queue.force_send(message);
-            true
-        } else {
-            !is_refused && self.queue.try_send(message).is_ok()
+        let queued = match message {
+            // These messages must not be dropped. For example, a client would wait forever for a reply or for the end
+            // of a query.
+            RpcMessage::QueryProgress { progress: QueryProgress::Done, .. }
+            | RpcMessage::Reply { .. }
+            | RpcMessage::RunProgress { .. }
+            | RpcMessage::Access { .. }
+            | RpcMessage::Settings { .. } => {
+                self.queue.force_send(message);
+                true
+            }
+            RpcMessage::Event(_) | RpcMessage::QueryProgress { .. } => self.queue.try_send(message).is_ok(),
+            RpcMessage::Log(_) => !self.queue.is_half_full() && self.queue.try_send(message).is_ok(),
         };
         if !queued {
             if let Some((client, size)) = large {
