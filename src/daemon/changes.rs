@@ -33,9 +33,7 @@ impl Daemon {
         }
         let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning);
         let tags = tags.map_err(|why| why.to_string())?;
-        for warning in warnings {
-            log::warn!(target: "agent", "{warning}");
-        }
+        warnings.into_iter().for_each(log_warning);
         if tags.effective_tags() != self.tags.effective_tags() {
             self.handle.set_tags(tags.effective_tags()).map_err(Problem::new)?;
         }

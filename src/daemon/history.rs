@@ -13,7 +13,7 @@ use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{HistoryStorage, JobUpdate, MemberHistory, Problem, problem};
 use crate::runs::MAX_HISTORY_BYTES;
 use crate::runs::history::payload::decode_file;
-use crate::system::thread::{Actor, StopFlag, Thread};
+use crate::system::thread::{Actor, Service, StopFlag, Thread};
 use crate::system::{atomic_file, links};
 use crate::tasks::WriteRetry;
 use std::convert::Infallible;
@@ -40,13 +40,8 @@ pub(super) struct HistoryFile {
 struct Shared {
     /// Latest content to write. `None` once the writer thread has taken it.
     content: Option<Vec<u8>>,
-    writer: Option<Writer>,
-}
-
-struct Writer {
-    /// Channel that only wakes the thread.
-    waker: Mailbox<Infallible>,
-    thread: Thread,
+    /// Writer thread, with a channel that only wakes it.
+    writer: Option<Service<Mailbox<Infallible>>>,
 }
 
 impl HistoryFile {
@@ -86,7 +81,7 @@ impl HistoryFile {
             }
         }
         if let Some(writer) = &shared.writer {
-            writer.waker.wake();
+            writer.sender.wake();
         }
     }
 
@@ -98,11 +93,11 @@ impl HistoryFile {
         }
     }
 
-    fn spawn_writer(&self) -> io::Result<Writer> {
-        let (waker, wake_ups) = Mailbox::with_parking(bounded(1));
+    fn spawn_writer(&self) -> io::Result<Service<Mailbox<Infallible>>> {
+        let (sender, wake_ups) = Mailbox::with_parking(bounded(1));
         let actor = HistoryActor { file: self.clone(), wake_ups };
-        let for_stop = waker.clone();
-        Ok(Writer { waker, thread: Thread::spawn(move || actor, move || for_stop.wake())? })
+        let waker = sender.clone();
+        Ok(Service { sender, thread: Thread::spawn(move || actor, move || waker.wake())? })
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
