@@ -6,7 +6,7 @@
 
 use crate::model::{NodeName, Problem, Text};
 use rmp::Marker;
-use rmp::decode::NumValueReadError;
+use rmp::decode::{NumValueReadError, read_f32, read_f64};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -74,13 +74,9 @@ impl<'a> Reader<'a> {
         Ok(Marker::from_u8(self.read_raw_byte()?))
     }
 
-    /// Reads a big-endian number of `width` bytes, at most eight.
-    fn read_big_endian(&mut self, width: usize) -> Result<u64, DecodeError> {
-        Ok(self.read_raw_bytes(width)?.iter().fold(0, |n, byte| n << 8 | u64::from(*byte)))
-    }
-
+    /// Reads a big-endian length of `width` bytes, at most four.
     fn read_length(&mut self, width: usize) -> Result<usize, DecodeError> {
-        usize::try_from(self.read_big_endian(width)?).map_err(|_| DecodeError::UnexpectedEnd)
+        Ok(self.read_raw_bytes(width)?.iter().fold(0, |n, byte| n << 8 | usize::from(*byte)))
     }
 
     /// Reads the header and the data of the next value, or fails if `is_expected` rejects its type. Returns the data
@@ -147,13 +143,9 @@ impl<'a> Reader<'a> {
     /// Reads a floating-point number or an integer. Nil is zero.
     pub(crate) fn read_float(&mut self) -> Result<f64, DecodeError> {
         match self.rest.first().map(|first| Marker::from_u8(*first)) {
-            Some(Marker::F64) => {
-                self.read_raw_byte()?;
-                Ok(f64::from_bits(self.read_big_endian(8)?))
-            }
+            Some(Marker::F64) => read_f64(&mut self.rest).map_err(|_| DecodeError::UnexpectedEnd),
             Some(Marker::F32) => {
-                self.read_raw_byte()?;
-                Ok(f64::from(f32::from_bits(self.read_big_endian(4)? as u32)))
+                read_f32(&mut self.rest).map(f64::from).map_err(|_| DecodeError::UnexpectedEnd)
             }
             _ => Ok(self.read_int::<i64>()? as f64),
         }
