@@ -267,7 +267,13 @@ pub(super) fn read_record(r: &mut Reader, listed: &[&str], field: &mut ReadField
         }
         return Ok(());
     }
-    r.for_each_field(|r, name| field(std::str::from_utf8(name).unwrap_or_default(), r))
+    for _ in 0..r.read_map_len()? {
+        let name = str::from_utf8(r.read_bytes()?).unwrap_or_default();
+        if !field(name, r)? {
+            r.skip_value()?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn write_field<T: Field>(name: &str, value: &T, out: &mut Vec<u8>) {

@@ -218,31 +218,16 @@ impl<'a> Reader<'a> {
         Ok(Reader::new(value))
     }
 
-    /// Reads a record, and calls `read_field` with the name of each field. The callback either reads the value, or
-    /// returns `false` to have it skipped.
-    pub(crate) fn for_each_field(
-        &mut self,
-        mut read_field: impl FnMut(&mut Self, &'a [u8]) -> Result<bool, DecodeError>,
-    ) -> Result<(), DecodeError> {
-        for _ in 0..self.read_map_len()? {
-            let name = self.read_bytes()?;
-            if !read_field(self, name)? {
-                self.skip_value()?;
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the fields of a small record, for access by name.
     pub(crate) fn read_record(&mut self) -> Result<Record<'a>, DecodeError> {
         let mut fields = Vec::new();
-        self.for_each_field(|r, name| {
-            let has_room = fields.len() < MAX_FIELDS;
-            if has_room {
-                fields.push((name, r.next_value()?));
+        for _ in 0..self.read_map_len()? {
+            let name = self.read_bytes()?;
+            let value = self.next_value()?;
+            if fields.len() < MAX_FIELDS {
+                fields.push((name, value));
             }
-            Ok(has_room)
-        })?;
+        }
         Ok(Record(fields))
     }
 }
@@ -479,7 +464,7 @@ mod tests {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = Reader::new(&bytes).skip_value();
-            let _ = Reader::new(&bytes).for_each_field(|r, name| { r.read_int::<u64>()?; Ok(name.len() > 1) });
+            let _ = Reader::new(&bytes).read_record().and_then(|record| record.field("").read_int::<u64>());
         }
     }
 }
