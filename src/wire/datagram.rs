@@ -57,15 +57,10 @@ impl Dialect {
     /// Returns the dialect for a receiver. If the receiver's versions are unknown, this is HashiCorp's dialect, which
     /// all members can read.
     pub fn for_receiver(versions: Option<&Versions>) -> Dialect {
-        match versions {
-            Some(versions) if versions.supports_native_dialect() => {
-                if versions.supports_stamps() {
-                    Dialect::Native
-                } else {
-                    Dialect::NativeWithoutStamps
-                }
-            }
-            _ => Dialect::Hashicorp,
+        match versions.filter(|versions| versions.supports_native_dialect()) {
+            Some(versions) if versions.supports_stamps() => Dialect::Native,
+            Some(_) => Dialect::NativeWithoutStamps,
+            None => Dialect::Hashicorp,
         }
     }
 

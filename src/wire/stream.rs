@@ -44,12 +44,10 @@ pub const MAX_SEALED_FRAME: usize = HEADER + MAX_FRAME + super::seal::MAX_OVERHE
 /// Encodes a message. Delta syncs and departures exist only in the native dialect, so `dialect` does not apply to them.
 /// A message of a sync has the stamps of its events if, and only if, it has the clocks of the sender's cluster.
 pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
-    let is_native_only = matches!(
-        message,
-        StreamMessage::Delta(_) | StreamMessage::DepartureRequest(_) | StreamMessage::DeparturePage(_)
-    );
-    if dialect == Dialect::Hashicorp && !is_native_only {
-        return hashicorp::stream::encode(message);
+    if dialect == Dialect::Hashicorp
+        && let Some(frame) = hashicorp::stream::encode(message)
+    {
+        return frame;
     }
     let mut out = vec![0; HEADER];
     let has_stamps = stamps::write_prefix(&mut out, message);

@@ -85,8 +85,9 @@ fn read_user_header(r: &mut Reader) -> Result<usize, DecodeError> {
     if len > MAX_USER_FRAME { Err(DecodeError::OutOfRange("the length of a user message")) } else { Ok(len) }
 }
 
-pub(crate) fn encode(message: &StreamMessage) -> Vec<u8> {
-    match message {
+/// Encodes a message. Returns `None` if the message exists only in the native dialect.
+pub(crate) fn encode(message: &StreamMessage) -> Option<Vec<u8>> {
+    Some(match message {
         StreamMessage::PushPull(m) => push_pull::write(m),
         StreamMessage::Ping(m) => write_ping(m),
         StreamMessage::Ack(m) => write_ack(m),
@@ -95,9 +96,8 @@ pub(crate) fn encode(message: &StreamMessage) -> Vec<u8> {
             w.field("Error").write_bytes(error.as_bytes());
             w.out
         }
-        // These messages are always sent in the native dialect, see `stream::encode`.
         StreamMessage::Delta(_) | StreamMessage::DepartureRequest(_) | StreamMessage::DeparturePage(_) => {
-            Vec::new()
+            return None;
         }
         StreamMessage::User(m) => {
             let inner = super::encode(m);
@@ -108,7 +108,7 @@ pub(crate) fn encode(message: &StreamMessage) -> Vec<u8> {
             w.out.extend_from_slice(inner);
             w.out
         }
-    }
+    })
 }
 
 /// Decodes a complete message.
