@@ -359,7 +359,7 @@ fn log_contains_output_and_error_of_failed_handlers() {
         let log = agent.log();
         let has = |parts: [&str; 2]| log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
         let is_logged = has(["[ERR] agent: Event 'user' script output: …", r"\n9999\n\u{1b}[31mthe end"])
-            && has(["exit status 127 (", "windows.sh is there, but its lines end with CR LF"]);
+            && has(["exit status 127 (", "or its lines may end with CR LF"]);
         is_logged.then_some(()).ok_or(log)
     });
 }

@@ -10,7 +10,7 @@
 //! glibc starts. A script does not run in the foreground process group of the terminal, so Ctrl-C reaches only the
 //! agent.
 
-use super::exit_code::{Diagnosis, explain_denial};
+use super::exit_code::choose_hint;
 use super::guard::Guard;
 use super::invocation::Invocation;
 use super::job_files::JobFiles;
@@ -52,8 +52,6 @@ pub(super) struct Execution {
     slow_at: Moment,
     stop_reason: Option<StopReason>,
     guard: Option<Guard>,
-    /// Search for the reason why the shell could not run the script.
-    diagnosis: Option<Diagnosis>,
     /// Whether the warning has been logged that the script runs although its job could not be stored.
     is_missing_record_logged: bool,
 }
@@ -116,7 +114,6 @@ impl Execution {
             slow_at,
             stop_reason: None,
             guard,
-            diagnosis: None,
             is_missing_record_logged: false,
         })
     }
@@ -148,18 +145,11 @@ impl Execution {
 
     /// Returns the time at which [`Execution::poll`] has to be called even if no event occurs.
     pub(super) fn deadline(&self) -> Moment {
-        self.diagnosis.as_ref().map_or(self.process.deadline().min(self.slow_at), Diagnosis::deadline)
+        self.process.deadline().min(self.slow_at)
     }
 
     /// Transfers input and output, checks whether the script has ended, and handles expired deadlines.
     pub(super) fn poll(&mut self, now: Moment, children: Children) -> ExecutionProgress {
-        if let Some(diagnosis) = &mut self.diagnosis {
-            return if diagnosis.poll(now) {
-                ExecutionProgress::Finished
-            } else {
-                ExecutionProgress::Waiting
-            };
-        }
         let has_more_output = self.pipes.read_output(MAX_OUTPUT_PER_POLL);
         self.log_missing_record();
         self.pipes.write_input();
@@ -171,7 +161,11 @@ impl Execution {
         let output = self.pipes.output_state();
         if children == Children::MayHaveEnded || output == Output::Closed || now >= self.process.deadline() {
             match self.process.poll(now, output) {
-                Progress::Ended => return self.handle_exit(now),
+                Progress::Ended => {
+                    self.pipes.read_output(MAX_FINAL_OUTPUT);
+                    self.log_missing_record();
+                    return ExecutionProgress::Finished;
+                }
                 Progress::Hanging if self.rules.if_hanging == IfHanging::GiveUp => {
                     return ExecutionProgress::Finished;
                 }
@@ -180,18 +174,6 @@ impl Execution {
             }
         }
         if has_more_output { ExecutionProgress::Busy } else { ExecutionProgress::Waiting }
-    }
-
-    fn handle_exit(&mut self, now: Moment) -> ExecutionProgress {
-        self.pipes.read_output(MAX_FINAL_OUTPUT);
-        self.log_missing_record();
-        // The outcome that a keeper prints already contains the diagnosis of its script.
-        if self.rules.outcome == OutcomeSource::ExitStatus
-            && let Some(code) = self.process.exit_status().and_then(|status| status.code())
-        {
-            self.diagnosis = Diagnosis::start(&self.script, code, now);
-        }
-        if self.diagnosis.is_some() { ExecutionProgress::Waiting } else { ExecutionProgress::Finished }
     }
 
     fn handle_timeout(&mut self, now: Moment) {
@@ -244,14 +226,10 @@ impl Execution {
             }
             (None, Some(status)) => {
                 let result = if status.success() { JobResult::Ok } else { JobResult::Failed };
-                let mut fault = self.diagnosis.as_ref().and_then(|diagnosis| diagnosis.reason.clone());
-                if fault.is_none() && !status.success() {
-                    fault = explain_denial(tail.bytes());
-                }
                 JobOutcome {
                     exit_status: status.code().and_then(|code| u8::try_from(code).ok()),
                     signal: status.signal().and_then(|signal| u8::try_from(signal).ok()),
-                    ..result.with_message(fault.unwrap_or_default())
+                    ..result.with_message(choose_hint(status, tail.bytes()))
                 }
             }
         };
