@@ -48,7 +48,7 @@ mod step;
 mod voter;
 
 use crate::membership::{Effects, Members, Row};
-use crate::model::{Moment, Role};
+use crate::model::{Lock, Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
 use address::inquiries;
@@ -66,7 +66,7 @@ use older_agents::Pings;
 pub use reason::{AddressObstacle, Reason};
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use step::{ContestStage, StepContext};
 use voter::Voter;
@@ -515,15 +515,15 @@ fn send_release(
 ///
 /// Never lock the membership table while the elections are locked: other threads lock them in the opposite order.
 #[derive(Clone, Debug)]
-pub struct SharedElections(Arc<Mutex<Elections>>);
+pub struct SharedElections(Arc<Lock<Elections>>);
 
 impl SharedElections {
     pub fn new(elections: Elections) -> SharedElections {
-        SharedElections(Arc::new(Mutex::new(elections)))
+        SharedElections(Arc::new(Lock::new(elections)))
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Elections> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

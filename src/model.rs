@@ -14,6 +14,7 @@ mod footprint;
 mod history;
 mod job;
 mod label;
+mod lock;
 mod member;
 mod moment;
 mod name;
@@ -50,6 +51,7 @@ pub use job::{
     JobUpdate, MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,
 };
 pub use label::Label;
+pub(crate) use lock::Lock;
 pub use member::{Member, Status, Versions};
 pub use moment::Moment;
 pub use name::{MAX_STRICT_NAME_LEN, NodeName};

@@ -17,7 +17,7 @@ use crate::system::clock::Clock;
 use crate::telemetry::counters;
 use std::ops::Deref;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError, RwLockReadGuard};
+use std::sync::{Arc, RwLockReadGuard};
 use std::time::Duration;
 
 /// Maximum gap between two user events that this member sends for them to count as part of the same burst.
@@ -187,7 +187,7 @@ impl Handle {
     /// broadcast at all.
     fn can_send_event_directly(&self) -> bool {
         let now = self.now();
-        let mut burst_end = self.0.event_burst_end.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut burst_end = self.0.event_burst_end.lock();
         let is_in_burst = now < std::mem::replace(&mut burst_end, now + BURST_GAP);
         drop(burst_end);
         is_in_burst

@@ -8,7 +8,7 @@ use super::table::SharedTable;
 use crate::election::SharedElections;
 use crate::membership::{Effects, Members, Transmit};
 use crate::messaging::events::user_events::UserEvents;
-use crate::model::{LamportTime, Moment};
+use crate::model::{LamportTime, Lock, Moment};
 use crate::node::inputs::{DatagramInput, EventInput};
 use crate::node::output::{FetchUrgency, Outgoing};
 use crate::system::clock::Clock;
@@ -17,10 +17,10 @@ use crate::telemetry::counters;
 use crate::wire::message::{Message, SerfMessage};
 #[cfg(not(target_has_atomic = "64"))]
 use portable_atomic::AtomicU64;
+use std::sync::OnceLock;
 #[cfg(target_has_atomic = "64")]
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, OnceLock};
 
 /// Number of queued broadcasts at which `serf-probe` is woken even if a tree broadcast is already scheduled. The queued
 /// broadcasts have to fit into one batch of that thread, or some would miss the next tree broadcast.
@@ -43,7 +43,7 @@ pub(crate) struct SharedState {
     pub(crate) snapshot: OnceLock<SnapshotSender>,
     pub(crate) clock: Clock,
     /// End of the current burst of user events. An event that this member sends before this time belongs to the burst.
-    pub(crate) event_burst_end: Mutex<Moment>,
+    pub(crate) event_burst_end: Lock<Moment>,
     /// Flag that is set as soon as the member begins to stop.
     pub(crate) is_stopping: StopFlag,
 }

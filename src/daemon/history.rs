@@ -10,7 +10,7 @@
 use crate::agent::Handle;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
 use crate::config::{AgentConfig, BesideSnapshot};
-use crate::model::{HistoryStorage, JobUpdate, MemberHistory, Problem, problem};
+use crate::model::{HistoryStorage, JobUpdate, Lock, MemberHistory, Problem, problem};
 use crate::runs::MAX_HISTORY_BYTES;
 use crate::runs::history::payload::decode_file;
 use crate::system::thread::{Actor, Service, StopFlag, Thread};
@@ -18,7 +18,7 @@ use crate::system::{atomic_file, links};
 use crate::tasks::WriteRetry;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
 /// Minimum space that a write leaves free on the disk, in bytes. The history must not take the last blocks, because a
@@ -33,7 +33,7 @@ pub(super) struct HistoryFile {
     path: PathBuf,
     mark: PathBuf,
     member: Handle,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Lock<Shared>>,
 }
 
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl HistoryFile {
 
     /// Requests that the file is replaced with this content. Does not wait for the disk.
     pub(super) fn store(&self, content: Vec<u8>) {
-        let mut shared = self.lock();
+        let mut shared = self.shared.lock();
         shared.content = Some(content);
         if shared.writer.is_none() {
             match self.spawn_writer() {
@@ -87,7 +87,7 @@ impl HistoryFile {
 
     /// Stops the thread after a last attempt to write. Call this after the member has stopped.
     pub(super) fn close(&self) {
-        let writer = self.lock().writer.take();
+        let writer = self.shared.lock().writer.take();
         if let Some(mut writer) = writer {
             writer.thread.stop();
         }
@@ -98,11 +98,6 @@ impl HistoryFile {
         let actor = HistoryActor { file: self.clone(), wake_ups };
         let waker = sender.clone();
         Ok(Service { sender, thread: Thread::spawn(move || actor, move || waker.wake())? })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Shared> {
-        // Poisoning can be ignored, because a panic aborts the process.
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -121,7 +116,7 @@ impl Actor for HistoryActor {
         let mut unwritten = None;
         loop {
             let is_stopping = stop.is_raised();
-            unwritten = self.file.lock().content.take().or(unwritten);
+            unwritten = self.file.shared.lock().content.take().or(unwritten);
             if let Some(content) = unwritten.take() {
                 let result = write_file(path, &content).map_err(|why| problem!("{}: {why}", path.display()));
                 // An error of the marker file is ignored, because a failed write of the history is logged anyway.

@@ -8,11 +8,11 @@
 use crate::agent::Handle;
 use crate::election::ElectionResult;
 use crate::membership::{LocalStatus, Members};
-use crate::model::{Moment, NodeName, ResultTag, Role, Text};
+use crate::model::{Lock, Moment, NodeName, ResultTag, Role, Text};
 use crate::runs::TAG_WITNESS_DELAY;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// Part of the daemon's state that readiness depends on. The main thread publishes it.
 #[derive(Clone)]
@@ -60,20 +60,20 @@ pub(super) enum Doubt {
 #[derive(Clone)]
 pub(crate) struct ReadinessCheck {
     handle: Handle,
-    stage: Arc<Mutex<Stage>>,
+    stage: Arc<Lock<Stage>>,
 }
 
 impl ReadinessCheck {
     pub(super) fn new(handle: Handle) -> ReadinessCheck {
-        ReadinessCheck { handle, stage: Arc::new(Mutex::new(Stage::Starting)) }
+        ReadinessCheck { handle, stage: Arc::new(Lock::new(Stage::Starting)) }
     }
 
     pub(super) fn set_stage(&self, stage: Stage) {
-        *self.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
+        *self.stage.lock() = stage;
     }
 
     pub(super) fn check(&self) -> Result<Option<Doubt>, NotReady> {
-        let stage = self.stage.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let stage = self.stage.lock().clone();
         let results = self.handle.elections().lock().election_results();
         let facts = Facts {
             stage: &stage,

@@ -12,7 +12,7 @@ use crate::channel::Receiver;
 use crate::config::KeySource;
 use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
-use crate::model::{NodeName, Status, Tags};
+use crate::model::{Lock, NodeName, Status, Tags};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::node::stream_protocol::JoinError;
@@ -21,7 +21,7 @@ use crate::rpc::record::KeyResponse;
 use crate::system::thread;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// A member of a cluster that runs in this process, in threads of its own. Share it between threads by reference or in
@@ -39,7 +39,7 @@ pub struct Agent {
 /// State that the agent shares with the threads of the member.
 struct State {
     /// Threads of the member, or `None` after they have ended. The mutex is held while they start or stop.
-    threads: Mutex<Option<RunningMember>>,
+    threads: Lock<Option<RunningMember>>,
     stop_reason: OnceLock<StopReason>,
     subscriptions: Subscriptions,
 }
@@ -73,8 +73,7 @@ impl Agent {
         let handle = prepared.handle().clone();
         let subscriptions = Subscriptions::new(handle.clone());
         let subscription = subscribe(&subscriptions);
-        let state =
-            Arc::new(State { threads: Mutex::default(), stop_reason: OnceLock::new(), subscriptions });
+        let state = Arc::new(State { threads: Lock::default(), stop_reason: OnceLock::new(), subscriptions });
         let for_events = Arc::clone(&state);
         let for_end = Arc::clone(&state);
         let hooks = Hooks::new(
@@ -82,7 +81,7 @@ impl Agent {
             move |ending| for_end.handle_member_stop(ending),
         );
         {
-            let mut threads = state.lock_threads();
+            let mut threads = state.threads.lock();
             *threads = Some(prepared.start(hooks).map_err(Error::Start)?);
         }
         handle.start_retry_join();
@@ -289,7 +288,7 @@ impl State {
     }
 
     fn stop(&self) {
-        let mut threads = self.lock_threads();
+        let mut threads = self.threads.lock();
         if let Some(mut running) = threads.take() {
             running.stop_event_delivery();
             if self.stop_reason.get().is_none() {
@@ -298,10 +297,6 @@ impl State {
             running.stop();
         }
         self.subscriptions.close_all();
-    }
-
-    fn lock_threads(&self) -> MutexGuard<'_, Option<RunningMember>> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,10 +6,10 @@ use super::query::Query;
 use crate::agent::Handle;
 use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{self, Footprint};
+use crate::model::{self, Footprint, Lock};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of unread events of a subscription.
@@ -86,20 +86,20 @@ type Queue = (Sender<UnreadEvent>, Arc<AtomicUsize>);
 
 pub(super) struct Subscriptions {
     /// Queues of all subscriptions, or `None` after the member has stopped.
-    queues: Mutex<Option<Vec<Queue>>>,
+    queues: Lock<Option<Vec<Queue>>>,
     handle: Handle,
 }
 
 impl Subscriptions {
     pub(super) fn new(handle: Handle) -> Subscriptions {
-        Subscriptions { queues: Mutex::new(Some(Vec::new())), handle }
+        Subscriptions { queues: Lock::new(Some(Vec::new())), handle }
     }
 
     pub(super) fn subscribe(&self) -> Subscription {
         let size = |unread: &UnreadEvent| unread.event.memory_size();
         let (sender, queue) = bounded_with_byte_limit(MAX_UNREAD_EVENTS, MAX_UNREAD_BYTES, size);
         let dropped = Arc::<AtomicUsize>::default();
-        if let Some(queues) = &mut *self.lock() {
+        if let Some(queues) = &mut *self.queues.lock() {
             // Remove the queues of dropped subscriptions. Nothing else holds a reference to their counters.
             queues.retain(|(_, dropped)| Arc::strong_count(dropped) > 1);
             if queues.is_empty() {
@@ -116,7 +116,7 @@ impl Subscriptions {
             model::Event::Query(query) => Some(Query::new(query, self.handle.clone())),
             model::Event::Members(_) | model::Event::User(_) => None,
         };
-        for (sender, dropped) in self.lock().iter().flatten() {
+        for (sender, dropped) in self.queues.lock().iter().flatten() {
             let dropped_before = dropped.swap(0, Ordering::SeqCst);
             let unread = UnreadEvent { event: Arc::clone(event), query: query.clone(), dropped_before };
             if sender.try_send(unread).is_err() {
@@ -127,10 +127,6 @@ impl Subscriptions {
 
     /// Ends all subscriptions. Subscriptions that are created afterwards end immediately.
     pub(super) fn close_all(&self) {
-        *self.lock() = None;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<Queue>>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.queues.lock() = None;
     }
 }

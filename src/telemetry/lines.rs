@@ -9,11 +9,11 @@
 use super::counters;
 use super::rate_limit::TokenBucket;
 use super::timestamps::TimeFormatter;
-use crate::model::is_unsafe_to_print;
+use crate::model::{Lock, is_unsafe_to_print};
 use log::{Level, LevelFilter, Log, Record};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum length of a message, in bytes. Longer messages are cut and end with `…`.
@@ -74,7 +74,7 @@ pub(super) type Monitor = Box<dyn Fn(&Arc<LogLine>) + Send>;
 /// State shared by the thread `serf-log` and the threads that log.
 pub(super) struct LogBuffer {
     pub(super) zone: TimeFormatter,
-    state: Mutex<State>,
+    pub(super) state: Lock<State>,
     /// Number of dropped lines that the log has not reported yet.
     pub(super) dropped: AtomicUsize,
 }
@@ -112,14 +112,9 @@ impl LogBuffer {
         };
         LogBuffer {
             zone: TimeFormatter::from_environment(),
-            state: Mutex::new(state),
+            state: Lock::new(state),
             dropped: AtomicUsize::new(0),
         }
-    }
-
-    pub(super) fn lock_state(&self) -> MutexGuard<'_, State> {
-        // Lock poisoning is ignored, so that logging still works during a panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn count_dropped_line(&self) {
@@ -134,7 +129,7 @@ impl LogBuffer {
         // Use only the name of the crate if the target is a module path, because users do not know the modules.
         let component = record.target().split("::").next().unwrap_or_default();
         let unix = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let state = &mut *self.lock_state();
+        let state = &mut *self.state.lock();
         let is_shown = state.filter.enabled(record.metadata());
         if level == Level::Trace && !is_shown {
             return None;

@@ -117,7 +117,7 @@ impl Logger {
 
     /// Changes the log level for the terminal. The directives from `SERF_LOG` still override it.
     pub fn set_level(&self, level: LevelFilter) {
-        self.lines.lock_state().filter = build_filter(level, self.directives.as_deref());
+        self.lines.state.lock().filter = build_filter(level, self.directives.as_deref());
     }
 
     /// Sets the callback that receives all log lines that are at least as severe as `up_to`. The callback runs in the
@@ -125,12 +125,12 @@ impl Logger {
     ///
     /// The callback must not block, log, or call this logger.
     pub fn set_monitor(&self, up_to: LevelFilter, monitor: impl Fn(&Arc<LogLine>) + Send + 'static) {
-        self.lines.lock_state().monitor = Some((up_to, Box::new(monitor)));
+        self.lines.state.lock().monitor = Some((up_to, Box::new(monitor)));
     }
 
     /// Returns the most recent log lines, including DEBUG lines, oldest first.
     pub fn recent_lines(&self) -> Vec<Arc<LogLine>> {
-        self.lines.lock_state().recent.iter().cloned().collect()
+        self.lines.state.lock().recent.iter().cloned().collect()
     }
 
     /// Writes all lines that were logged before this call, including those that were held back, and stops the thread.

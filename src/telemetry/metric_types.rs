@@ -3,8 +3,9 @@
 //! Recording a counter, a gauge or a sample never blocks, and does not allocate memory.
 
 use super::older_names;
+use crate::model::Lock;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of different names in a [`CounterFamily`]. Further names are counted together as [`OTHERS`], because
@@ -105,11 +106,11 @@ impl SampleSummary {
 /// Two summaries of the same measurements: one since the start of the process, and one since the last report to statsd
 /// and statsite.
 #[derive(Debug)]
-pub struct Sample(Mutex<(SampleSummary, SampleSummary)>);
+pub struct Sample(Lock<(SampleSummary, SampleSummary)>);
 
 impl Sample {
     pub(super) const fn new() -> Sample {
-        Sample(Mutex::new((SampleSummary::NONE, SampleSummary::NONE)))
+        Sample(Lock::new((SampleSummary::NONE, SampleSummary::NONE)))
     }
 
     /// Records a measurement.
@@ -117,7 +118,7 @@ impl Sample {
     /// Never blocks: if another thread is using the summary at the same moment, the measurement is lost. The lock is
     /// needed because some processors have no 64-bit atomics.
     fn record(&self, value: f64) {
-        if let Ok(mut summaries) = self.0.try_lock() {
+        if let Some(mut summaries) = self.0.try_lock() {
             summaries.0.add(value);
             summaries.1.add(value);
         }
@@ -132,32 +133,24 @@ impl Sample {
         self.record(size as f64);
     }
 
-    fn lock_summaries(&self) -> MutexGuard<'_, (SampleSummary, SampleSummary)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the summary of all measurements since the start of the process.
     pub(super) fn total_summary(&self) -> SampleSummary {
-        self.lock_summaries().0
+        self.0.lock().0
     }
 
     /// Returns the summary of the measurements since the last call.
     pub(super) fn take_interval_summary(&self) -> SampleSummary {
-        std::mem::take(&mut self.lock_summaries().1)
+        std::mem::take(&mut self.0.lock().1)
     }
 }
 
 /// Group of counters with one counter for each name of a user event, query or election.
 #[derive(Debug)]
-pub struct CounterFamily(Mutex<Vec<(String, usize)>>);
+pub struct CounterFamily(Lock<Vec<(String, usize)>>);
 
 impl CounterFamily {
     pub(super) const fn new() -> CounterFamily {
-        CounterFamily(Mutex::new(Vec::new()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<(String, usize)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        CounterFamily(Lock::new(Vec::new()))
     }
 
     /// Increases the counter of a name by 1.
@@ -167,7 +160,7 @@ impl CounterFamily {
 
     /// Increases the counter of a name. Allocates memory only for new names.
     pub fn add(&self, name: &str, amount: usize) {
-        let mut counts = self.lock();
+        let mut counts = self.0.lock();
         let end = name.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= MAX_NAME_LEN);
         let mut name = &name[..end.last().unwrap_or(0)];
         if counts.len() >= MAX_NAMES && !counts.iter().any(|(known, _)| known == name) {
@@ -181,20 +174,20 @@ impl CounterFamily {
 
     /// Returns all names and their counters, in the order in which the names first occurred. Names are never removed.
     pub(super) fn counts(&self) -> Vec<(String, usize)> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 }
 
 /// Group of gauges with one gauge for each election, or for each role in each election.
 #[derive(Debug)]
-pub struct GaugeFamily(Mutex<Vec<LabelledValue>>);
+pub struct GaugeFamily(Lock<Vec<LabelledValue>>);
 
 /// Name of an election, name of a role or an empty text, and the value.
 pub type LabelledValue = (String, &'static str, usize);
 
 impl GaugeFamily {
     pub(super) const fn new() -> GaugeFamily {
-        GaugeFamily(Mutex::new(Vec::new()))
+        GaugeFamily(Lock::new(Vec::new()))
     }
 
     /// Replaces all gauges.
@@ -203,7 +196,7 @@ impl GaugeFamily {
     }
 
     pub(super) fn values(&self) -> MutexGuard<'_, Vec<LabelledValue>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

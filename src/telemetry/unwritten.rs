@@ -1,16 +1,16 @@
 //! The files whose last write has failed, for `serf status`. Each is named by its content.
 
-use std::sync::{Mutex, PoisonError};
+use crate::model::Lock;
 
-static CONTENTS: Mutex<Vec<&'static str>> = Mutex::new(Vec::new());
+static CONTENTS: Lock<Vec<&'static str>> = Lock::new(Vec::new());
 
 pub(crate) fn record(content: &'static str, has_failed: bool) {
-    let mut contents = CONTENTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut contents = CONTENTS.lock();
     contents.retain(|known| *known != content);
     contents.extend(has_failed.then_some(content));
 }
 
 #[cfg(feature = "programs")]
 pub(crate) fn list() -> Vec<&'static str> {
-    CONTENTS.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    CONTENTS.lock().clone()
 }

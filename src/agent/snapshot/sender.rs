@@ -2,16 +2,16 @@
 
 use crate::agent::table::SharedTable;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
-use crate::model::EventProgress;
+use crate::model::{EventProgress, Lock};
 use crate::node::snapshot::{Line, SnapshotBuffer, SnapshotState, UPDATE_DELAY};
 use crate::system::clock::Clock;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 /// Handle that buffers changes for the thread `serf-snapshot`. All clones share one buffer, and none waits for the
 /// disk.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotSender {
-    buffer: Arc<Mutex<SnapshotBuffer>>,
+    buffer: Arc<Lock<SnapshotBuffer>>,
     table: SharedTable,
     pub(super) clock: Clock,
     thread: Mailbox<()>,
@@ -25,13 +25,12 @@ impl SnapshotSender {
         clock: Clock,
     ) -> (SnapshotSender, ParkedReceiver<()>) {
         let (thread, parked) = Mailbox::with_parking(bounded(0));
-        let buffer = Arc::new(Mutex::new(SnapshotBuffer::new(state)));
+        let buffer = Arc::new(Lock::new(SnapshotBuffer::new(state)));
         (SnapshotSender { buffer, table, clock, thread }, parked)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, SnapshotBuffer> {
-        // Lock poisoning is ignored, because the member stops after any panic.
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.buffer.lock()
     }
 
     /// Records a change. `serf-snapshot` writes it at once, or within [`UPDATE_DELAY`] if it has just written other

@@ -7,6 +7,7 @@
 
 use super::supervision::STOP_SIGNALS;
 use crate::cli::interrupt::call_on_signal;
+use crate::model::Lock;
 use crate::system::children::is_ignored;
 use crate::system::shell::{REAP_TIMEOUT, TERM_GRACE};
 use nix::sys::signal::SigSet;
@@ -14,13 +15,13 @@ use signal_hook::low_level::emulate_default_handler;
 use std::io;
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Clone, Default)]
 pub(super) struct StopSignals {
     /// Connection to the runner, which is asked to end the program.
-    socket: Arc<Mutex<Option<UnixStream>>>,
+    socket: Arc<Lock<Option<UnixStream>>>,
     /// Number of the signal that has arrived, or 0.
     arrived: Arc<AtomicUsize>,
 }
@@ -34,7 +35,7 @@ impl StopSignals {
         }
         let socket = Arc::clone(&signals.socket);
         call_on_signal(&numbers, move |signal| {
-            if let Some(socket) = &*socket.lock().unwrap_or_else(PoisonError::into_inner) {
+            if let Some(socket) = &*socket.lock() {
                 let _ = socket.shutdown(Shutdown::Write);
             }
             // Normally the main thread exits during this sleep. If its output or the runner is blocked, exit with the
@@ -47,7 +48,7 @@ impl StopSignals {
 
     /// Forwards the signals from now on. Fails if one has already arrived.
     pub(super) fn forward_to(&self, socket: &UnixStream) -> io::Result<()> {
-        *self.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(socket.try_clone()?);
+        *self.socket.lock() = Some(socket.try_clone()?);
         if self.have_arrived() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
 

@@ -8,7 +8,7 @@ use super::flags;
 use crate::cli::console::Failure;
 use crate::cli::interrupt;
 use crate::config::Flags;
-use crate::model::{Moment, Problem, Text, format_duration, problem};
+use crate::model::{Lock, Moment, Problem, Text, format_duration, problem};
 use crate::system::clock::Clock;
 use crate::system::shell::{
     Output, ProcessGroup, Progress, ShellProcess, TERM_GRACE, explain_shell_error, shell_command,
@@ -20,7 +20,7 @@ use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -70,7 +70,7 @@ impl<'a> RunCommand<'a> {
         let running = self.running.clone();
         interrupt::call_on_signal(&[SIGINT, SIGTERM], move |signal| {
             // While this lock is held, no other thread can start or reap a process.
-            let mut locked = running.lock();
+            let mut locked = running.process.lock();
             if let Some(process) = &mut *locked {
                 process.terminate(running.clock.now(), TERM_GRACE);
                 wait_for_exit(|| process.poll(running.clock.now(), Output::Closed));
@@ -127,19 +127,15 @@ impl<'a> RunCommand<'a> {
 /// The process of the command, shared with the thread that handles signals.
 #[derive(Clone)]
 struct SharedProcess {
-    process: Arc<Mutex<Option<ShellProcess>>>,
+    process: Arc<Lock<Option<ShellProcess>>>,
     clock: Clock,
 }
 
 impl SharedProcess {
-    fn lock(&self) -> MutexGuard<'_, Option<ShellProcess>> {
-        self.process.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs a shell command and waits for its exit. Terminates the command after the timeout.
     fn run_to_completion(&self, text: &Text, timeout: Duration) -> Result<(), Problem> {
         {
-            let mut process = self.lock();
+            let mut process = self.process.lock();
             if process.as_mut().is_some_and(|previous| !previous.try_reap()) {
                 return Err("the previous run has not ended and cannot be stopped".into());
             }
@@ -150,12 +146,13 @@ impl SharedProcess {
             *process = Some(spawned.map_err(explain_shell_error).map_err(Problem::new)?);
         }
         let poll = || {
-            self.lock()
+            self.process
+                .lock()
                 .as_mut()
                 .map_or(Progress::Ended, |process| process.poll(self.clock.now(), Output::Closed))
         };
         let has_timed_out = wait_for_exit(poll);
-        match self.lock().as_ref().and_then(ShellProcess::exit_status) {
+        match self.process.lock().as_ref().and_then(ShellProcess::exit_status) {
             _ if has_timed_out => Err(problem!("still running after {}; ended it", format_duration(timeout))),
             Some(status) if status.success() => Ok(()),
             Some(status) => Err(Problem::new(status)),

@@ -1,12 +1,12 @@
 //! Switches the terminal to full-screen mode, and restores it when the program ends for any reason.
 
 use super::screen::TerminalCaps;
+use crate::model::Lock;
 use rustix::termios::{Action, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 use rustix::termios::{tcflow, tcgetattr, tcgetwinsize, tcsetattr};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::sync::Mutex;
 
 /// Escape sequences that switch to the alternate screen, hide the cursor and disable line wrapping.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
@@ -19,7 +19,7 @@ const MAX_SIZE: u16 = 1000;
 
 /// Terminal settings from before the switch to full-screen mode. They are global, so that they can also be restored
 /// after a panic or a signal.
-static SAVED_SETTINGS: Mutex<Option<Termios>> = Mutex::new(None);
+static SAVED_SETTINGS: Lock<Option<Termios>> = Lock::new(None);
 
 /// Terminal of the process in full-screen mode. Dropping it restores the terminal.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Terminal {
         modes.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
         modes.special_codes[SpecialCodeIndex::VMIN] = 1;
         modes.special_codes[SpecialCodeIndex::VTIME] = 0;
-        *SAVED_SETTINGS.lock().unwrap_or_else(|e| e.into_inner()) = Some(before);
+        *SAVED_SETTINGS.lock() = Some(before);
         tcsetattr(io::stdin(), OptionalActions::Now, &modes)?;
         self.write(ENTER)
     }
@@ -80,7 +80,7 @@ impl Drop for Terminal {
 /// Restores the terminal if it is in full-screen mode. If another thread is already doing this, waits until it has
 /// finished.
 pub(super) fn restore_terminal() {
-    let mut before = SAVED_SETTINGS.lock().unwrap_or_else(|e| e.into_inner());
+    let mut before = SAVED_SETTINGS.lock();
     if let Some(before) = before.take() {
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
         // Resumes the output, in case the user has stopped it with Ctrl-S. `OOn` has an effect only after `OOff`, so

@@ -3,13 +3,13 @@
 use super::status::ScriptStatus;
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::messaging::event_filter::any_matches;
-use crate::model::{Event, Footprint, JobEvent};
+use crate::model::{Event, Footprint, JobEvent, Lock};
 use crate::tasks::{EventSummary, MAX_QUEUED_EVENTS, ScriptConfig, ScriptInput};
 use crate::telemetry::counters;
 use mio::Waker;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of events in the channel to `serf-handlers`. It equals the queue limit of a single script, because a
@@ -41,12 +41,12 @@ pub(super) struct SharedState {
     /// Number of events that were refused since the last warning, because the channel was full.
     pub(super) unreported_drops: AtomicUsize,
     /// User events and member events among the refused events.
-    refused_events: Mutex<EventSummary>,
+    refused_events: Lock<EventSummary>,
     pub(super) has_member_started: AtomicBool,
     /// Whether jobs are stored in files beside the snapshot. The thread completes these files after the result of a job
     /// has been logged.
     pub(super) has_job_files: AtomicBool,
-    finish_request: Mutex<Option<FinishRequest>>,
+    finish_request: Lock<Option<FinishRequest>>,
 }
 
 /// Creates the channel to the thread, which polls with `waker`.
@@ -69,7 +69,7 @@ impl ExecutorSender {
         let sent = self.events.send(ScriptInput::Event(Arc::clone(event))).is_ok();
         if !sent {
             self.count_dropped(1);
-            self.lock_refused_events().add(event);
+            self.shared.refused_events.lock().add(event);
             if self.shared.unreported_drops.fetch_add(1, Ordering::Release) == 0 {
                 // Wake the thread so that it logs the drop. It may have emptied the channel and gone to sleep
                 // meanwhile.
@@ -80,11 +80,7 @@ impl ExecutorSender {
     }
 
     pub(super) fn take_refused_events(&self) -> EventSummary {
-        std::mem::take(&mut self.lock_refused_events())
-    }
-
-    fn lock_refused_events(&self) -> MutexGuard<'_, EventSummary> {
-        self.shared.refused_events.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.shared.refused_events.lock())
     }
 
     /// Sends an input that must not be lost. It bypasses the channel's limit, which is safe because the number of jobs
@@ -127,7 +123,7 @@ impl ExecutorSender {
     /// Unlike stopping the thread, this does not wait for the end of the running scripts.
     pub(crate) fn finish_user_events(&self) {
         let (request, finished) = crossbeam_channel::bounded(0);
-        *self.lock_finish_request() = Some(request);
+        *self.shared.finish_request.lock() = Some(request);
         self.events.wake();
         // Wait until the thread drops the request; no message is ever sent. A timeout is ignored here, because a
         // hanging thread is logged when it is stopped.
@@ -135,11 +131,7 @@ impl ExecutorSender {
     }
 
     pub(super) fn take_finish_request(&self) -> Option<FinishRequest> {
-        self.lock_finish_request().take()
-    }
-
-    fn lock_finish_request(&self) -> MutexGuard<'_, Option<FinishRequest>> {
-        self.shared.finish_request.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.finish_request.lock().take()
     }
 
     pub(super) fn count_dropped(&self, events: usize) {

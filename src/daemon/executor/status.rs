@@ -1,14 +1,14 @@
 //! State that the `serf-handlers` thread shares with other threads: the configuration of the scripts, and their
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
-use crate::model::{Moment, ResultTag, Text};
+use crate::model::{Lock, Moment, ResultTag, Text};
 use crate::tasks::{DrainMap, ScriptConfig};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Shared handle to the configuration and the results of the scripts. Each thread has a clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ScriptStatus(Arc<Mutex<Inner>>);
+pub(crate) struct ScriptStatus(Arc<Lock<Inner>>);
 
 #[derive(Debug)]
 struct Inner {
@@ -46,12 +46,12 @@ pub(crate) struct ScriptResults {
 
 impl ScriptStatus {
     pub(super) fn config(&self) -> Arc<ScriptConfig> {
-        Arc::clone(&self.lock().config)
+        Arc::clone(&self.0.lock().config)
     }
 
     /// Replaces the configuration. Returns whether it has changed.
     pub(super) fn set_config(&self, config: ScriptConfig) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let has_changed = *inner.config != config;
         if has_changed {
             inner.config = Arc::new(config);
@@ -68,7 +68,7 @@ impl ScriptStatus {
         results: ScriptResults,
         check_descriptions: BTreeMap<Text, Text>,
     ) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         inner.check_descriptions = check_descriptions;
         let is_new = Arc::ptr_eq(config, &inner.config) && inner.results.as_ref() != Some(&results);
         if is_new {
@@ -79,24 +79,19 @@ impl ScriptStatus {
 
     /// Returns the results, or `None` if `serf-handlers` has not applied the latest configuration yet.
     pub(crate) fn results(&self) -> Option<ScriptResults> {
-        self.lock().results.clone()
+        self.0.lock().results.clone()
     }
 
     /// Returns the state and the last output of each check, as text.
     pub(crate) fn check_descriptions(&self) -> BTreeMap<Text, Text> {
-        self.lock().check_descriptions.clone()
+        self.0.lock().check_descriptions.clone()
     }
 
     pub(super) fn record_drop(&self, now: Moment) {
-        self.lock().last_drop = Some(now);
+        self.0.lock().last_drop = Some(now);
     }
 
     pub(crate) fn last_drop(&self) -> Option<Moment> {
-        self.lock().last_drop
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Poisoning can be ignored, because a panic aborts the process.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().last_drop
     }
 }

@@ -1,11 +1,11 @@
 //! State that other threads publish for HTTP clients: whether the agent is serving, the auth key, and recent events.
 //! It exists only if `http_addr` is set.
 
-use crate::model::{Event, MemberEventKind, MemberEvents, Meta, NodeName, decode_utf8_lossy};
+use crate::model::{Event, Lock, MemberEventKind, MemberEvents, Meta, NodeName, decode_utf8_lossy};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of events on the status page.
@@ -24,10 +24,10 @@ pub(crate) struct HttpState(Arc<HttpStateInner>);
 struct HttpStateInner {
     serving: AtomicBool,
     /// Value of `rpc_auth`, which a reload can change. It is empty if clients need no auth key.
-    auth_key: Mutex<String>,
-    recent: Mutex<VecDeque<RecentEvent>>,
+    auth_key: Lock<String>,
+    recent: Lock<VecDeque<RecentEvent>>,
     /// Tags of each member in its last event.
-    tags: Mutex<BTreeMap<NodeName, Meta>>,
+    tags: Lock<BTreeMap<NodeName, Meta>>,
 }
 
 /// Event that was delivered on this host.
@@ -59,11 +59,11 @@ impl HttpState {
     }
 
     pub(crate) fn set_auth_key(&self, auth_key: String) {
-        *self.0.auth_key.lock().unwrap_or_else(PoisonError::into_inner) = auth_key;
+        *self.0.auth_key.lock() = auth_key;
     }
 
     pub(super) fn auth_key(&self) -> String {
-        self.0.auth_key.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.auth_key.lock().clone()
     }
 
     pub(crate) fn record_event(&self, event: &Event) {
@@ -81,7 +81,7 @@ impl HttpState {
         let name = names.first().cloned().unwrap_or_default();
         let more = total.saturating_sub(1);
         let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let mut recent = self.lock();
+        let mut recent = self.0.recent.lock();
         if recent.len() >= MAX_EVENTS {
             recent.pop_front();
         }
@@ -91,7 +91,7 @@ impl HttpState {
     /// Stores the tags of the members. Returns those that an update has changed, with the new value if the event has
     /// only one member.
     fn update_tags(&self, events: &MemberEvents) -> Vec<String> {
-        let mut known = self.0.tags.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.tags.lock();
         let mut changes = Vec::new();
         for member in &events.members {
             let old = match events.kind {
@@ -118,11 +118,7 @@ impl HttpState {
 
     /// Returns the recent events, the newest first.
     pub(super) fn recent_events(&self) -> Vec<RecentEvent> {
-        self.lock().iter().rev().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<RecentEvent>> {
-        self.0.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.recent.lock().iter().rev().cloned().collect()
     }
 }
 

@@ -9,14 +9,14 @@
 use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
 use crate::config::SettingsChecksum;
 use crate::messaging::QueryProgress;
-use crate::model::{Event, Footprint};
+use crate::model::{Event, Footprint, Lock};
 use crate::rpc::server::{CallId, RpcReply};
 use crate::runs::RunProgress;
 use crate::telemetry::{LogLine, counters};
 use mio::Waker;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of queued messages. A query to 10,000 members produces 20,000 acks and responses, but they arrive
 /// gradually, so the queue does not have to hold them all.
@@ -48,13 +48,7 @@ struct ChannelState {
     dropped: AtomicUsize,
     /// Total size of the large query responses that each client has not read yet, in bytes. The key is the number of
     /// the connection.
-    large_response_bytes: Mutex<BTreeMap<u64, usize>>,
-}
-
-impl ChannelState {
-    fn lock_large_responses(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
-        self.large_response_bytes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    large_response_bytes: Lock<BTreeMap<u64, usize>>,
 }
 
 /// Receiving side of the channel.
@@ -74,14 +68,14 @@ impl RpcSender {
     /// Returns whether another query response of `size` bytes may be sent to a client. This requires that the client
     /// does not have too many unread responses, and that the channel has room.
     pub(crate) fn has_room_for_response(&self, client: u64, size: usize) -> bool {
-        let buffered = self.shared.lock_large_responses().get(&client).copied().unwrap_or_default();
+        let buffered = self.shared.large_response_bytes.lock().get(&client).copied().unwrap_or_default();
         (buffered == 0 || buffered + size <= MAX_LARGE_RESPONSE_BYTES) && self.queue.has_room(size)
     }
 
     /// Records that a client has read `bytes` bytes of its large query responses. If the client has disconnected, pass
     /// `usize::MAX` to release all bytes.
     pub(super) fn release_response_bytes(&self, client: u64, bytes: usize) {
-        let mut large = self.shared.lock_large_responses();
+        let mut large = self.shared.large_response_bytes.lock();
         if let Some(buffered) = large.get_mut(&client) {
             *buffered = buffered.saturating_sub(bytes);
             if *buffered == 0 {
@@ -106,7 +100,7 @@ impl RpcSender {
             _ => None,
         };
         if let Some((client, size)) = large {
-            *self.shared.lock_large_responses().entry(client).or_default() += size;
+            *self.shared.large_response_bytes.lock().entry(client).or_default() += size;
         }
         let queued = match message {
             // These messages must not be dropped. For example, a client would wait forever for a reply or for the end

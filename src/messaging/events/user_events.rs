@@ -8,13 +8,13 @@ use super::event_rule::{Arrival, Encounter, EventRule, PastEvents, SkipReason};
 pub use super::event_store::MAX_BYTES;
 pub use super::event_store::{EVENT_BUFFER_SIZE, MAX_EVENTS};
 use super::event_store::{EventStore, Refusal};
-use crate::model::{Ceilings, LamportClock, LamportTime, Moment, Stamp, Standing, Text, UserEvent};
+use crate::model::{Ceilings, LamportClock, LamportTime, Lock, Moment, Stamp, Standing, Text, UserEvent};
 use crate::telemetry::counters;
 use crate::wire::message::EventHistory;
 use crate::wire::serf_encoded_size;
 use fastrand::Rng;
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Hard limit on the combined size of an event's name and payload, in bytes. The configuration cannot raise it (Serf's
 /// `UserEventSizeLimit`).
@@ -72,7 +72,7 @@ impl Default for UserEventSettings {
 /// clones: `serf-probe` adds events received in datagrams, `serf-events` adds local events and events received by
 /// push/pull, and `serf-sync` compares the clocks of the cluster and sends the events to other members.
 #[derive(Clone, Debug)]
-pub struct UserEvents(Arc<Mutex<State>>);
+pub struct UserEvents(Arc<Lock<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -99,7 +99,7 @@ impl UserEvents {
         if !clock.is_within_ceiling(memory.cluster.min_time.previous(), now) {
             memory.cluster.min_time = LamportTime::ZERO;
         }
-        UserEvents(Arc::new(Mutex::new(State {
+        UserEvents(Arc::new(Lock::new(State {
             clock,
             store: EventStore::default(),
             has_receivers: false,
@@ -108,19 +108,14 @@ impl UserEvents {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Poisoning is ignored, because a panic stops the whole member anyway.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the Lamport time of the next event.
     pub fn lamport_time(&self) -> LamportTime {
-        self.lock().clock.time()
+        self.0.lock().clock.time()
     }
 
     /// Returns the stored events and all clocks, to send to another member. `query_ltime` is the query clock.
     pub fn history(&self, query_ltime: LamportTime, now: Moment) -> EventHistory {
-        let state = &mut *self.lock();
+        let state = &mut *self.0.lock();
         state.store.restore_stamps(|stamp| state.rule.clocks.can_date(stamp));
         let events = state.store.to_vec();
         let cluster = Some(state.rule.view(&events, now));
@@ -129,7 +124,7 @@ impl UserEvents {
 
     /// Returns the memory used by the stored events, in bytes.
     pub fn memory_size(&self) -> usize {
-        self.lock().store.memory_size()
+        self.0.lock().store.memory_size()
     }
 
     /// Creates an event of this agent, which the caller delivers locally and broadcasts.
@@ -140,7 +135,7 @@ impl UserEvents {
         coalesce: bool,
         now: Moment,
     ) -> Result<UserEvent, EventTooLarge> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if name.len() + payload.len() > state.size_limit {
             return Err(EventTooLarge::Text(state.size_limit));
         }
@@ -157,7 +152,7 @@ impl UserEvents {
 
     /// Stores an event from a broadcast. Returns the stored event if it is new.
     pub fn store_received(&self, event: Cow<'_, UserEvent>, now: Moment) -> Option<Arc<UserEvent>> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if !state.witness_event(&event, now) {
             return None;
         }
@@ -167,12 +162,12 @@ impl UserEvents {
     /// Keeps the stamp of a stored event until this member can date it. A sync that passes the clock on must also pass
     /// on the stamp, because the new clock raises the other member's minimum Lamport time.
     pub fn set_stamp_aside(&self, event: &UserEvent, stamp: Stamp) {
-        self.lock().store.set_stamp_aside(event, stamp);
+        self.0.lock().store.set_stamp_aside(event, stamp);
     }
 
     /// Stores an event from a sync.
     pub fn store_synced(&self, event: &UserEvent, now: Moment) -> SyncedEvent {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if !state.witness_event(event, now) {
             return SyncedEvent::Ignored;
         }
@@ -185,17 +180,17 @@ impl UserEvents {
 
     /// Removes a new event that could not be delivered, so that a push/pull can deliver it later.
     pub fn remove_undelivered_event(&self, event: &Arc<UserEvent>) {
-        self.lock().store.remove(event);
+        self.0.lock().store.remove(event);
     }
 
     /// Decides whether a new event has to be delivered, or only stored for other members.
     pub fn judge(&self, event: &UserEvent, arrival: Arrival, now: Moment) -> Result<(), SkipReason> {
-        self.lock().rule.judge(event, arrival, now)
+        self.0.lock().rule.judge(event, arrival, now)
     }
 
     /// Handles the clocks of another member at the start of a sync.
     pub fn meet(&self, mut encounter: Encounter<'_>, now: Moment) -> Meeting {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         // Advance the Lamport clock first. The sync may raise the minimum Lamport time of events, and this agent's own
         // events must not fall below that minimum.
         if !state.clock.witness(encounter.event_ltime.previous(), now) {
@@ -205,59 +200,59 @@ impl UserEvents {
     }
 
     pub fn standing(&self) -> Standing {
-        self.lock().rule.clocks.standing()
+        self.0.lock().rule.clocks.standing()
     }
 
     /// Records the fingerprint of the primary key after a change of the keyring.
     pub fn set_primary_key(&self, fingerprint: Option<u32>) {
-        self.lock().rule.set_primary_key(fingerprint);
+        self.0.lock().rule.set_primary_key(fingerprint);
     }
 
     /// Returns the present time on the clock of the cluster, if this agent knows it.
     pub fn cluster_time(&self, now: Moment) -> Option<Stamp> {
-        self.lock().rule.clocks.present(now)
+        self.0.lock().rule.clocks.present(now)
     }
 
     /// Returns whether this agent has the running clock that `stamp` refers to. Otherwise it needs a sync before it can
     /// decide about the event.
     pub fn can_date(&self, stamp: Stamp) -> bool {
-        self.lock().rule.clocks.can_date(stamp)
+        self.0.lock().rule.clocks.can_date(stamp)
     }
 
     /// Updates the clock of the cluster with the time of another member.
     pub fn witness_stamp(&self, stamp: Stamp, now: Moment) {
-        self.lock().rule.witness(stamp, now);
+        self.0.lock().rule.witness(stamp, now);
     }
 
     /// Returns the state for the snapshot, if it has changed since the last call.
     pub fn take_cluster_record(&self, now: Moment) -> Option<ClusterRecord> {
-        self.lock().rule.take_record(now)
+        self.0.lock().rule.take_record(now)
     }
 
     pub fn set_has_receivers(&self, has_receivers: bool) {
-        self.lock().has_receivers = has_receivers;
+        self.0.lock().has_receivers = has_receivers;
     }
 
     /// Returns whether any event handler or RPC stream is subscribed to user events. If none is, events can be
     /// processed in batches, which saves wake-ups.
     pub fn has_receivers(&self) -> bool {
-        self.lock().has_receivers
+        self.0.lock().has_receivers
     }
 
     /// Updates the Lamport clock with the clock of another member.
     pub fn witness_clock(&self, theirs: LamportTime, now: Moment) {
         // A member's clock is one ahead of its last event. A time above the Lamport time ceiling is ignored.
-        let _ = self.lock().clock.witness(theirs.previous(), now);
+        let _ = self.0.lock().clock.witness(theirs.previous(), now);
     }
 
     /// Returns when [`UserEvents::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
-        self.lock().store.next_deadline()
+        self.0.lock().store.next_deadline()
     }
 
     /// Removes expired events.
     pub fn tick(&self, now: Moment) {
-        self.lock().store.tick(now);
+        self.0.lock().store.tick(now);
     }
 }
 
