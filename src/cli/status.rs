@@ -56,7 +56,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let printed = console.print_json(&report).and_then(|()| console.print_line(lines.join(&b'\n')));
     match printed {
         // A reader such as `head` must not turn the result into a success.
-        Ok(()) | Err(Failure::ReaderGone) if !report.attention.is_empty() => Err(Failure::Status(1)),
+        Ok(()) | Err(Failure::ReaderGone) if !report.attention.is_empty() => Err(Failure::Printed),
         printed => printed,
     }
 }
