@@ -50,7 +50,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut client = connect(flags)?;
     let members = client.members().map_err(failed)?;
     let agent = client.agent_info().map_err(failed)?;
-    let report = Report::new(&ClusterSummary::new(&|visit| members.iter().for_each(visit)), &agent);
+    let report = Report::new(&ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent), &agent);
     let lines: Vec<_> =
         report.lines().iter().map(|line| console.reader.escape(line.as_bytes()).to_vec()).collect();
     let printed = console.print_json(&report).and_then(|()| console.print_line(lines.join(&b'\n')));
@@ -138,8 +138,9 @@ mod tests {
             ..MemberInfo::default()
         };
         let members: Vec<_> = (0..10_000).map(member).collect();
-        let cluster = ClusterSummary::new(&|visit| members.iter().for_each(visit));
-        let lines = Report::new(&cluster, &AgentInfo::from_entries("agent.name=m1")).lines();
+        let agent = AgentInfo::from_entries("agent.name=m1");
+        let cluster = ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent);
+        let lines = Report::new(&cluster, &agent).lines();
         assert!(lines.len() < 24, "{lines:#?}");
         assert_eq!(lines[4], "  1429 members have failed. See: serf members -status=failed");
         assert_eq!(lines.last().unwrap(), "  For all 51 items, run: serf status -format=json");

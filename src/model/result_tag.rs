@@ -133,6 +133,8 @@ pub struct TagTally {
     leaders: usize,
     /// Number of values that only an election can publish, not counting the leader's value.
     other_roles: usize,
+    /// Number of voters that reach no majority, or whose `start` script has failed.
+    stuck_voters: usize,
 }
 
 impl TagTally {
@@ -154,7 +156,8 @@ impl TagTally {
                 self.of_elections += 1;
                 self.leaders += 1;
             }
-            Some(ResultTag::Role(_)) => {
+            Some(ResultTag::Role(role)) => {
+                self.stuck_voters += usize::from(matches!(role, Role::Isolated | Role::Failed));
                 self.of_elections += 1;
                 self.other_roles += 1;
             }
@@ -169,6 +172,12 @@ impl TagTally {
             return TagKind::Election;
         }
         TagKind::Plain
+    }
+
+    /// Like [`TagTally::kind`], but a single stuck voter also counts as an election. In a report, a false alarm does less
+    /// harm than a hidden outage.
+    pub fn kind_for_report(&self) -> TagKind {
+        if self.total == 1 && self.stuck_voters == 1 { TagKind::Election } else { self.kind() }
     }
 }
 

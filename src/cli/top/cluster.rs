@@ -143,7 +143,9 @@ impl Cluster {
             AgentUpdate::Members(members) => {
                 let mut old = std::mem::take(&mut self.peers);
                 let since_now = Some((Duration::ZERO, now)).filter(|_| !old.is_empty());
-                self.summary = ClusterSummary::new(&|visit| members.iter().for_each(visit));
+                let unknown = AgentInfo::default();
+                let agent = self.agent.as_ref().unwrap_or(&unknown);
+                self.summary = ClusterSummary::new(&|visit| members.iter().for_each(visit), agent);
                 for mut info in members {
                     for tag in self.summary.tags.outdated(&info) {
                         info.tags.remove(&tag);

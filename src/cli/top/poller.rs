@@ -87,11 +87,12 @@ impl AgentPoller<'_> {
         (self.deliver)(AgentUpdate::Connected);
         loop {
             let now = Instant::now();
-            if now >= self.list_due {
-                self.poll_members()?;
-            }
+            // The statistics come first, because they tell which tags of the members are checks and elections.
             if now >= self.stats_due {
                 self.poll_stats()?;
+            }
+            if now >= self.list_due {
+                self.poll_members()?;
             }
             if now >= self.trips_due {
                 self.poll_round_trips()?;

@@ -144,11 +144,12 @@ pub(super) fn status_page_json(
     // Reading from a clone leaves `list` at its first member.
     let mut members = list.clone();
     let members = members.next_members(usize::MAX);
-    let summary = ClusterSummary::new(&|visit| {
+    let for_each = |visit: &mut dyn FnMut(&MemberInfo)| {
         for (member, since) in members {
             visit(&MemberInfo { status_age: Some(now.since(*since).as_secs()), ..member.into() });
         }
-    });
+    };
+    let summary = ClusterSummary::new(&for_each, agent);
     let mut concerns = find_concerns(&summary, agent);
     concerns.truncate(MAX_CONCERNS);
     let classified = summary.tags;

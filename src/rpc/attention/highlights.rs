@@ -1,11 +1,11 @@
 //! Finds the checks and the elections among the tags of the members.
 //!
-//! Members publish them as ordinary tags, such as `web=critical` and `primary=active`. Such tags are recognised by
-//! comparing their values across the cluster.
+//! Members publish them as ordinary tags, such as `web=critical` and `primary=active`. The agent knows its own checks
+//! and elections. The others are recognised by comparing the values of each tag across the cluster.
 
 use crate::model::compact::CollectMap;
 use crate::model::{ALLOC_OVERHEAD, CheckState, ResultTag, Status, TagKind, TagTally, Text};
-use crate::rpc::record::MemberInfo;
+use crate::rpc::record::{AgentInfo, MemberInfo};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(crate) enum Highlight {
 pub(crate) struct ClassifiedTags(Vec<(Text, TagKind)>);
 
 impl ClassifiedTags {
-    pub(super) fn from_members(for_each: ForEachMember<'_>) -> ClassifiedTags {
+    pub(super) fn from_members(for_each: ForEachMember<'_>, agent: &AgentInfo) -> ClassifiedTags {
         // A tag is ordinary if none of its values is a result, so the first pass finds the few tags that need a tally.
         let mut tallies = BTreeMap::new();
         let mut bytes = 0;
@@ -50,7 +50,11 @@ impl ClassifiedTags {
                 tallies.get_mut(name).into_iter().for_each(|tally| tally.add(value));
             }
         });
-        ClassifiedTags(tallies.into_iter().map(|(name, tally)| (name, tally.kind())).collect())
+        let classify = |(name, tally): (Text, TagTally)| {
+            let kind = agent.kind_of_own_tag(&name).unwrap_or(tally.kind_for_report());
+            (name, kind)
+        };
+        ClassifiedTags(tallies.into_iter().map(classify).collect())
     }
 
     pub(super) fn kind(&self, name: &Text) -> TagKind {
@@ -110,7 +114,7 @@ mod tests {
     }
 
     fn classify(members: &[MemberInfo]) -> ClassifiedTags {
-        ClassifiedTags::from_members(&|visit| members.iter().for_each(visit))
+        ClassifiedTags::from_members(&|visit| members.iter().for_each(visit), &AgentInfo::default())
     }
 
     #[test]

@@ -49,9 +49,11 @@ pub(crate) struct ClusterSummary {
 }
 
 impl ClusterSummary {
-    pub(crate) fn new(for_each: ForEachMember<'_>) -> ClusterSummary {
-        let mut summary =
-            ClusterSummary { tags: ClassifiedTags::from_members(for_each), ..ClusterSummary::default() };
+    pub(crate) fn new(for_each: ForEachMember<'_>, agent: &AgentInfo) -> ClusterSummary {
+        let mut summary = ClusterSummary {
+            tags: ClassifiedTags::from_members(for_each, agent),
+            ..ClusterSummary::default()
+        };
         for_each(&mut |member| summary.add(member));
         summary
     }

@@ -1,8 +1,8 @@
 use super::*;
 
 fn concerns(members: &[MemberInfo], entries: &str) -> Vec<Concern> {
-    let summary = ClusterSummary::new(&|visit| members.iter().for_each(visit));
-    find_concerns(&summary, &AgentInfo::from_entries(entries))
+    let agent = AgentInfo::from_entries(entries);
+    find_concerns(&ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent), &agent)
 }
 
 /// Returns a member for each word, which is the value of its tag `x`. It is alive unless a status follows.
@@ -35,9 +35,21 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
         ("active active standby", "x has 2 leaders"),
         ("active active maintenance", ""),
         ("active", ""),
+        ("standby:left isolated", "x has no leader, x reaches no majority on m1"),
+        ("failed", "x has no leader, x cannot be led on m0"),
     ] {
         assert_eq!(messages(values, ""), expected, "{values}");
     }
+}
+
+#[test]
+fn ordinary_tag_of_another_member_hides_no_check_or_election_of_the_agent() {
+    assert_eq!(messages("critical client", ""), "");
+    assert_eq!(messages("critical client", "checks.x=critical"), "x is critical on m0");
+    assert_eq!(
+        messages("active failed client", "leader.x=active leader_names.x=m0"),
+        "x cannot be led on m1"
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::members::Stats;
 use super::startup::Startup;
 use crate::config::SettingsChecksum;
 use crate::membership::{Awareness, Contact};
-use crate::model::{ResultTag, Role, Text, parse_duration};
+use crate::model::{ResultTag, Role, TagKind, Text, parse_duration};
 use crate::telemetry::counters;
 use std::time::Duration;
 
@@ -201,6 +201,12 @@ impl AgentInfo {
     /// Returns the entries of a group whose keys are names, such as those of members or elections.
     pub(crate) fn group(&self, name: &str) -> impl Iterator<Item = (&Text, &Text)> {
         self.stats.get(name).into_iter().flatten()
+    }
+
+    /// Returns the kind of a tag if the agent has a check or an election of this name.
+    pub(crate) fn kind_of_own_tag(&self, tag: &Text) -> Option<TagKind> {
+        let has = |group| find_entry(&self.stats, group, tag.as_bytes()).is_some();
+        has("checks").then_some(TagKind::Check).or(has("leader").then_some(TagKind::Election))
     }
 
     /// Returns the role in the agent's own tag of this name.
