@@ -24,6 +24,14 @@ pub(crate) const MAX_CONCERNS: usize = 10;
 /// Time for which dropped events are reported.
 const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 
+/// Values of a check that does not pass, each with its description.
+const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 4] = [
+    (ConcernKind::CriticalCheck, ResultTag::Check(CheckState::Critical), "is critical"),
+    (ConcernKind::WarningCheck, ResultTag::Check(CheckState::Warning), "has a warning"),
+    (ConcernKind::Drain, ResultTag::Drained, "is drained"),
+    (ConcernKind::Maintenance, ResultTag::Maintenance, "is in maintenance"),
+];
+
 /// Subject of a [`Concern`]. The variants are ordered by urgency, so that a cause comes before its effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -36,6 +44,7 @@ pub(crate) enum ConcernKind {
     Election,
     WarningCheck,
     Drain,
+    Maintenance,
     Unreached,
     UnwrittenFile,
     DroppedEvents,
@@ -84,7 +93,8 @@ impl Concerns {
                 status_age.map_or("has failed".into(), |age| format!("failed {} ago", describe_age(age)));
             // Without `--`, a name could be taken for a flag.
             let separator = if name.starts_with("-") { "-- " } else { "" };
-            let advice = format!("If it will not return: serf force-leave -prune {separator}{}", quote(name));
+            let advice =
+                format!("If it will not return: sudo serf force-leave -prune {separator}{}", quote(name));
             self.add(ConcernKind::FailedMember, format!("{name} {when}"), advice);
         }
     }
@@ -100,10 +110,12 @@ impl Concerns {
     ) {
         let members = cluster.members_with(tag, value);
         let filter = format!("{tag}={}", value.as_str());
+        let undo = format!("To end that, run there: sudo serf tags -delete={}", quote(tag));
         let advice = match members.count {
             0 => return,
-            _ if kind == ConcernKind::Drain => "If no run is under way, see: serf jobs".into(),
-            1 | 2 => "For the reason, run there: serf info".into(),
+            _ if kind == ConcernKind::Drain => format!("See: serf jobs. {undo}"),
+            _ if kind == ConcernKind::Maintenance => undo,
+            1 | 2 => "For the reason, run there: sudo serf info".into(),
             _ => format!("See: serf members -tag {}", quote(&filter.as_str().into())),
         };
         self.0.push(Concern {
@@ -116,31 +128,20 @@ impl Concerns {
 
     fn add_checks(&mut self, cluster: &ClusterSummary) {
         for tag in cluster.tags.names(TagKind::Check) {
-            self.add_tag(
-                ConcernKind::CriticalCheck,
-                cluster,
-                tag,
-                ResultTag::Check(CheckState::Critical),
-                "is critical",
-            );
-            self.add_tag(
-                ConcernKind::WarningCheck,
-                cluster,
-                tag,
-                ResultTag::Check(CheckState::Warning),
-                "has a warning",
-            );
-            self.add_tag(ConcernKind::Drain, cluster, tag, ResultTag::Drained, "is drained");
+            for (kind, value, state) in CHECK_CONCERNS {
+                self.add_tag(kind, cluster, tag, value, state);
+            }
         }
     }
 
     fn add_elections(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
         for (name, leaders) in cluster.leaders(agent) {
             if leaders.count == 0 {
-                let advice = "For the reason, run on each voter: serf info";
+                let advice = "For the reason, run on each voter: sudo serf info";
                 self.add(ConcernKind::Leader, format!("{name} has no leader"), advice);
             } else if leaders.count > 1 {
-                let advice = "Check that \"voters\" counts all voters. See: serf help elections";
+                let advice =
+                    "If this lasts, check that \"voters\" counts all voters. See: serf help elections";
                 self.add(ConcernKind::Leader, format!("{name} has {} leaders", leaders.count), advice);
             }
             self.add_tag(ConcernKind::Election, cluster, &name, Role::Failed.into(), "cannot be led");
@@ -170,7 +171,8 @@ impl Concerns {
                 .for_each(|(name, _)| members.add(name));
             if members.count > 0 {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
-                self.add(ConcernKind::Unreached, message, "Check the firewalls, then run: serf reachability");
+                let advice = format!("Open the gossip port for {protocol} in both directions");
+                self.add(ConcernKind::Unreached, message, advice);
             }
         }
         if cluster.is_in_network && agent.requires_key == Some(false) {

@@ -26,7 +26,7 @@ fn status_follows_a_failure_until_its_advice_has_been_followed() {
     let (_, text) = wait_for_status(&n1, "n2 failed");
     let json: serde_json::Value = serde_json::from_str(&n1.ctl(&["status", "-format=json"]).stdout).unwrap();
     assert_eq!((&json["alive"], &json["attention"][0]["kind"]), (&1.into(), &"failed-member".into()));
-    let advice: Vec<_> = text.split_once("return: serf ").unwrap().1.split_whitespace().collect();
+    let advice: Vec<_> = text.split_once("return: sudo serf ").unwrap().1.split_whitespace().collect();
     n1.ctl(&advice).expect_success();
     assert_eq!(wait_for_status(&n1, "n1 is the only member").0, Some(0));
 }

@@ -25,7 +25,7 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
         ("passing critical warning warning", "x is critical on m1, x has a warning on m2 and m3"),
         ("critical critical critical drained", "x is critical on 3 members, x is drained on m3"),
         ("passing typo critical", "x is critical on m2"),
-        ("passing maintenance critical:failed critical:left", "m2 has failed"),
+        ("passing maintenance critical:failed critical:left", "m2 has failed, x is in maintenance on m1"),
         ("a:failed a:failed a:failed a:failed", "4 members have failed"),
         ("info warning critical", ""),
         ("standby active witness", ""),
