@@ -7,7 +7,7 @@ use crate::config::Flags;
 use crate::config::options::{CommandSpec, Operands};
 use crate::model::compact::CollectMap;
 use crate::model::{ResultTag, TagKind, Text};
-use crate::rpc::attention::{ClusterSummary, Concern, MAX_CONCERNS, find_concerns};
+use crate::rpc::attention::{ClusterSummary, Concern, find_concerns, shorten};
 use crate::rpc::record::AgentInfo;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -106,12 +106,7 @@ impl Report {
         lines.push(
             if self.attention.is_empty() { "Nothing needs attention." } else { "Needs attention:" }.into(),
         );
-        lines.extend(
-            self.attention.iter().take(MAX_CONCERNS).map(|it| format!("  {}. {}", it.message, it.advice)),
-        );
-        if self.attention.len() > MAX_CONCERNS {
-            lines.push(format!("  For all {} items, run: serf status -format=json", self.attention.len()));
-        }
+        lines.extend(shorten(&self.attention).iter().map(|it| format!("  {}. {}", it.message, it.advice)));
         lines
     }
 }
@@ -143,6 +138,6 @@ mod tests {
         let lines = Report::new(&cluster, &agent).lines();
         assert!(lines.len() < 24, "{lines:#?}");
         assert_eq!(lines[4], "  1429 members have failed. See: serf members -status=failed");
-        assert_eq!(lines.last().unwrap(), "  For all 51 items, run: serf status -format=json");
+        assert_eq!(lines.last().unwrap(), "  And 41 more. See: serf status -format=json");
     }
 }

@@ -20,7 +20,7 @@ pub(crate) use summary::ClusterSummary;
 use summary::{MAX_NAMES, MemberGroup};
 
 /// Maximum number of concerns that are shown to a person. With the summary, they fit on one screen.
-pub(crate) const MAX_CONCERNS: usize = 10;
+const MAX_CONCERNS: usize = 10;
 /// Time for which dropped events are reported.
 const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 
@@ -73,6 +73,16 @@ pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo) -> Vec<
     concerns.add_losses(agent);
     compact::sort_by_key(&mut concerns.0, |concern| concern.kind);
     concerns.0
+}
+
+/// Returns the first concerns, and then a note with the number of the others.
+pub(crate) fn shorten(concerns: &[Concern]) -> Vec<Concern> {
+    let mut shown = Concerns(concerns.iter().take(MAX_CONCERNS).cloned().collect());
+    if let Some(next) = concerns.get(MAX_CONCERNS) {
+        let message = format!("And {} more", concerns.len() - MAX_CONCERNS);
+        shown.add(next.kind, message, "See: serf status -format=json");
+    }
+    shown.0
 }
 
 #[derive(Default)]

@@ -255,6 +255,8 @@ fn failing_checks_and_leaders_come_first_in_a_long_list() {
     assert_eq!(session.names()[..4], ["m299", "m200", "m100", "m000"]);
     let lines = session.screen().lines();
     assert_eq!(lines[2], "web is critical on m299   web has a warning on m200   m100 leads primary");
+    session.receive_stats("leader_warnings.primary=wrong");
+    assert!(session.screen().lines()[2].starts_with(&lines[2]), "a warning does not displace the leader");
     assert!(lines[4].ends_with("web=critical,primary=standby,role=web"), "{}", lines[4]);
     assert!(session.screen().diff(None).contains(";1;31mweb=critical"), "the tag is red");
     session.receive_member(MemberInfo { status: "failed".into(), ..tagged(1) });

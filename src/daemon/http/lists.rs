@@ -5,7 +5,7 @@ use super::state::RecentEvent;
 use crate::agent::Handle;
 use crate::model::compact::CollectMap;
 use crate::model::{Member, Moment, Problem, Status, TagKind, Text, problem};
-use crate::rpc::attention::{ClusterSummary, Highlight, MAX_CONCERNS, find_concerns};
+use crate::rpc::attention::{ClusterSummary, Highlight, find_concerns, shorten};
 use crate::rpc::record::AgentInfo;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use crate::rpc::server::MemberList;
@@ -150,8 +150,7 @@ pub(super) fn status_page_json(
         }
     };
     let summary = ClusterSummary::new(&for_each, agent);
-    let mut concerns = find_concerns(&summary, agent);
-    concerns.truncate(MAX_CONCERNS);
+    let concerns = shorten(&find_concerns(&summary, agent));
     let classified = summary.tags;
     let before = format!(
         "{},\"attention\":{},\"elections\":{},\"members\":[",
