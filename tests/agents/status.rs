@@ -1,5 +1,6 @@
 //! `serf status` with real agents. The rules have unit tests (`src/rpc/attention/tests.rs`).
 
+use crate::harness::rpc::client;
 use crate::harness::{Agent, Network, soon, wait_until, within};
 
 /// Waits until the output contains a text, and returns the exit status and the output.
@@ -35,10 +36,13 @@ fn status_follows_a_failure_until_its_advice_has_been_followed() {
 fn status_names_a_missing_cluster_and_events_that_a_handler_has_missed() {
     let net = Network::claim();
     let lone = net.agent("lone", 1).flag(format!("-retry-join={}", net.gossip(9)));
-    let lone = lone.flag("-event-handler=query=sleep 1").start();
+    let lone = lone.flag("-event-handler=user=sleep 600").start();
     wait_for_status(&lone, "has not found its cluster");
-    wait_until(soon(), "a query has expired in the queue", || {
-        lone.ctl(&["query", "-timeout=50ms", "slow"]);
+    let mut sender = client(&lone);
+    wait_until(soon(), "the queue of the handler has overflowed", || {
+        for _ in 0..200 {
+            sender.event("slow", b"", false).expect("the agent accepts the event");
+        }
         let text = lone.ctl(&["status"]).stdout;
         if text.contains("An event handler missed events") { Ok(()) } else { Err(text) }
     });
