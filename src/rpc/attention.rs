@@ -156,6 +156,13 @@ impl Concerns {
             }
             self.add_tag(ConcernKind::Election, cluster, &name, Role::Failed.into(), "cannot be led");
             self.add_tag(ConcernKind::Election, cluster, &name, Role::Isolated.into(), "reaches no majority");
+            self.add_tag(
+                ConcernKind::Maintenance,
+                cluster,
+                &name,
+                ResultTag::Maintenance,
+                "is in maintenance",
+            );
         }
         for (name, warnings) in agent.group("leader_warnings") {
             self.add(ConcernKind::Election, format!("{name}: {warnings}"), "See: serf help elections");

@@ -29,7 +29,7 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
         ("a:failed a:failed a:failed a:failed", "4 members have failed"),
         ("info warning critical", ""),
         ("standby active witness", ""),
-        ("active maintenance failed", "x cannot be led on m2"),
+        ("active maintenance failed", "x cannot be led on m2, x is in maintenance on m1"),
         ("active:failed standby isolated", "x has no leader, m0 has failed, x reaches no majority on m2"),
         ("active:left standby active", ""),
         ("active active standby", "x has 2 leaders"),
