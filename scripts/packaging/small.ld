@@ -29,6 +29,8 @@ SECTIONS {
     .text.generic : {
         *(.text.*7raw_vec* .text.*4core*4serf* .text.*5alloc*4serf* .text.*3std*4serf* .text.*9hashbrown*4serf*)
         *(.text.*4core*10serde_json* .text.*5alloc*10serde_json* .text.*5alloc*10simple_dns*)
+        /* The name of such a function ends with the first library that uses it. */
+        *(.text.*4core*9addr2line .text.*5alloc*9addr2line .text.*5alloc*5gimli .text.*4core*14rustc_demangle)
     }
 
     /* Functions that every agent runs, although they belong to the modules below. */
@@ -39,11 +41,14 @@ SECTIONS {
         *(.text.*6daemon*5spawn .text.*10HttpServer4bind*)
         *(.text.*4mdns15start_discovery .text.*4mdns18check_cluster_name)
         *(.text.*4Line10from_event .text.*8snapshot5field* .text.*4Jobs13handle_update)
+        *(.text.*8segments16next_watch_tasks .text.*14SnapshotSender4lock .text.*8JobFiles15beside_snapshot)
+        *(.text.*9Elections4tick .text.*9Elections13next_deadline .text.*9Elections8statuses .text.*15SharedElections3new)
     }
 
     /* Commands, and the manual. */
     .text.cli : { *(.text.*4serf3cli*) }
     .text.client : { *(.text.*3rpc6client*) }
+    .text.attention : { *(.text.*3rpc9attention*) }
     .text.manual : { *(.text.*4serf6manual*) }
     .text.newcomer : { *(.text.*4serf8newcomer*) }
 
@@ -52,12 +57,15 @@ SECTIONS {
     .text.execution : { *(.text.*8executor9execution*) }
     .text.keeper : { *(.text.*8executor6keeper*) }
     .text.archive : { *(.text.*8executor7archive*) }
+    .text.jobs : { *(.text.*8executor9job_files*) }
     .text.runs : { *(.text.*4serf4runs*) }
     .text.payloads : { *(.text.*4wire7payload*) }
+    .text.records : { *(.text.*6record4runs* .text.*6record8messages* .text.*6record8rotation*) }
     .text.requests : { *(.text.*6server11run_request*) }
 
-    /* Optional features. A digit begins the next part of the path. It excludes the methods in the module's own file. */
-    .text.election : { *(.text.*4serf8election[0-9]*) }
+    /* Optional features. */
+    .text.election : { *(.text.*4serf8election* .text.*14parse_election*) }
+    .text.leaders : { *(.text.*5tasks9elections*) }
     .text.ballots : { *(.text.*4wire6ballot*) }
     .text.floating : { *(.text.*6daemon8floating*) }
     .text.http : { *(.text.*6daemon4http*) }
@@ -72,16 +80,18 @@ SECTIONS {
     .text.lines : { *(.text.*4node8snapshot*) }
     .text.keys : { *(.text.*9messaging4keys*) }
     .text.expression : { *(.text.*5model10expression*) }
-    .text.files : { *(.text.*6config4json*) }
+    .text.files : { *(.text.*6config4json* .text.*6system5links*) }
+    .text.hashicorp : { *(.text.*9hashicorp4serf*) }
 
-    /* Libraries for optional features. Without the digit, a pattern would also match functions of the standard library
-       that are named after the first library that uses them. */
+    /* Libraries for optional features. A digit begins the next part of the path. Without it, a pattern would also
+       match functions of the standard library that are named after the first library that uses them. */
     .text.aes : { *(.text.*3aes*) }
     .text.dns : { *(.text.*10simple_dns[0-9]*) }
     .text.json : { *(.text.*10serde_json[0-9]*) }
     .text.regex : { *(.text.*10regex_lite[0-9]*) }
     .text.inflate : { *(.text.*11miniz_oxide[0-9]*) }
-    .text.floats : { *(.text.*3num7flt2dec*) }
+    .text.floats : { *(.text.*3num7flt2dec* .text.*3num7dec2flt* .text.fmt_fp .text.printf_core) }
+    .text.resolver : { *(.text.__res_msend_rc .text.__lookup_name .text.getaddrinfo) }
 
     /* Backtraces, debug output, and the kinds of channels that agents do not use. */
     .text.backtrace : { *(.text.*12backtrace_rs* .text.*5gimli* .text.*9addr2line* .text.*14rustc_demangle*) }
