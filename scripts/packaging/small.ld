@@ -25,7 +25,8 @@ SECTIONS {
     /DISCARD/ : { *(.eh_frame) *(.gcc_except_table .gcc_except_table.*) }
 
     /* Generic functions of the standard library stay with the common code, whatever their type parameters are. If
-       several functions are identical, the compiler keeps only one of them, and its name may contain any of the types. */
+       several functions are identical, the compiler keeps only one of them, and its name may contain any of the
+       types. */
     .text.generic : {
         *(.text.*7raw_vec* .text.*4core*4serf* .text.*5alloc*4serf* .text.*3std*4serf* .text.*9hashbrown*4serf*)
         *(.text.*4core*10serde_json* .text.*5alloc*10serde_json* .text.*5alloc*10simple_dns*)
@@ -42,7 +43,8 @@ SECTIONS {
         *(.text.*4mdns15start_discovery .text.*4mdns18check_cluster_name)
         *(.text.*4Line10from_event .text.*8snapshot5field* .text.*4Jobs13handle_update)
         *(.text.*8segments16next_watch_tasks .text.*14SnapshotSender4lock .text.*8JobFiles15beside_snapshot)
-        *(.text.*9Elections4tick .text.*9Elections13next_deadline .text.*9Elections8statuses .text.*15SharedElections3new)
+        *(.text.*9Elections4tick .text.*9Elections13next_deadline .text.*9Elections8statuses)
+        *(.text.*15SharedElections3new)
     }
 
     /* Commands, and the manual. */
