@@ -21,6 +21,10 @@ impl World {
     /// Sends a user event.
     pub(crate) fn send_user_event(&mut self, pid: Pid, name: &str, payload: &[u8], coalesce: bool) {
         let request_id = self.processes[pid].next_request_id();
+        if let Some(node) = &self.processes[pid].node {
+            let (ltime, _) = node.event_protocol.lamport_times();
+            *self.sent_events.entry((ltime, name.into(), payload.to_vec())).or_default() += 1;
+        }
         self.via = Via::Local;
         self.with_node(pid, |node, now, out| {
             node.send_user_event(name, payload, coalesce, request_id, now, out)

@@ -32,11 +32,21 @@ pub(crate) enum DeliveredEvent {
     Progress(QueryKey, QueryProgress),
 }
 
+/// Lamport time, name and payload of a user event.
+pub(crate) type EventContent = (LamportTime, Text, Vec<u8>);
+
+fn content_of(event: &UserEvent) -> EventContent {
+    (event.ltime, event.name.clone(), event.payload.clone())
+}
+
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DeliveryViolation {
     /// A user event was delivered twice.
     DuplicateEvent(UserEvent),
+    /// Events that differ only in their stamps were delivered, one of them without its stamp. That one is a duplicate,
+    /// unless at least as many such events were sent as were `delivered`.
+    PossibleDuplicate { event: UserEvent, delivered: usize },
     /// A query was delivered twice.
     DuplicateQuery(QueryKey),
     /// A user event without a stamp was delivered although the clock in the snapshot had already reached its time. A
@@ -79,7 +89,7 @@ struct Open {
 /// Checks all deliveries to one process.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryChecker {
-    delivered: BTreeMap<(LamportTime, Text, Vec<u8>), Vec<Option<Stamp>>>,
+    delivered: BTreeMap<EventContent, Vec<Option<Stamp>>>,
     queries: BTreeSet<QueryKey>,
     floor: LamportTime,
     /// Time of the last increase of `floor`. Coalesced events that were received earlier may still be delivered within
@@ -123,17 +133,15 @@ impl DeliveryChecker {
                     });
                 }
                 // Two members can send events that differ only in their stamps.
-                let stamps = self
-                    .delivered
-                    .entry((event.ltime, event.name.clone(), event.payload.clone()))
-                    .or_default();
-                if stamps
-                    .iter()
-                    .any(|stamp| stamp.is_none() || event.stamp.is_none() || *stamp == event.stamp)
-                {
+                let stamps = self.delivered.entry(content_of(event)).or_default();
+                if stamps.contains(&event.stamp) {
                     return Err(DeliveryViolation::DuplicateEvent(event.clone()));
                 }
                 stamps.push(event.stamp);
+                if stamps.len() > 1 && stamps.contains(&None) {
+                    let delivered = stamps.len();
+                    return Err(DeliveryViolation::PossibleDuplicate { event: event.clone(), delivered });
+                }
             }
             DeliveredEvent::Query(key) => {
                 if !self.queries.insert(*key) {
@@ -157,7 +165,7 @@ impl DeliveryChecker {
     }
 
     pub(crate) fn has_delivered(&self, event: &UserEvent) -> bool {
-        self.delivered.contains_key(&(event.ltime, event.name.clone(), event.payload.clone()))
+        self.delivered.contains_key(&content_of(event))
     }
 
     /// Returns whether the snapshot may exclude the event. Without receivers, an agent stores only a Lamport time.
@@ -355,6 +363,12 @@ impl World {
         // Insiders can flood a member with queries until it forgets the ids of earlier ones.
         if matches!(verdict, Err(DeliveryViolation::DuplicateQuery(_))) && self.insiders.have_attacked() {
             verdict = Ok(());
+        }
+        if let Err(DeliveryViolation::PossibleDuplicate { event, delivered }) = &verdict {
+            let sent = self.sent_events.get(&content_of(event));
+            if sent.is_some_and(|sent| delivered <= sent) {
+                verdict = Ok(());
+            }
         }
         self.assert_valid(pid, verdict);
         if let Some(delivery_log) = &mut self.delivery_log {

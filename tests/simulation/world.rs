@@ -4,7 +4,7 @@ mod inspection;
 
 use crate::calendar::Calendar;
 use crate::chronicle::{Chronicle, Entry};
-use crate::delivery_checks::DeliveryLog;
+use crate::delivery_checks::{DeliveryLog, EventContent};
 use crate::host::{Fact, Host, HostId};
 use crate::insiders::{InsiderAddresses, InterceptedPacket};
 use crate::membership_checks;
@@ -117,6 +117,8 @@ pub(crate) struct World {
     pub log: Option<Vec<(Moment, Pid, MemberEventKind, NodeName)>>,
     /// Log of delivered events and query responses, if enabled.
     pub delivery_log: Option<DeliveryLog>,
+    /// Number of calls of [`World::send_user_event`] for each content.
+    pub sent_events: BTreeMap<EventContent, usize>,
     /// Facts for the law of user events, if enabled.
     pub chronicle: Option<Chronicle>,
     /// Members without a host that run another release than the current one.
@@ -155,6 +157,7 @@ impl World {
             rng: Rng::with_seed(seed),
             log: None,
             delivery_log: None,
+            sent_events: BTreeMap::new(),
             chronicle: None,
             releases: BTreeMap::new(),
             record: ClusterRecord::default(),
