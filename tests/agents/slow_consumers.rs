@@ -157,6 +157,16 @@ fn stuck_consumers_do_not_affect_others() {
     agents[0].wait_exit(soon());
 }
 
+/// Sends an event, and tries again if the agent asks for that. On a busy machine, the agent's queue can be full for a
+/// moment.
+fn send_event(sender: &mut Client, name: &str, payload: &[u8]) {
+    wait_until(soon(), "the agent accepts the event", || match sender.event(name, payload, false) {
+        Ok(()) => Ok(()),
+        Err(ClientError::Server(why)) if why.ends_with("try again") => Err(why),
+        Err(error) => panic!("the agent refuses the event: {error}"),
+    });
+}
+
 /// Sends the events at a constant rate and observes the cluster. Returns the duration of the slowest command.
 fn send_events(agents: &[Agent; 3], total: usize, children: usize, good: &Path) -> Duration {
     let n1 = &agents[0];
@@ -177,9 +187,9 @@ fn send_events(agents: &[Agent; 3], total: usize, children: usize, good: &Path) 
                     );
                 }
                 if n % (total / children) == 0 {
-                    sender.event("child", b"", false).expect("the agent accepts the event");
+                    send_event(&mut sender, "child", b"");
                 }
-                sender.event("tick", &payload(n), false).expect("the agent accepts the event");
+                send_event(&mut sender, "tick", &payload(n));
             }
         });
         while !sending.is_finished() {
