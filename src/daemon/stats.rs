@@ -163,7 +163,7 @@ impl StatsSource {
         out.add_formatted("left", members.num_left());
         out.add_formatted("health_score", members.awareness().score());
         out.add_formatted("contact", members.contact().as_str());
-        out.add_formatted("expects_members", handle.expects_members());
+        out.add_formatted("expects_peers", handle.expects_members());
         out.add_formatted("has_cluster", handle.has_cluster());
         out.add_formatted("has_joined", members.has_joined);
         out.add_formatted("has_lost_list", members.completeness(handle.now()) != Completeness::Complete);

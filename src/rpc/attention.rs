@@ -173,7 +173,7 @@ impl Concerns {
         if agent.contact == Some(Contact::Isolated) {
             let advice = "Check the network and the firewall of this host";
             self.add(ConcernKind::Isolated, "This agent reaches no other member", advice);
-        } else if agent.awaits_first_join() && agent.expects_members != Some(false) {
+        } else if agent.awaits_first_join() && agent.expects_peers != Some(false) {
             self.add(ConcernKind::Isolated, "This agent has not found its cluster", "See: serf help missing");
         }
         if agent.is_name_contested == Some(true) {

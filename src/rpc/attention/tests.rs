@@ -60,7 +60,7 @@ fn statistics_of_the_agent_add_its_own_concerns() {
         ("leader_warnings.x=wrong", "x: wrong"),
         ("serf.contact=isolated", "This agent reaches no other member"),
         ("serf.has_seeds=true serf.has_joined=false", "This agent has not found its cluster"),
-        ("serf.has_seeds=true serf.has_joined=false serf.expects_members=false", ""),
+        ("serf.has_seeds=true serf.has_joined=false serf.expects_peers=false", ""),
         ("serf.is_name_contested=true", "Another agent claims the name of this one"),
         ("unreached.m1=UDP", "This agent does not reach m1 directly over UDP"),
         ("unwritten.tags=true", "This agent cannot store the tags"),

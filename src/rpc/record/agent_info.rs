@@ -33,7 +33,7 @@ pub(crate) struct AgentInfo {
     /// Whether the agent looks for members, from its settings or its snapshot. Reported since 1.2.0.
     pub(crate) has_seeds: Option<bool>,
     /// Whether the agent uses multicast DNS, or has a seed other than itself.
-    pub(crate) expects_members: Option<bool>,
+    pub(crate) expects_peers: Option<bool>,
     /// Whether the agent's list has ever contained another member. Reported since 1.2.0.
     pub(crate) has_joined: Option<bool>,
     /// Whether the agent belongs to a cluster, which it may know only from its snapshot. Not reported up to 1.2.0.
@@ -133,7 +133,7 @@ impl From<Stats> for AgentInfo {
             last_drop: text("native", "last_drop").and_then(|age| parse_duration(&age.to_lossy()).ok()),
             has_rpc_users: flag("has_rpc_users"),
             has_seeds: flag("has_seeds"),
-            expects_members: flag("expects_members"),
+            expects_peers: flag("expects_peers"),
             has_joined: flag("has_joined"),
             has_cluster: flag("has_cluster"),
             has_lost_list: flag("has_lost_list"),
