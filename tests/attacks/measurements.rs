@@ -90,15 +90,19 @@ impl<'a> Watch<'a> {
         let Watch { attack, watched } = self;
         let stopped: Vec<_> = watched.into_iter().map(|(a, before, p)| (a, before, p.end())).collect();
         let start = Instant::now();
-        let has_shrunk = || stopped.iter().all(|(agent, before, _)| agent.rss_kib() <= before + MAX_KEPT_KIB);
-        while !has_shrunk() && start.elapsed() < timeout {
+        // Memory can grow again slightly, so the result is the measurement that has ended the wait.
+        let wait_for_release = |agent: &Agent, before_kib| loop {
+            let kib = agent.rss_kib();
+            if kib <= before_kib + MAX_KEPT_KIB || start.elapsed() >= timeout {
+                return kib;
+            }
             thread::sleep(MEASURE_INTERVAL);
-        }
+        };
         let figures = stopped.into_iter().map(|(agent, before_kib, pings)| Figures {
             agent: agent.name().to_string(),
             before_kib,
+            after_kib: wait_for_release(agent, before_kib),
             peak_kib: peak_kib(agent),
-            after_kib: agent.rss_kib(),
             releases_memory: releases_memory(agent),
             pings,
         });
