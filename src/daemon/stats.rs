@@ -332,6 +332,8 @@ mod tests {
         let mut stats: Stats = decode(&encoded).unwrap();
         // The names of counters are checked together with the metrics.
         stats.remove("counters");
+        // This group belongs to the whole process, so it depends on the tests that have run before.
+        stats.remove("unwritten");
         let keys = |(group, facts): (String, BTreeMap<_, _>)| {
             let keys = facts.into_keys().map(|key| format!("{group}.{key}")).collect::<Vec<_>>();
             if keys.is_empty() { vec![group] } else { keys }
