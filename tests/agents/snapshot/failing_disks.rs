@@ -42,6 +42,8 @@ fn full_disk_is_reported_and_agent_continues() {
         _ => Ok(()),
     });
     n2.wait_logged(1, &warning);
+    let needs_attention = || n2.ctl(&["status"]).stdout.contains("This agent cannot store the snapshot");
+    assert!(needs_attention());
     if is_long_run() {
         wait_until(within(60), "the agent repeats the warning after a while", || {
             match n2.log_count(&warning) {
@@ -58,6 +60,7 @@ fn full_disk_is_reported_and_agent_continues() {
 
     disk.free_space();
     wait_until(within(30), "the agent completes the snapshot", || n2.logged("is complete again"));
+    assert!(!needs_attention());
     let text = fs::read_to_string(&path).unwrap();
     for line in [format!("alive: n3 {}", net.gossip(3)), "event-clock: 600".to_string()] {
         assert!(text.lines().any(|l| l == line), "no '{line}' in\n{text}");
