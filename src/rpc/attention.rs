@@ -120,11 +120,11 @@ impl Concerns {
     ) {
         let members = cluster.members_with(tag, value);
         let filter = format!("{tag}={}", value.as_str());
-        let undo = format!("To end that, run there: sudo serf tags -delete={}", quote(tag));
+        let undo = format!("run there: sudo serf tags -delete={}", quote(tag));
         let advice = match members.count {
             0 => return,
-            _ if kind == ConcernKind::Drain => format!("See: serf jobs. {undo}"),
-            _ if kind == ConcernKind::Maintenance => undo,
+            _ if kind == ConcernKind::Drain => format!("If serf jobs shows no running job, {undo}"),
+            _ if kind == ConcernKind::Maintenance => format!("To end that, {undo}"),
             1 | 2 => "For the reason, run there: sudo serf info".into(),
             _ => format!("See: serf members -tag {}", quote(&filter.as_str().into())),
         };

@@ -43,6 +43,16 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
 }
 
 #[test]
+fn advice_ends_a_maintenance_at_once_and_a_drain_only_after_its_run() {
+    let advice = |values| concerns(&members(values), "").remove(0).advice;
+    assert_eq!(advice("passing maintenance"), "To end that, run there: sudo serf tags -delete=x");
+    assert_eq!(
+        advice("passing drained"),
+        "If serf jobs shows no running job, run there: sudo serf tags -delete=x"
+    );
+}
+
+#[test]
 fn ordinary_tag_of_another_member_hides_no_check_or_election_of_the_agent() {
     assert_eq!(messages("critical client", ""), "");
     assert_eq!(messages("critical client", "checks.x=critical"), "x is critical on m0");
