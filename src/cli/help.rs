@@ -73,8 +73,9 @@ pub(super) fn format_topic_list(program: &str, topics: &[Topic]) -> String {
         lines.map(|(line, _)| format!("{line}\n")).collect::<String>()
     };
     format!(
-        "Topics of the manual, for '{program} help <topic>':\n\n  Guides for a task:\n{}\n  Reference:\n{}\n\
-         To find a word in the manual: '{program} help <word>', for example '{program} help firewall'.\n",
+        "For a short answer, search the manual for one or two words of your task, as in\n\
+         '{program} help open firewall'. That prints only the matching section.\n\n\
+         Topics of the manual, for '{program} help <topic>':\n\n  Guides for a task:\n{}\n  Reference:\n{}",
         of_kind(TopicKind::Guide),
         of_kind(TopicKind::Reference)
     )
@@ -105,7 +106,8 @@ pub(super) fn print_help(
         let list = usage::format_name_table(rows.map(|row| (row.topic, row.heading.clone())).collect());
         let mut page = render_only_match(&sections).map(|section| section + "\n\n\n").unwrap_or_default();
         page += &format!(
-            "Sections of the manual that contain '{wanted}':\n\n{list}\nPrint a topic with '{program} help <topic>'."
+            "Sections of the manual that contain '{wanted}':\n\n{list}\n\
+             To print one section, give words that only its title contains."
         );
         return print_page(&page, console);
     }

@@ -151,7 +151,7 @@ fn help_on_another_word_lists_the_sections_that_contain_it() {
         assert_eq!((ran.code, ran.err.as_str()), (ExitCode::SUCCESS, ""), "{words:?}");
         let expected = format!("Sections of the manual that contain '{}':\n\n", words.join(" "));
         assert!(ran.out.contains("    troubleshooting    Agents do not find each other\n"), "{}", ran.out);
-        assert!(ran.out.ends_with("\n\nPrint a topic with 'serf help <topic>'.\n"), "{}", ran.out);
+        assert!(ran.out.ends_with("give words that only its title contains.\n"), "{}", ran.out);
         let (section, list) = ran.out.split_once(&expected).expect(&ran.out);
         assert_eq!(section.starts_with("Open the firewall\n---"), words.len() == 1, "{section}");
         assert!(list.lines().all(|line| line.chars().count() <= 80), "{list}");
