@@ -53,8 +53,8 @@ fn compression_bombs_are_rejected_before_decompression() {
     }
     let streams = counter(&n1, "refused_oversize") - datagrams;
     assert_eq!(streams, STREAMED_BOMBS as u64, "each rejected stream is counted");
-    let log_lines = n1.log_count("Ignoring a");
-    assert!((1..=20).contains(&log_lines), "the rejections are logged with a rate limit: {log_lines} lines");
+    let log_lines = n1.wait_logged_more(0, "Ignoring a");
+    assert!(log_lines <= 20, "the rejections are logged with a rate limit: {log_lines} lines");
     assert_eq!(check_exact_members(&[&n1, &n2], &both), Ok(()));
     assert_eq!(n2.failures_reported("n1"), 0);
 }

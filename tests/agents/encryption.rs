@@ -184,13 +184,7 @@ fn agents_with_another_key_or_label_are_rejected_with_a_reason() {
         let output = spec.clone().join(target.gossip()).run();
         assert!(output.expect_failure().contains(printed), "{flags:?}: {output}");
         assert!(counter_value(target, counter) > before.0, "{counter} for {flags:?}");
-        wait_until(soon(), "the rejection is logged", || {
-            if target.log_count(logged) > before.1 {
-                Ok(())
-            } else {
-                Err(format!("{flags:?}:\n{}", target.log()))
-            }
-        });
+        target.wait_logged_more(before.1, logged);
 
         // Tests datagrams as well: the rejected agent exchanges messages with another agent through a relay, and a
         // recorded datagram is then sent to the contacted agent.
@@ -207,11 +201,8 @@ fn agents_with_another_key_or_label_are_rejected_with_a_reason() {
         });
         let lines = target.log_count(logged);
         send_repeatedly(&net, &sample, target, counter);
-        let lines = target.log_count(logged) - lines;
-        assert!(
-            (1..=MAX_LOG_LINES).contains(&lines),
-            "{lines} lines about {DATAGRAM_COUNT} datagrams with {flags:?}"
-        );
+        let lines = target.wait_logged_more(lines, logged);
+        assert!(lines <= MAX_LOG_LINES, "{lines} lines about {DATAGRAM_COUNT} datagrams with {flags:?}");
         drop((rejected, peer, relay));
     }
     for (agent, name) in [(&sealed, "sealed"), (&plain, "plain")] {
@@ -250,12 +241,8 @@ fn damaged_and_repeated_packets_have_no_effect() {
         assert_eq!(agent.log_count("EventMemberFailed"), 0, "{}", agent.log());
         assert_eq!(agent.info("native", "incarnation").unwrap(), "1", "no agent had to refute a message");
     }
-    let unreadable = n2.log_count("no installed keys could decrypt the message");
-    assert!(
-        (1..=2 * MAX_LOG_LINES).contains(&unreadable),
-        "{unreadable} lines about {} datagrams",
-        2 * DATAGRAM_COUNT
-    );
+    let unreadable = n2.wait_logged_more(0, "no installed keys could decrypt the message");
+    assert!(unreadable <= 2 * MAX_LOG_LINES, "{unreadable} lines about {} datagrams", 2 * DATAGRAM_COUNT);
 }
 
 /// Runs two agents behind recording relays and returns all data that they exchange.

@@ -127,6 +127,15 @@ impl Agent {
         });
     }
 
+    /// Waits until more than `before` lines of the log contain `text`, and returns the number of the additional lines.
+    #[track_caller]
+    pub(crate) fn wait_logged_more(&self, before: usize, text: &str) -> usize {
+        wait_until(soon(), &format!("{} logs '{text}'", self.name()), || match self.log_count(text) {
+            count if count > before => Ok(count - before),
+            _ => Err(self.log()),
+        })
+    }
+
     /// Counts how often this agent has reported that `member` failed.
     pub(crate) fn failures_reported(&self, member: &str) -> usize {
         self.log_count(&format!("EventMemberFailed: {member} "))
