@@ -100,9 +100,14 @@ impl Members {
         self.name_reclaims.is_own_name_contested
     }
 
-    /// Records that a member has pinged this agent, and therefore lists this agent's name at this address.
-    pub(crate) fn record_ping(&mut self, sender: &NodeName) {
+    /// Ends the contest for this agent's name. Call this when a member has pinged this agent, and therefore lists the
+    /// name at this address.
+    pub(crate) fn settle_name(&mut self) {
         self.name_reclaims.is_own_name_contested = false;
+    }
+
+    /// Records that a member has pinged this agent from the address in its row.
+    pub(crate) fn record_ping(&mut self, sender: &NodeName) {
         self.update_probe_record(sender, |probes| probes.has_pinged = true);
     }
 

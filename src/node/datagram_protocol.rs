@@ -35,14 +35,18 @@ pub struct DatagramProtocol {
 pub struct PendingUpdates {
     messages: Vec<(SocketAddr, Message)>,
     tcp_ping_results: Vec<(u32, TcpPingResult)>,
-    /// Members that have pinged this agent for the first time, or for the first time since another process claimed this
-    /// agent's name.
+    /// Members that have pinged this agent for the first time.
     pinged_by: Vec<NodeName>,
+    /// Whether a member has pinged this agent while its name was contested.
+    settles_name: bool,
 }
 
 impl PendingUpdates {
     pub fn is_empty(&self) -> bool {
-        self.messages.is_empty() && self.tcp_ping_results.is_empty() && self.pinged_by.is_empty()
+        self.messages.is_empty()
+            && self.tcp_ping_results.is_empty()
+            && self.pinged_by.is_empty()
+            && !self.settles_name
     }
 }
 
@@ -148,9 +152,13 @@ impl DatagramProtocol {
                         let me = members.local_name();
                         self.has_been_reached |=
                             ping.node == *me && ping.source.node != *me && members.num_active() > 1;
-                        let settles_name = ping.node == *me && members.is_name_contested();
-                        let sender = members.row_at(&ping.source.node, from);
-                        let sender = sender.filter(|row| settles_name || row.has_had_no_contact());
+                        // The source of the datagram is not compared, because a member behind NAT or with several
+                        // addresses sends from another address than the one that it advertises.
+                        updates.settles_name |= ping.node == *me
+                            && members.is_name_contested()
+                            && members.row_at(&ping.source.node, ping.source.addr).is_some();
+                        let sender =
+                            members.row_at(&ping.source.node, from).filter(|row| row.has_had_no_contact());
                         updates.pinged_by.extend(sender.map(|row| row.name.clone()));
                     }
                     Message::Probe(ProbeMessage::Ack(ack)) if elections.handle_ack(&ack, from, members) => {}
@@ -252,6 +260,9 @@ impl DatagramProtocol {
         let members = &mut table.members;
         for name in updates.pinged_by {
             members.record_ping(&name);
+        }
+        if updates.settles_name {
+            members.settle_name();
         }
         for (seq_no, result) in updates.tcp_ping_results {
             self.prober.handle_tcp_ping_result(seq_no, result, members, now);

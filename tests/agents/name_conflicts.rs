@@ -1,9 +1,11 @@
 //! Two agents with the same name: which of them continues, and what both report.
 
+use crate::harness::netns::Hosts;
 use crate::harness::{
     Agent, AgentSpec, Network, Scratch, check_alive_at, check_exact_members, check_throughout, soon,
     wait_until, within,
 };
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 /// Uses the local profile, in which the vote about a name conflict starts after nine seconds.
@@ -132,5 +134,27 @@ fn restarted_member_keeps_its_name_at_a_new_address() {
     assert_eq!(new.log_count("minority"), 0);
     check_throughout(Duration::from_secs(2), "the new address remains", || {
         check_alive_at(&[&n1, &n2, &new], "phoenix", &addr)
+    });
+}
+
+/// Each host advertises its second address, but sends its datagrams from the first one, as behind a port proxy.
+#[test]
+fn leave_after_a_conflict_is_announced_although_pings_come_from_other_addresses() {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let advertised = |host: u8| Ipv4Addr::new(10, 99, 0, 10 + host);
+    let start = |name: &str, host: u8| {
+        hosts.add_address(host, advertised(host));
+        let spec = local(hosts.agent(name, host)).flag("-bind=0.0.0.0");
+        spec.flag(format!("-advertise={}", advertised(host))).flag(format!("-join={}", advertised(1))).start()
+    };
+    let n1 = start("n1", 1);
+    let original = start("twin", 2);
+    let mut copy = start("twin", 3);
+    original.wait_logged(1, "Node name conflicts");
+    copy.kill();
+    original.ctl(&["ready", "-wait=30s"]).expect_success();
+    original.ctl(&["leave"]).expect_success();
+    wait_until(soon(), "the leave is known", || {
+        check_exact_members(&[&n1], &[("n1", "alive"), ("twin", "left")])
     });
 }
