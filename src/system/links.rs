@@ -1,16 +1,17 @@
-//! Keeps root from following symbolic links that another user may have created. The agent's user owns the state folder,
-//! and can replace each file and folder in it with a named pipe or with a link to any file.
+//! Keeps root from following symbolic links that the user of the service may have created. Any member of the cluster can
+//! run handlers as that user, who can replace each file and folder in the state folder with a named pipe or with a link
+//! to any file.
 //!
-//! A path is *foreign* from the first component that root does not own. In the foreign part, root follows no link, not
-//! even a link that root owns, because the owner of a folder can rename the links in it. For other paths and other
-//! users, the functions of this module behave like those of the standard library.
+//! A path is *foreign* from the first component that the user of the service owns. In the foreign part, root follows no
+//! link, not even a link that root owns, because the owner of a folder can rename the links in it. For other paths, and
+//! if this process is not root, the functions of this module behave like those of the standard library.
 
 use super::accounts::may_be_unmapped;
 use super::privileges::is_root;
-use super::service::WORKING_FOLDER;
+use super::service::{self, WORKING_FOLDER};
 use rustix::fs::{Mode, OFlags, openat};
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -48,8 +49,21 @@ pub(crate) fn walk<E>(
     Ok(passed)
 }
 
-/// Returns the path with its links resolved, if this process is root and another user owns a component of the path.
-/// Otherwise returns `None`. Fails if that component or a later one is a symbolic link.
+/// Returns whether a file or folder makes the rest of a path foreign.
+///
+/// Two kinds of files are trusted whoever owns them: character devices, which only root can create (a terminal belongs
+/// to its user), and files with an unmapped owner, which is how the host's root appears in a user namespace.
+fn is_foreign_file(file: &Metadata) -> bool {
+    let owner = file.uid();
+    #[cfg(test)]
+    if owner == tests::SERVICE_UID {
+        return true;
+    }
+    owner != 0 && !file.file_type().is_char_device() && service::may_run_as(owner) && !may_be_unmapped(owner)
+}
+
+/// Returns the path with its links resolved, if this process is root and the path has a foreign part. Otherwise returns
+/// `None`. Fails if the foreign part contains a symbolic link.
 fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
     if !is_root() {
         return Ok(None);
@@ -58,15 +72,11 @@ fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut links = 0;
     let resolved = walk(&std::path::absolute(Path::new(".").join(path))?, |part| {
         let Ok(found) = fs::symlink_metadata(part) else { return Ok(None) };
-        // Two kinds of files are trusted although root does not own them: character devices, which only root can create
-        // (a terminal belongs to its user), and files with an unmapped owner, which is how the host's root appears in a
-        // user namespace.
-        is_foreign |=
-            found.uid() != 0 && !found.file_type().is_char_device() && !may_be_unmapped(found.uid());
+        is_foreign = is_foreign || is_foreign_file(&found);
         if is_foreign && found.is_symlink() {
             return Err(io::Error::other(format!(
-                "{} is a link that another user may have made, so root does not follow it. Delete the link. If you \
-                 have made it, use the path of its target instead.",
+                "{} is a link that the user of the service may have made, so root does not follow it. Delete the \
+                 link. If you have made it, use the path of its target instead.",
                 part.display()
             )));
         }
@@ -77,14 +87,15 @@ fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// Follows symbolic links and returns the path of the target, which need not exist. If the links form a loop, the
-/// returned path is still a link. Another user can change a foreign path afterwards, so pass the result only to the
+/// returned path is still a link. A foreign path can change afterwards, so pass the result only to the
 /// functions of this module if it is opened or changed.
 pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolve_foreign(path)?.unwrap_or_else(|| follow(path)))
 }
 
-/// Follows all links in a path that the user has passed to a command. Such paths often contain legitimate links, such
-/// as `current` for the latest deployment. Paths in the state folder of the service get the stricter [`resolve`].
+/// Follows all links in a path that the user has passed to a command. Such a path can contain a link that a handler
+/// has made on purpose, such as `current` for the latest deployment. Paths in the state folder of the service get the
+/// stricter [`resolve`].
 pub(crate) fn resolve_named(path: &Path) -> io::Result<PathBuf> {
     if std::path::absolute(path)?.starts_with(WORKING_FOLDER) {
         return resolve(path);
@@ -104,8 +115,8 @@ fn follow(path: &Path) -> PathBuf {
     path
 }
 
-/// Calls `action` with an equivalent path in which no other user can replace a folder with a symbolic link. `action`
-/// itself must not follow a link in the last component.
+/// Calls `action` with an equivalent path in which the user of the service cannot replace a folder with a symbolic
+/// link. `action` itself must not follow a link in the last component.
 pub(crate) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let Some(parent) = resolve_foreign(path.parent().unwrap_or(path))? else { return action(path) };
     let flags = FOLDER_ACCESS | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -117,8 +128,8 @@ pub(crate) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result
     action(&if pinned.exists() { pinned } else { parent }.join(path.iter().next_back().unwrap_or_default()))
 }
 
-/// Opens a file. A new file is readable only by its owner. If this process is root and another user owns a component of
-/// the path, the file has to be a regular file.
+/// Opens a file. A new file is readable only by its owner. If this process is root and the path has a foreign part, the
+/// file has to be a regular file.
 pub(crate) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let open = |path: &Path, more| {
         Ok(File::from(rustix::fs::open(path, flags | more | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?))
@@ -149,8 +160,11 @@ mod tests {
     use crate::system::atomic_file;
     use std::os::unix::fs::{chown, lchown, symlink};
 
+    /// User that counts as the user of the service in these tests, which cannot change the accounts of the machine.
+    pub(super) const SERVICE_UID: u32 = 64_007;
+
     /// Runs a test in a folder with `root/file`, which belongs to root, and `state/sub/file`, whose folders belong to
-    /// another user. Only root can prepare that.
+    /// the user of the service. Only root can prepare that.
     fn with_folders(name: &str, test: impl FnOnce(&dyn Fn(&str) -> PathBuf)) {
         let top = std::env::temp_dir().join(format!("serf-links-{name}-{}", std::process::id()));
         let at = |name: &str| top.join(name);
@@ -158,7 +172,9 @@ mod tests {
             fs::create_dir_all(at(folder)).unwrap();
             fs::write(at(folder).join("file"), folder).unwrap();
         }
-        if is_root() && ["state", "state/sub"].iter().all(|name| chown(at(name), Some(7), None).is_ok()) {
+        if is_root()
+            && ["state", "state/sub"].iter().all(|name| chown(at(name), Some(SERVICE_UID), None).is_ok())
+        {
             test(&at);
             assert_eq!(fs::read(at("root/file")).unwrap(), b"root");
             assert_eq!(fs::read_dir(at("root")).unwrap().count(), 1);
@@ -167,13 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn root_uses_no_link_and_no_pipe_of_another_user() {
+    fn root_uses_no_link_and_no_pipe_of_the_service() {
         with_folders("planted", |at| {
             symlink(at("root/file"), at("state/link")).unwrap();
             symlink(at("root"), at("state/folder")).unwrap();
             symlink("state/link", at("chain")).unwrap();
             symlink("root/file", at("given")).unwrap();
-            lchown(at("given"), Some(7), None).unwrap();
+            lchown(at("given"), Some(SERVICE_UID), None).unwrap();
             for name in ["state/link", "state/folder/file", "state/folder/new", "chain", "given"] {
                 for result in [read(&at(name)).map(drop), atomic_file::replace(&at(name), b"new")] {
                     assert!(result.unwrap_err().to_string().contains("is a link that"), "{name}");
@@ -189,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn links_of_root_may_lead_into_the_folder_of_another_user() {
+    fn links_of_root_may_lead_into_the_folder_of_the_service() {
         with_folders("own", |at| {
             symlink("./root/../state", at("folder")).unwrap();
             symlink(at("folder/sub/file"), at("link")).unwrap();
@@ -202,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn output_file_may_be_behind_the_links_of_another_user() {
+    fn output_file_may_be_behind_the_links_of_the_service() {
         with_folders("named", |at| {
             symlink("sub", at("state/current")).unwrap();
             symlink("current/file", at("state/link")).unwrap();

@@ -1,12 +1,16 @@
 //! The agent's service, for the commands that set it up.
 
+use super::accounts::Accounts;
 use super::shell::SHELL;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// User that the packages create for the service.
 pub(crate) const USER: &str = "serf";
+/// User of Debian's own package, whom the init script prefers.
+const DEBIAN_USER: &str = "_serf";
 pub(crate) const CONFIG_FOLDER: &str = "/etc/serf";
 /// Folder in which the service runs, except on OpenWrt.
 pub(crate) const WORKING_FOLDER: &str = "/var/lib/serf";
@@ -95,6 +99,16 @@ pub(crate) fn is_installed() -> bool {
 pub(crate) fn state_folder() -> &'static Path {
     // OpenWrt keeps `/var` in memory.
     Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { WORKING_FOLDER })
+}
+
+/// Returns whether the service may run as this user: a user of the packages, or the owner of [`WORKING_FOLDER`]. Each
+/// service manager gives that folder to the configured user when it starts the agent.
+pub(super) fn may_run_as(uid: u32) -> bool {
+    if Path::new(WORKING_FOLDER).metadata().is_ok_and(|folder| folder.uid() == uid) {
+        return true;
+    }
+    let accounts = Accounts::read();
+    [USER, DEBIAN_USER].iter().any(|name| accounts.includes(name, uid) == Some(true))
 }
 
 /// Restarts the service, or starts it if it is stopped. Returns `None` if no service is installed.

@@ -1,4 +1,5 @@
-//! Links and named pipes in the state folder, which belongs to the agent's user. Root must not use them.
+//! Links and named pipes in the state folder, which belongs to the agent's user. Root must not use them, but follows the
+//! links of all other users.
 
 use super::reset::{RESET, record_disabling};
 use super::{install, join, wait_for_members};
@@ -136,4 +137,32 @@ fn links_of_root_in_its_own_folders_are_followed() {
     ));
     machine.run("cat /etc/state/keyring | serf agent -check-config -keyring-file=/dev/stdin");
     machine.run(&format!("{RESET}; test ! -e /etc/state/keyring"));
+}
+
+#[test]
+fn only_the_users_of_the_service_are_distrusted_outside_the_state_folder() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let machine = prepare(&hosts);
+    machine.run(
+        "sed -i '/^_\\?serf:/d' /etc/passwd; printf 'serf:x:64990:64990::/:\\n_serf:x:64991:64991::/:\\n' >> /etc/passwd
+        mkdir -p /run/app/releases/1; cd /run/app; ln -s releases/1 current
+        (umask 077; serf keygen > current/key)",
+    );
+    machine.write(
+        "etc/app.json",
+        r#"{"encrypt_key_file": "/run/app/current/key", "snapshot_path": "/run/app/current/snapshot",
+            "tags_file": "/run/app/current/tags", "rpc_addr": "unix:/run/app/current/rpc.sock"}"#,
+    );
+    // The user 1 owns the state folder.
+    for user in ["1", "serf", "_serf"] {
+        let check = format!("chown -hR {user} /run/app; serf agent -check-config -config-file=/etc/app.json");
+        let why = machine.try_run(&check).unwrap_err();
+        assert!(why.contains("/run/app/current is a link"), "{user}: {why}");
+    }
+    machine.run(
+        "chown -hR 1000 /run/app; setsid -f serf agent -config-file=/etc/app.json > /var/log/serf 2>&1
+        export SERF_RPC_ADDR=unix:/run/app/current/rpc.sock
+        serf ready -wait=30s || cat /var/log/serf >&2
+        serf info | grep 'encrypted = true'; serf tags -set rack=7; grep rack /run/app/releases/1/tags",
+    );
 }
