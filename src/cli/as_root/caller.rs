@@ -3,11 +3,12 @@
 
 use super::input::{CHUNK_BYTES, check_input, start_input_copy};
 use super::listener::MAX_PARALLEL_CALLS;
+use super::processes::read_ancestor_environments;
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
 use super::runner::{other_user_error, spawn_runner};
 use super::signals::{StopSignals, leave_signals};
 use crate::cli::console::Failure;
-use crate::daemon::is_script_variable;
+use crate::daemon::{EVENT_VARIABLE, is_script_variable, is_unprotected_handler};
 use crate::model::{Context, Problem, Text, problem};
 use crate::system::accounts::Accounts;
 use crate::system::thread::spawn_named;
@@ -132,13 +133,7 @@ fn explain_missing_listener() -> Problem {
 /// Sends the request, and waits for the start of the program.
 fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Result<StartedCall, StartError> {
     signals.forward_to(&socket).map_err(|why| StartError::Final(problem!("'{name}' has not run: {why}")))?;
-    let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
-    let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));
-    let request = Request {
-        name: name.clone(),
-        outputs: compare_outputs(),
-        variables: variables.map(|(name, value)| (to_text(name), to_text(value))).collect(),
-    };
+    let request = Request { name: name.clone(), outputs: compare_outputs(), variables: collect_variables() };
     let mut pipes = Vec::new();
     let reply = match request.send(&socket) {
         Err(why) if !is_closed_unread(&why) => {
@@ -157,6 +152,25 @@ fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Resu
             "The call of '{name}' was closed without a reply. The system log shows whether it has started."
         ))),
     }
+}
+
+/// Returns the variables of the event for the request.
+///
+/// A wrapper such as `env -i` removes them, so the runner would take a handler of an unprotected agent for a call by
+/// hand. In that case, this function adds `SERF_EVENT` from the nearest ancestor that has it, and the runner refuses.
+fn collect_variables() -> Vec<(Text, Text)> {
+    let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
+    let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));
+    let mut variables: Vec<_> = variables.map(|(name, value)| (to_text(name), to_text(value))).collect();
+    let is_event = |(name, _): &(Text, Text)| *name == EVENT_VARIABLE;
+    if !geteuid().is_root()
+        && !variables.iter().any(is_event)
+        && let Some(script) = read_ancestor_environments().find(|found| found.iter().any(is_event))
+        && is_unprotected_handler(&script)
+    {
+        variables.extend(script.into_iter().find(is_event));
+    }
+    variables
 }
 
 /// Returns whether the peer has closed the connection without reading all data. A peer that has read everything causes

@@ -1,6 +1,10 @@
 //! Reads the processes of this host from `/proc`.
 
-use std::{fs, io};
+use crate::model::{Text, split_pair};
+use std::{fs, io, iter};
+
+/// Maximum number of ancestors that are read. Reused process ids could otherwise form a loop.
+const MAX_ANCESTORS: usize = 256;
 
 /// Returns the numbers in a folder of `/proc`: the ids of processes, threads or open files.
 pub(super) fn list_ids(folder: &str) -> io::Result<Vec<u32>> {
@@ -21,4 +25,21 @@ pub(super) fn has_writer(pipes: &[u64]) -> bool {
         let target = fs::read_link(stream).unwrap_or_default();
         pipes.iter().any(|inode| target.as_os_str() == format!("pipe:[{inode}]").as_str())
     })
+}
+
+/// Returns the environment variables with which the ancestors of this process have started, beginning with its parent.
+/// The environment of another user's process cannot be read, and is returned as empty.
+pub(super) fn read_ancestor_environments() -> impl Iterator<Item = Vec<(Text, Text)>> {
+    let ancestors = iter::successors(Some(std::os::unix::process::parent_id()), |pid| read_parent(*pid));
+    ancestors.take(MAX_ANCESTORS).map(|pid| {
+        let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        let variables = environment.split(|byte| *byte == 0).filter_map(split_pair);
+        variables.map(|(name, value)| (name.into(), value.into())).collect()
+    })
+}
+
+fn read_parent(pid: u32) -> Option<u32> {
+    // The file contains the name of the program, which need not be UTF-8.
+    let status = fs::read(format!("/proc/{pid}/status")).ok()?;
+    String::from_utf8_lossy(&status).lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
 }

@@ -35,6 +35,27 @@ fn handlers_need_a_key_even_on_the_loopback_address() {
 }
 
 #[test]
+fn call_with_a_clean_environment_is_judged_by_the_script_that_has_begun_it() {
+    let Some(host) = Host::listening() else { return };
+    host.install("id", "echo user $(id -u), event ${SERF_EVENT-none}");
+    // A shell may replace itself by its last command, so each call is followed by `exit`.
+    let wrapper = "env -i /bin/sh -c '/usr/local/bin/serf as-root id; exit'; exit";
+    host.configure(
+        "handler",
+        &format!(
+            r#"{{"event_handlers": ["query:id={wrapper}"], "checks": {{"id": {{"script": "{wrapper}"}}}}}}"#
+        ),
+    );
+    for (settings, expected) in [("{}", REFUSAL), (KEY, "user 0, event none")] {
+        host.configure("key", settings);
+        host.start_agent("");
+        expect_job(&host, expected);
+        host.wait_for("serf members | grep id=passing");
+        host.stop_agent();
+    }
+}
+
+#[test]
 fn reload_can_end_the_protection_but_not_begin_it() {
     let Some(host) = boot_with_handler() else { return };
     let reload = |settings: &str, tag: &str| {
