@@ -1,4 +1,5 @@
 //! Parses the addresses in settings, and resolves host names that are needed when the agent starts.
+#![allow(clippy::disallowed_methods)] // Reads the host name.
 
 use super::options::SettingKind;
 use crate::model::{HostPort, Problem, canonical_addr, invalid_host_error, is_valid_host, problem};
@@ -67,19 +68,42 @@ fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<Socket
     let invalid = |why: Problem| problem!("Invalid {option} address: {why}");
     let HostPort { host, port } = HostPort::parse(text, default_port).map_err(invalid)?;
     let unresolved = |reason: String| invalid(problem!("cannot resolve '{host}': {reason}"));
-    let found = resolve_host(&host, port).map_err(|e| unresolved(e.to_string()))?;
+    // While the name server is down, `getent` gets the host's own name from the module `myhostname`, which returns any
+    // local address. The agent would stay at that address, although it may be a public one.
+    let found = if is_own_host_name(&host) {
+        let advice = "If no name server has this name, add it to /etc/hosts, or use an IP address";
+        ask_c_library(&host, port).map_err(|e| unresolved(format!("{e}. {advice}")))?
+    } else {
+        resolve_host(&host, port).map_err(|e| unresolved(e.to_string()))?
+    };
     let first = found.iter().find(|a| a.is_ipv4()).or(found.first());
     first.copied().ok_or_else(|| unresolved("it has no address".to_string()))
 }
 
-/// Returns all addresses of a host. Blocks until the system's resolver has replied. A numeric host that is not a valid
-/// IP address is rejected, because the resolver would interpret it in unexpected ways.
+/// Returns the host name from `uname`, which needs neither /proc nor other files. Returns `None` if no host name is
+/// set, which Linux reports as `(none)`.
+pub(super) fn host_name() -> Option<String> {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    Some(name).filter(|name| !name.is_empty() && name != "(none)")
+}
+
+fn is_own_host_name(host: &str) -> bool {
+    host_name().is_some_and(|own| own.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.')))
+}
+
+/// Returns all addresses of a host. Blocks until the system's resolver has replied.
 pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    match ask_c_library(host, port) {
+        Err(why) if is_valid_host(host) => getent::look_up_host(host, port).ok_or(why),
+        found => found,
+    }
+}
+
+/// Resolves a host with the C library of this program. A numeric host that is not a valid IP address is rejected,
+/// because the resolver would interpret it in unexpected ways.
+fn ask_c_library(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if !is_valid_host(host) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, invalid_host_error(host)));
     }
-    match (host, port).to_socket_addrs() {
-        Ok(addrs) => Ok(addrs.map(canonical_addr).collect()),
-        Err(why) => getent::look_up_host(host, port).ok_or(why),
-    }
+    Ok((host, port).to_socket_addrs()?.map(canonical_addr).collect())
 }

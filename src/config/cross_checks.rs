@@ -1,7 +1,6 @@
 //! Validates settings that depend on each other, or that need checks beyond the limits in their `OptionSpec`.
-#![allow(clippy::disallowed_methods)] // Reads the host name.
 
-use super::addresses::{RpcAddress, parse_advertise_address, parse_listen_address};
+use super::addresses::{RpcAddress, host_name, parse_advertise_address, parse_listen_address};
 use super::options::{OptionSpec, setting_spec};
 use super::raw::{ConfigWarning, RawConfig, Value, ValueSource, invalid_value_message};
 use super::reading::Setting;
@@ -39,13 +38,6 @@ pub(super) fn read_node_name(raw: &mut RawConfig) -> Result<NodeName, Problem> {
         return Err(invalid_name(problem!("'{name}' (validate_node_names allows {allowed})")));
     }
     Ok(node)
-}
-
-/// Returns the host name from `uname`, which needs neither /proc nor other files. Returns `None` if no host name is
-/// set, which Linux reports as `(none)`.
-pub(super) fn host_name() -> Option<String> {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    Some(name).filter(|name| !name.is_empty() && name != "(none)")
 }
 
 /// Returns the address that other members use instead of `bind`. If the address has no port, the port of `bind` is

@@ -1,6 +1,6 @@
 //! The files from which a configuration was read: their paths, the line of each value, and a checksum of the values.
 
-use super::cross_checks::host_name;
+use super::addresses::host_name;
 use super::raw::{RawConfig, ValueSource};
 use crate::model::{FNV_START, fnv1a};
 use std::path::PathBuf;

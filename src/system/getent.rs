@@ -4,31 +4,51 @@
 //! On a host with glibc, `getent` also finds the names that only such a module knows, for example `pi.local`.
 
 use crate::model::canonical_addr;
-use std::io::Read;
+use std::io::{self, Read};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// Whether `getent` can resolve more names than this program. With glibc, it would only repeat the lookup that has just
 /// failed.
 const IS_USEFUL: bool = cfg!(all(target_env = "musl", feature = "programs"));
 /// Maximum size of the output that is read, in bytes. This is enough for about 40 IPv4 addresses.
 const MAX_OUTPUT_BYTES: u64 = 4096;
+/// Maximum time to wait for `getent`. A join resolves all of its seeds before it contacts one of them, so a module that
+/// hangs would otherwise prevent the join.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the addresses of a host that this program could not resolve itself. Returns `None` if there is no `getent`,
-/// or if it finds no address either. Blocks until the system's resolver has replied.
+/// or if it finds no address within [`TIMEOUT`].
 pub(crate) fn look_up_host(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
     if !IS_USEFUL {
         return None;
     }
-    let mut command = Command::new("getent");
-    command.args(["ahosts", "--", host]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.spawn().ok()?;
+    let output = read_output("getent", &["ahosts", "--", host], TIMEOUT).ok()?;
+    Some(parse_addresses(&String::from_utf8_lossy(&output), port)).filter(|addrs| !addrs.is_empty())
+}
+
+/// Runs a program, and returns the beginning of its output. Kills the program if it is silent for `timeout`.
+fn read_output(program: &str, arguments: &[&str], timeout: Duration) -> io::Result<Vec<u8>> {
+    // Unlike a pipe, a socket has a timeout for reads.
+    let (reader, writer) = UnixStream::pair()?;
+    reader.set_read_timeout(Some(timeout))?;
+    let mut child = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::null())
+        .stdout(OwnedFd::from(writer))
+        .stderr(Stdio::null())
+        .spawn()?;
     let mut output = Vec::new();
-    let read = child.stdout.take().map(|pipe| pipe.take(MAX_OUTPUT_BYTES).read_to_end(&mut output));
+    let read = reader.take(MAX_OUTPUT_BYTES).read_to_end(&mut output);
+    if read.is_err() {
+        let _ = child.kill();
+    }
     // The exit status is not needed. As process 1, the agent reaps all children, so another thread may get it first.
     let _ = child.wait();
-    read?.ok()?;
-    Some(parse_addresses(&String::from_utf8_lossy(&output), port)).filter(|addrs| !addrs.is_empty())
+    read.map(|_| output)
 }
 
 /// Parses lines such as `10.0.0.5 STREAM pi.local`. `getent` prints each address once for each type of socket.
@@ -40,6 +60,13 @@ fn parse_addresses(output: &str, port: u16) -> Vec<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn program_that_hangs_is_killed() {
+        assert_eq!(read_output("echo", &["a"], Duration::from_secs(600)).unwrap(), b"a\n");
+        let error = read_output("sleep", &["600"], Duration::from_millis(10)).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+    }
 
     #[test]
     fn each_complete_address_is_returned_once() {

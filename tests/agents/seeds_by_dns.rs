@@ -1,6 +1,8 @@
 //! Seeds from a name server: `srv:NAME`, and names with several addresses. Each virtual host has its own network and
 //! `/etc/resolv.conf`, and dnsmasq is the server. Other seeds come from a module of the Name Service Switch.
 
+mod release;
+
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
 use crate::harness::{Scratch, check_exact_members, run, soon, wait_until};
@@ -110,21 +112,25 @@ const NSS_MODULE: &str = r#"
         return NSS_STATUS_SUCCESS;
     }"#;
 
-/// The programs from the packages, which `scripts/test release agents` runs, cannot load the module themselves.
-#[test]
-fn names_that_only_an_nss_module_knows_are_resolved() {
-    let Some(lan) = Hosts::claim(2) else { return };
-    let scratch = Scratch::new("nss");
+/// Returns the command prefix that runs a program on a host whose name server is down, and that asks this module next.
+fn install_nss_module<'a>(scratch: &'a Scratch, code: &str) -> [&'a str; 4] {
     let folder = scratch.path().to_str().unwrap();
-    let source = scratch.file("pi.c", NSS_MODULE);
+    let source = scratch.file("pi.c", code);
     run(Path::new("cc"), ["-shared", "-fPIC", "-o", &format!("{folder}/libnss_pi.so.2"), &source])
         .expect_success();
     scratch.file("nsswitch.conf", "hosts: files pi\n");
     scratch.file("resolv.conf", "nameserver 127.0.0.1\n");
     let script = "for file in nsswitch.conf resolv.conf; do mount --bind $0/$file /etc/$file || exit; done
         LD_LIBRARY_PATH=$0 exec \"$@\"";
-    let with_module = ["sh", "-c", script, folder];
+    ["sh", "-c", script, folder]
+}
 
+/// The programs from the packages, which `scripts/test release agents` runs, cannot load the module themselves.
+#[test]
+fn names_that_only_an_nss_module_knows_are_resolved() {
+    let Some(lan) = Hosts::claim(2) else { return };
+    let scratch = Scratch::new("nss");
+    let with_module = install_nss_module(&scratch, NSS_MODULE);
     let first = lan.agent("n1", 1).also_run_through(&with_module).flag("-advertise=pi.local").start();
     let second = lan.agent("n2", 2).also_run_through(&with_module).flag("-join=pi.local").start();
     wait_until(soon(), "the seed has been joined", || {

@@ -2,7 +2,7 @@
 #![allow(clippy::disallowed_methods)] // The tests write configuration files.
 
 use super::*;
-use crate::config::cross_checks::host_name;
+use crate::config::addresses::host_name;
 use crate::config::flags::{Parsed, parse_arguments};
 use crate::config::options::AGENT;
 use proptest::prelude::*;
