@@ -248,6 +248,11 @@ impl Config {
         self.reconnect_timeout.max(self.tombstone_timeout)
     }
 
+    /// Returns whether a member can stop and be reaped within this time.
+    pub(crate) fn may_reap_within(&self, time: Duration) -> bool {
+        time >= self.reconnect_timeout.min(self.tombstone_timeout)
+    }
+
     /// Returns how long the tombstone of a reaped member is kept in a cluster of the given size.
     ///
     /// Another member that has missed the broadcast may still list the reaped member as alive. The time allows that

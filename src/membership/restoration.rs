@@ -69,45 +69,50 @@ impl Members {
     /// Adds `absence`, the time for which the cluster has run without this agent, to the ages of the restored members.
     /// Members that expire as a result are dropped without announcing a removal, because they may have returned and
     /// failed again in the meantime.
+    ///
+    /// A member that was active may have failed or left at any time of the absence. If the cluster could have reaped
+    /// such a member by now, this agent drops it too, and relies on the lists of the other members.
     pub(crate) fn catch_up(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
         self.restoration.start_date = self.restoration.start_date.saturating_add(absence);
-        if absence >= self.config.listing_time() {
-            return self.give_up_restored_members(now, effects);
+        let may_have_missed_reaps = self.config.may_reap_within(absence);
+        if may_have_missed_reaps {
+            self.give_up_awaited_members(now, effects);
         }
         for name in self.secondhand_names() {
-            let timeout = |row: &Row| match row.state {
+            let Some(row) = self.row(&name) else { continue };
+            // If the departure was only assumed, it may have happened just before this agent restarted, so its age does
+            // not increase.
+            let is_assumed = row.incarnation == Incarnation::default();
+            let since = if is_assumed { row.state_since } else { row.state_since.minus(absence) };
+            let timeout = match row.state {
                 State::Left => self.config.tombstone_timeout,
                 _ => self.config.reconnect_timeout,
             };
-            // If this agent has only assumed the failure, the member may have failed just before this agent restarted,
-            // so its age does not increase.
-            let is_assumed = self.row(&name).is_some_and(|row| row.incarnation == Incarnation::default());
-            let absence = if is_assumed { Duration::ZERO } else { absence };
-            if self.row(&name).is_some_and(|row| now.since(row.state_since) + absence >= timeout(row)) {
+            if now.since(since) >= timeout || is_assumed && may_have_missed_reaps {
                 self.remove_silently(&name);
                 effects.relisted.push(name);
             } else {
-                self.change_row(&name, |row| row.state_since = row.state_since.minus(absence));
+                self.change_row(&name, |row| row.state_since = since);
             }
         }
     }
 
     /// Drops the restored members and the removals, because the host has entered another cluster.
     pub(crate) fn forget_previous_cluster(&mut self, now: Moment, effects: &mut Effects) {
-        self.give_up_restored_members(now, effects);
+        self.give_up_awaited_members(now, effects);
+        for name in self.secondhand_names() {
+            self.remove_silently(&name);
+            effects.relisted.push(name);
+        }
         while let Some((name, _)) = self.removed.removals.pop_earliest() {
             self.removed.forget(&name);
             effects.relisted.push(name);
         }
     }
 
-    fn give_up_restored_members(&mut self, now: Moment, effects: &mut Effects) {
+    fn give_up_awaited_members(&mut self, now: Moment, effects: &mut Effects) {
         self.mark_incomplete(now, effects);
         effects.relisted.extend(std::mem::take(&mut self.restoration.awaited).into_keys());
-        for name in self.secondhand_names() {
-            self.remove_silently(&name);
-            effects.relisted.push(name);
-        }
     }
 
     fn secondhand_names(&self) -> Vec<NodeName> {

@@ -15,6 +15,7 @@ mod join_target;
 mod joining;
 mod large_responses;
 mod merge;
+mod sole_source;
 mod table_changes;
 #[cfg(test)]
 mod tests;
@@ -77,6 +78,8 @@ pub struct StreamProtocol {
     /// Whether this process has synced with another member. Until then, it cannot tell whether the members of its
     /// snapshot belong to the cluster that it joins.
     has_synced: bool,
+    /// Set when a sync has revealed a long absence of this agent.
+    sole_source: Option<sole_source::SoleSource>,
     pub seeds: Seeds,
     /// Keys of this member, which `serf init` compares with its own.
     pub keyring: Option<SharedKeyring>,
@@ -99,6 +102,7 @@ impl StreamProtocol {
             is_departure_request_due: true,
             next_invitation: Moment::ZERO,
             has_synced: false,
+            sole_source: None,
             seeds: Seeds::new(members, now, rng),
             keyring: None,
             joins: BTreeMap::new(),

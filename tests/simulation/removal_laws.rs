@@ -113,6 +113,56 @@ fn returning_host_drops_an_expired_member_although_all_have_restarted() {
     assert_eq!(fleet.statuses_of(5), [None; 5]);
 }
 
+/// Takes hosts away while host 5 stops, if it still runs, and is reaped. Host 0 is then installed anew, so that it has
+/// no record of the removal. The hosts return, and reach the others after `delay`. Returns the statuses of host 5 a
+/// minute later.
+fn return_after_a_reap(
+    fleet: &mut Fleet,
+    hosts: &[usize],
+    stop: Stop,
+    delay: Duration,
+) -> Vec<Option<Status>> {
+    let absence = 2 * TIMEOUT;
+    hosts.iter().for_each(|host| fleet.take_away(*host, Absence::Off(Stop::Terminate), absence));
+    fleet.cut_off(hosts, absence + delay);
+    if fleet.num_retired() == 0 {
+        fleet.retire(5, stop);
+    }
+    fleet.run_for(TIMEOUT + 2 * DETECTION_TIME);
+    fleet.next_files[0] = Files::New;
+    fleet.take_away(0, Absence::Off(Stop::Terminate), S(1));
+    fleet.settle_and_judge();
+    fleet.statuses_of(5)
+}
+
+#[test]
+fn returning_host_revives_no_member_if_only_one_timeout_is_short() {
+    let configs = [
+        (Stop::Crash, Config { reconnect_timeout: TIMEOUT, ..lan() }),
+        (Stop::Leave, Config { tombstone_timeout: TIMEOUT, ..lan() }),
+    ];
+    for (stop, config) in configs {
+        for (seed, delay) in (0..).zip([S(0), S(10)]) {
+            let mut fleet = Fleet::with_config(seed, Files::New, config.clone());
+            assert_eq!(return_after_a_reap(&mut fleet, &[4], stop, delay), [None; 5], "{stop:?}, {delay:?}");
+        }
+    }
+}
+
+#[test]
+fn returning_hosts_that_meet_each_other_first_revive_no_member() {
+    for seed in 0..by_effort(10, 300) {
+        let mut fleet = Fleet::new(seed, Files::New);
+        if seed % 3 == 0 {
+            // The snapshots of the absent hosts then list the member as failed instead of alive.
+            fleet.retire(5, Stop::Crash);
+            fleet.run_for(DETECTION_TIME);
+        }
+        let hosts = &[4, 3, 2][..2 + seed as usize % 2];
+        assert_eq!(return_after_a_reap(&mut fleet, hosts, Stop::Crash, S(20)), [None; 5], "seed {seed}");
+    }
+}
+
 /// During its absence, host 4 lists all members as failed. It must not use that early date for the later crash of host 5.
 #[test]
 fn long_absence_of_one_host_hides_no_recent_failure() {

@@ -66,8 +66,8 @@ pub struct Meeting {
     pub has_new_clock: bool,
     /// Whether this member has received a clock that is older than all of its own.
     pub has_changed_cluster: bool,
-    /// Largest time by which this member's copy of a shared clock was behind. After a restart, this is how long the
-    /// cluster has run without this member.
+    /// Time for which the cluster has run while this member was stopped, if that has become known since the last
+    /// meeting. Otherwise zero.
     pub lag: Duration,
 }
 
@@ -84,6 +84,8 @@ pub struct ClusterClocks {
     standing: Standing,
     /// Whether the clocks have changed since they were last passed to the snapshot.
     has_changed: bool,
+    /// Value of [`Meeting::lag`] for the next meeting. A datagram can correct a clock before the next sync does.
+    lag: Duration,
     started_at: Moment,
     rng: Rng,
 }
@@ -106,6 +108,7 @@ impl ClusterClocks {
             given_up: Vec::new(),
             standing,
             has_changed: false,
+            lag: Duration::ZERO,
             started_at: now,
             rng,
         };
@@ -225,9 +228,16 @@ impl ClusterClocks {
 
     /// Advances a clock to a time that another member has read from it.
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
-        if let Some(clock) = self.find_mut(stamp.cluster).filter(|_| stamp.time <= MAX_AGE) {
-            let jump = clock.advance_to(stamp.time, now);
-            self.has_changed |= jump >= MIN_RECORDED_JUMP;
+        let Some(clock) = self.find_mut(stamp.cluster).filter(|_| stamp.time <= MAX_AGE) else { return };
+        let jump = clock.advance_to(stamp.time, now);
+        if jump < MIN_RECORDED_JUMP {
+            return;
+        }
+        self.has_changed = true;
+        // If the oldest clock is running, this member has the true time of its cluster, and the jump says nothing about
+        // its own absence.
+        if self.oldest(now).is_some_and(|oldest| oldest.accuracy() != Accuracy::Running) {
+            self.lag = self.lag.max(jump);
         }
     }
 
@@ -252,9 +262,7 @@ impl ClusterClocks {
         // a false time. Forget that copy.
         let is_in_use = |clock: &Clock| readings.iter().any(|reading| reading.cluster == clock.id());
         self.given_up.retain(|clock| clock.time(now) <= MAX_AGE || !is_in_use(clock));
-        let mut lag = Duration::ZERO;
         for reading in &readings {
-            lag = lag.max(self.find(reading.cluster).map_or(lag, |own| reading.time.since(own.time(now))));
             self.witness(Stamp { cluster: reading.cluster, time: reading.time }, now);
         }
         let before = self.current.clone();
@@ -290,6 +298,7 @@ impl ClusterClocks {
         let has_new_clock = self.current.iter().any(is_new);
         self.has_changed |= has_new_clock || self.standing < Standing::Resumed;
         self.standing = Standing::Connected;
+        let lag = std::mem::take(&mut self.lag);
         Meeting { had_common_clock: fellowship.is_some(), has_new_clock, has_changed_cluster, lag }
     }
 

@@ -92,6 +92,9 @@ impl StreamProtocol {
         page: DeparturePage,
         ctx: &mut StreamContext,
     ) {
+        if self.sole_source.as_ref().is_some_and(|source| source.excludes(&peer, ctx.now)) {
+            return self.schedule_departure_request(ctx);
+        }
         let mut has_learned = false;
         merge_in_chunks(&page.departures, ctx, |departures, ctx| {
             change_table(ctx, |members, now, effects| {
@@ -104,8 +107,7 @@ impl StreamProtocol {
         if has_learned {
             // Other members may lack the same departures. Schedule another request, whose receiver can then fetch them
             // from this agent.
-            self.is_departure_request_due = true;
-            self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
+            self.schedule_departure_request(ctx);
         }
         let pages = earlier_pages + 1;
         if let Some(last) = page.departures.last().filter(|_| page.has_more && pages < MAX_PAGES) {
@@ -117,6 +119,11 @@ impl StreamProtocol {
                 members.set_completeness(Completeness::Complete, effects)
             });
         }
+    }
+
+    fn schedule_departure_request(&mut self, ctx: &mut StreamContext) {
+        self.is_departure_request_due = true;
+        self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
     }
 }
 

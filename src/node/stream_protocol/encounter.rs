@@ -2,6 +2,7 @@
 
 use super::StreamProtocol;
 use super::effects::StreamContext;
+use super::sole_source::SoleSource;
 use super::table_changes::change_table;
 use crate::membership::Row;
 use crate::messaging::events::cluster_clocks::Meeting;
@@ -12,7 +13,8 @@ use std::net::SocketAddr;
 
 impl StreamProtocol {
     /// Compares this agent's cluster clocks with those of `sender`, and updates the restored member list if the sync
-    /// shows a change of cluster. Call this before the rows of the sync are merged, and before the response is built.
+    /// shows a change of cluster, or for how long this agent was stopped. Call this before the rows of the sync are
+    /// merged, and before the response is built.
     pub(super) fn meet(
         &mut self,
         sender: Option<&NodeName>,
@@ -38,10 +40,17 @@ impl StreamProtocol {
         let is_first = !std::mem::replace(&mut self.has_synced, true);
         change_table(ctx, |members, now, effects| {
             if is_first && has_entered_cluster(standing, &encounter, meeting) {
-                members.forget_previous_cluster(now, effects);
-            } else if is_first {
+                return members.forget_previous_cluster(now, effects);
+            }
+            // The first sync need not reveal the absence, because it can be one with a host that was off too.
+            if !meeting.lag.is_zero() {
                 members.catch_up(meeting.lag, now, effects);
-            } else if standing == Standing::Connected && meeting.has_changed_cluster {
+                self.is_departure_request_due = true;
+            }
+            if members.config().may_reap_within(meeting.lag) {
+                self.sole_source = sender.map(|name| SoleSource::new(name.clone(), now));
+            }
+            if !is_first && standing == Standing::Connected && meeting.has_changed_cluster {
                 // The member list may now be incomplete: new hosts that start together can found a cluster of their own
                 // before they reach the older cluster.
                 members.mark_incomplete(now, effects);

@@ -7,7 +7,7 @@ use crate::network::LinkFault;
 use crate::node::Node;
 use crate::process::Pid;
 use crate::world::{Start, World};
-use serf::membership::{Completeness, Members};
+use serf::membership::{Completeness, Config, Members};
 use serf::model::{Ceilings, Moment, NodeName, Status};
 use serf::wire::seal::{Key, Keyring};
 use std::collections::BTreeSet;
@@ -76,7 +76,11 @@ fn addr(host: usize) -> SocketAddr {
 impl Fleet {
     /// Starts all hosts at the same time, and lets them form a cluster.
     pub(super) fn new(seed: u64, files: Files) -> Fleet {
-        let mut world = World::new(seed, with_short_timeouts());
+        Fleet::with_config(seed, files, with_short_timeouts())
+    }
+
+    pub(super) fn with_config(seed: u64, files: Files, config: Config) -> Fleet {
+        let mut world = World::new(seed, config);
         world.log = Some(Vec::new());
         world.expects_false_failures = true;
         let presence = [Presence::Present; HOSTS];
@@ -181,10 +185,16 @@ impl Fleet {
             Absence::Asleep => self.world.suspend(pid, length),
             Absence::CutOff => {}
         }
-        let one = BTreeSet::from([addr(host)]);
-        let others: BTreeSet<SocketAddr> = (0..HOSTS).filter(|other| *other != host).map(addr).collect();
-        self.world.cut(LinkFault { from: one.clone(), to: others.clone(), loss: 1.0 }, length);
-        self.world.cut(LinkFault { from: others, to: one, loss: 1.0 }, length);
+        self.cut_off(&[host], length);
+    }
+
+    /// Separates these hosts from all others.
+    pub(super) fn cut_off(&mut self, hosts: &[usize], length: Duration) {
+        let group: BTreeSet<SocketAddr> = hosts.iter().copied().map(addr).collect();
+        let others: BTreeSet<SocketAddr> =
+            (0..HOSTS).filter(|other| !hosts.contains(other)).map(addr).collect();
+        self.world.cut(LinkFault { from: group.clone(), to: others.clone(), loss: 1.0 }, length);
+        self.world.cut(LinkFault { from: others, to: group, loss: 1.0 }, length);
     }
 
     /// Advances the time, brings hosts back, and checks the law about rotations all the while.
