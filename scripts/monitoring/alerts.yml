@@ -72,7 +72,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has lost the floating address of '{{ $labels.name }}' without handing over."
-          description: "Its votes were late, or another program removed the address. See `serf help elections`."
+          description: "Its votes were late, or another program removed the address. See `serf help monitoring`."
 
       - alert: SerfAddressConflict
         expr: max by (name) (serf_election_address_conflict) > 0

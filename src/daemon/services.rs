@@ -129,10 +129,10 @@ impl Services {
 
     /// Applies `rpc_auth` and `rpc_users`.
     pub(super) fn set_access(&self, config: &AgentConfig) {
-        let auth_key = config.rpc_auth.clone().unwrap_or_default();
         if let Some(http) = &self.http {
-            http.set_auth_key(auth_key.clone());
+            http.set_access(config);
         }
+        let auth_key = config.rpc_auth.clone().unwrap_or_default();
         self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
     }
 

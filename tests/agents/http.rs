@@ -247,6 +247,39 @@ fn reload_adds_replaces_and_removes_the_auth_key() {
     }
 }
 
+#[test]
+fn status_page_shows_a_client_without_the_auth_key_only_what_other_users_can_read() {
+    let net = Network::claim();
+    let scratch = Scratch::new("http-readers");
+    let spec = net.agent("n1", 1).flag(format!("-http-addr={}", net.ip(1)));
+    let mut n1 = spec.flag("-check=db=echo password=hunter2").settings(&scratch, "{}").start();
+    let addr = SocketAddr::new(net.ip(1).into(), PORT);
+    n1.ctl(&["event", "-coalesce=false", "secret-event"]).expect_success();
+    n1.ctl(&["query", "-timeout=100ms", "secret-query"]).expect_success();
+    let secrets = ["hunter2", "secret-event", "secret-query"];
+    for (settings, expected) in [
+        ("{}", &secrets[..]),
+        (r#"{"rpc_users": []}"#, &[]),
+        (r#"{"rpc_users": [], "rpc_auth": "key"}"#, &secrets),
+        (r#"{"rpc_users": []}"#, &[]),
+    ] {
+        scratch.file("serf.json", settings);
+        n1.signal(Signal::Hangup);
+        wait_until(soon(), &format!("{settings} shows {expected:?}"), || {
+            let response = send(addr, "GET /status HTTP/1.0\r\nAuthorization: Bearer key\r\n\r\n");
+            let shown: Vec<&str> = secrets.into_iter().filter(|secret| response.contains(secret)).collect();
+            if shown == expected && response.contains("member-join") { Ok(()) } else { Err(response) }
+        });
+    }
+    assert_eq!(json(addr, "/status")["checks"]["db"], "(hidden; see rpc_users)");
+
+    let Some(chromium) = chromium() else { return };
+    wait_until(within(60), "the page shows the result of the check", || {
+        let page = rendered_page(&chromium, addr).replace("<bdi>", "").replace("</bdi>", "");
+        if page.contains("<dt>db</dt><dd>passing (hidden; see rpc_users)") { Ok(()) } else { Err(page) }
+    });
+}
+
 /// Returns the first of these programs that is installed, or skips the test.
 fn installed(programs: &[&str]) -> Option<String> {
     let runs = |program: &&&str| Command::new(program).arg("--version").output().is_ok();

@@ -2,7 +2,7 @@
 
 use super::router::{Router, Scope};
 use super::server::HttpServer;
-use super::state::HttpState;
+use super::state::{Access, HttpState};
 use crate::agent::Handle;
 use crate::config::AgentConfig;
 use crate::daemon::readiness::ReadinessCheck;
@@ -34,10 +34,9 @@ pub(crate) fn spawn(
     let poll = Poll::new()?;
     let waker = Waker::new(poll.registry(), WAKER)?;
     let server = HttpServer::bind(&addrs, &poll)?;
-    let auth_key = config.rpc_auth.clone().unwrap_or_default();
-    warn_about_exposure(*metrics_addr, *http_addr, &auth_key);
+    http_state.set_access(config);
+    warn_about_exposure(*metrics_addr, *http_addr, &http_state.access());
     let is_local = http_addr.is_some_and(|addr| addr.ip().is_loopback());
-    http_state.set_auth_key(auth_key);
     let actor =
         HttpActor { poll, server, router: Router { handle, http_state, readiness, is_local, lists, stats } };
     // Waking fails only if the poll is closed. In this case the thread has already ended.
@@ -45,17 +44,24 @@ pub(crate) fn spawn(
 }
 
 /// Logs a warning for each HTTP or metrics listener that is exposed to other hosts.
-fn warn_about_exposure(metrics: Option<SocketAddr>, http: Option<SocketAddr>, auth_key: &str) {
+fn warn_about_exposure(metrics: Option<SocketAddr>, http: Option<SocketAddr>, access: &Access) {
     let is_exposed = |addr: &SocketAddr| !addr.ip().is_loopback();
     if let Some(addr) = metrics.filter(is_exposed) {
         log::warn!(target: "agent", "Metrics are served at {addr} to anyone who asks; nothing protects them there");
     }
     if let Some(addr) = http.filter(is_exposed) {
-        let risk = match auth_key {
-            "" => {
-                "without rpc_auth: anyone who reaches it reads all names, addresses and tags of this cluster"
+        let risk = match access {
+            Access::Open => {
+                "without rpc_auth: anyone who reaches it reads all names, addresses and tags of this cluster, the \
+                 names of events and queries, and the output of checks. rpc_users hides that output"
             }
-            _ => "and not encrypted: anyone on the way reads rpc_auth, which controls this agent",
+            Access::Restricted => {
+                "without rpc_auth: anyone who reaches it reads all names, addresses and tags of this cluster, and \
+                 the names of events and queries in the metrics"
+            }
+            Access::AuthKey(_) => {
+                "and not encrypted: anyone on the way reads rpc_auth, which controls this agent"
+            }
         };
         log::warn!(target: "agent", "HTTP is served at {addr}, beyond loopback, {risk}");
     }

@@ -105,6 +105,8 @@ pub(super) struct Overview {
     pub(super) trouble: Option<String>,
     /// Health score of this agent. It is 0 for a healthy agent.
     pub(super) score: u32,
+    /// Whether `rpc_users` hides the texts in `checks`, and all events other than those of members.
+    pub(super) is_restricted: bool,
     /// State and last output of each health check.
     pub(super) checks: BTreeMap<Text, Text>,
     /// Recent events, the newest first.

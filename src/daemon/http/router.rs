@@ -3,12 +3,13 @@
 use super::lists::{self, Overview};
 use super::request::Request;
 use super::response::{BodyStream, Response};
-use super::state::HttpState;
+use super::state::{Access, HttpState, RecentEvent};
 use crate::agent::Handle;
 use crate::daemon::gauges;
 use crate::daemon::readiness::ReadinessCheck;
 use crate::daemon::stats::StatsSource;
 use crate::membership::{Contact, LocalStatus};
+use crate::model::compact::CollectMap;
 use crate::model::compressed::compressed_text;
 use crate::model::{Problem, Text};
 use crate::rpc::codec::decode;
@@ -79,8 +80,9 @@ impl Router {
                 return Response::plain_text("405 Method Not Allowed", why).with_headers(ALLOW);
             }
         };
+        let access = self.http_state.access();
         if scope == Scope::All
-            && let Some(refusal) = self.access_error(request)
+            && let Some(refusal) = self.access_error(&access, request)
         {
             return refusal;
         }
@@ -96,14 +98,13 @@ impl Router {
                 .and_then(|filter| self.serve_member_list(&filter, lists::members_json))
                 .unwrap_or_else(bad_request),
             "/prometheus/sd" => self.serve_prometheus_targets(request).unwrap_or_else(bad_request),
-            _ => self.serve_status_json().unwrap_or_else(bad_request),
+            _ => self.serve_status_json(&access).unwrap_or_else(bad_request),
         }
     }
 
     /// Returns an error response if the client may not read the path.
-    fn access_error(&self, request: &Request) -> Option<Response> {
-        let auth_key = self.http_state.auth_key();
-        if !auth_key.is_empty() {
+    fn access_error(&self, access: &Access, request: &Request) -> Option<Response> {
+        if let Access::AuthKey(auth_key) = access {
             // The status page itself contains no data and asks for the auth key. Health checks of load balancers
             // usually cannot send an auth key.
             let is_open = ["/", "/healthz", "/readyz"].contains(&request.path.as_str());
@@ -167,17 +168,23 @@ impl Router {
         self.serve_member_list(&filter, |list| lists::prometheus_targets_json(list, port))
     }
 
-    fn serve_status_json(&self) -> Result<Response, Problem> {
+    fn serve_status_json(&self, access: &Access) -> Result<Response, Problem> {
         let now = self.handle.now();
         let me = self.handle.members().local_name().to_string();
         let score = self.handle.members().awareness().score();
         let version = env!("CARGO_PKG_VERSION");
         let trouble = self.health_problem();
-        let events = self.http_state.recent_events();
-        let checks = self.stats.checks.check_descriptions();
-        let overview = Overview { me, version, trouble, score, checks, events };
         let stats = self.stats.clone().collect_stats(&self.handle, Some(false)).finish();
         let agent = AgentInfo::from(decode::<Stats>(&stats).unwrap_or_default());
+        let mut events = self.http_state.recent_events();
+        let is_restricted = matches!(access, Access::Restricted);
+        let checks = if is_restricted {
+            events.retain(RecentEvent::is_member_event);
+            agent.group("checks").map(|(name, hidden)| (name.clone(), hidden.clone())).collect_map()
+        } else {
+            self.stats.checks.check_descriptions()
+        };
+        let overview = Overview { me, version, trouble, score, is_restricted, checks, events };
         let handle = self.handle.clone();
         self.serve_member_list(&MembersFilteredCall::default(), |list| {
             lists::status_page_json(overview, &agent, list, handle, now)

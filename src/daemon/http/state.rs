@@ -1,6 +1,7 @@
-//! State that other threads publish for HTTP clients: whether the agent is serving, the auth key, and recent events.
-//! It exists only if `http_addr` is set.
+//! State that other threads publish for HTTP clients: whether the agent is serving, who may read what, and recent
+//! events. It exists only if `http_addr` is set.
 
+use crate::config::AgentConfig;
 use crate::model::{Event, Lock, MemberEventKind, MemberEvents, Meta, NodeName, decode_utf8_lossy};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,11 +24,32 @@ pub(crate) struct HttpState(Arc<HttpStateInner>);
 #[derive(Debug, Default)]
 struct HttpStateInner {
     serving: AtomicBool,
-    /// Value of `rpc_auth`, which a reload can change. It is empty if clients need no auth key.
-    auth_key: Lock<String>,
+    access: Lock<Access>,
     recent: Lock<VecDeque<RecentEvent>>,
     /// Tags of each member in its last event.
     tags: Lock<BTreeMap<NodeName, Meta>>,
+}
+
+/// Rights of HTTP clients, which a reload can change.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Access {
+    /// Everybody reads everything.
+    #[default]
+    Open,
+    /// Everybody reads what RPC shows to users outside `rpc_users`. HTTP cannot tell which user a client is.
+    Restricted,
+    /// Only clients with this value of `rpc_auth` are served, and read everything.
+    AuthKey(String),
+}
+
+impl Access {
+    fn from_config(config: &AgentConfig) -> Access {
+        match (&config.rpc_auth, &config.rpc_users) {
+            (Some(key), _) => Access::AuthKey(key.clone()),
+            (None, Some(_)) => Access::Restricted,
+            (None, None) => Access::Open,
+        }
+    }
 }
 
 /// Event that was delivered on this host.
@@ -47,6 +69,12 @@ pub(super) struct RecentEvent {
     at: u64,
 }
 
+impl RecentEvent {
+    pub(super) fn is_member_event(&self) -> bool {
+        MemberEventKind::ALL.iter().any(|kind| kind.as_str() == self.kind)
+    }
+}
+
 impl HttpState {
     /// Sets whether the agent is serving. It serves once its initial join (`start_join`) has finished, and until it
     /// begins to stop.
@@ -58,12 +86,13 @@ impl HttpState {
         self.0.serving.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_auth_key(&self, auth_key: String) {
-        *self.0.auth_key.lock() = auth_key;
+    /// Applies `rpc_auth` and `rpc_users`.
+    pub(crate) fn set_access(&self, config: &AgentConfig) {
+        *self.0.access.lock() = Access::from_config(config);
     }
 
-    pub(super) fn auth_key(&self) -> String {
-        self.0.auth_key.lock().clone()
+    pub(super) fn access(&self) -> Access {
+        self.0.access.lock().clone()
     }
 
     pub(crate) fn record_event(&self, event: &Event) {
