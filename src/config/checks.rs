@@ -94,7 +94,8 @@ fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<C
 
 /// Returns the checks from files and flags. If two checks have the same name, the last one wins. Each check publishes
 /// its result as a tag, so this fails if those tags and the configured tags together exceed the size limit.
-pub(super) fn read_checks(raw: &RawConfig, tags: &Tags) -> Result<Vec<Check>, Problem> {
+pub(super) fn read_checks(raw: &mut RawConfig, tags: &Tags) -> Result<Vec<Check>, Problem> {
+    raw.warn_about_replaced_entries("checks", "check");
     let mut checks = BTreeMap::new();
     let mut all = tags.clone();
     for Value { name, text, source } in raw.all_values("checks") {
@@ -134,7 +135,7 @@ mod tests {
         let file = ValueSource::File("'a.json', line 3, key 'checks'".into());
         let value = Value { name: Some(name.into()), text: json.into(), source: file };
         raw.push_value(const { setting_spec("checks") }, value);
-        read_checks(&raw, &Tags::from_pairs(["role=web"]).unwrap())
+        read_checks(&mut raw, &Tags::from_pairs(["role=web"]).unwrap())
     }
 
     #[test]

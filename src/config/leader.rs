@@ -154,6 +154,7 @@ pub(super) fn read_elections(
     tags: &Tags,
     checks: &[Check],
 ) -> Result<Vec<ElectionConfig>, Problem> {
+    raw.warn_about_replaced_entries("leader", "election");
     let results =
         checks.iter().map(|check| (check.name.clone(), ResultTag::LONGEST_OF_CHECK.as_str().into()));
     let mut tags = Tags(tags.0.clone().into_iter().chain(results).collect_map());

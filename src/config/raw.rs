@@ -39,6 +39,25 @@ impl RawConfig {
         self.warnings.push(ConfigWarning { heading: "Warning", text });
     }
 
+    /// Warns about each entry of the setting `key` that a file replaces with another one of the same name. Users may
+    /// expect the keys of both entries to be merged. `kind` is the word for an entry.
+    pub(super) fn warn_about_replaced_entries(&mut self, key: &str, kind: &str) {
+        let mut latest = BTreeMap::new();
+        let mut warnings = Vec::new();
+        for value in self.all_values(key) {
+            if let Some(name) = &value.name
+                && let Some(earlier) = latest.insert(name, value)
+                && earlier.text != value.text
+            {
+                warnings.push(format!(
+                    "the {kind} '{name}' in {} replaces the whole {kind} in {}; write all its keys in one place",
+                    value.source, earlier.source
+                ));
+            }
+        }
+        warnings.into_iter().for_each(|text| self.warn(text));
+    }
+
     pub(super) fn warning_lines(&self) -> Vec<String> {
         self.warnings.iter().map(|ConfigWarning { heading, text }| format!("{heading}: {text}")).collect()
     }

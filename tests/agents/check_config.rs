@@ -218,3 +218,26 @@ fn invalid_files_are_reported_without_starting_an_agent() {
         assert!(said.contains(expected), "{args:?}: {said}");
     }
 }
+
+#[test]
+fn file_that_replaces_an_election_or_a_check_causes_a_warning() {
+    let scratch = Scratch::new("replaced");
+    let first =
+        r#"{"checks": {"web": {"script": "a"}, "db": {"script": "b"}}, "leader": {"vip": {"voters": 3}}}"#;
+    let folder = format!("-config-dir={}", scratch.path().display());
+    scratch.file("a.json", first);
+    scratch.file("b.json", first);
+    assert_eq!(check(&[&folder, "-check=db=c"]).all_output().trim(), "Configuration is valid");
+
+    scratch.file("b.json", r#"{"checks": {"web": {"script": "c"}}, "leader": {"vip": {"check": "web"}}}"#);
+    let output = check(&[&folder]);
+    output.expect_success();
+    let output = output.all_output().replace(&format!("{}/", scratch.path().display()), "");
+    for (kind, name, key) in [("check", "web", "checks"), ("election", "vip", "leader")] {
+        let expected = format!(
+            "the {kind} '{name}' in 'b.json', line 1, key '{key}' replaces the whole {kind} in 'a.json', line 1"
+        );
+        assert!(output.contains(&expected), "{output}");
+    }
+    assert!(!output.contains("'db'"), "{output}");
+}
