@@ -184,7 +184,12 @@ fn long_help_goes_through_the_pager() {
     terminal.wait_for_texts(&["settings: ", "paged S", "own=0"]);
     show("short", "PAGER=true", "version");
     terminal.wait_for_texts(&["Usage: serf version", "short=0"]);
-    for (case, variables) in [("empty", "PAGER="), ("wrong", "PAGER=/nowhere"), ("absent", "PATH=/nowhere")] {
+    for (case, variables) in [
+        ("empty", "PAGER="),
+        ("wrong", "PAGER=/nowhere"),
+        ("absent", "PATH=/nowhere"),
+        ("failing", "PAGER=false"),
+    ] {
         show(case, variables, "settings");
         terminal.wait_for_texts(&[last_line, &format!("{case}=0")]);
     }
