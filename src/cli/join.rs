@@ -15,7 +15,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Makes the agent join a cluster",
     about: "Makes a running agent join the cluster of the members at these addresses. One member that \
             responds is enough. An address is a host name or an IP address, followed by ':' and the port if \
-            that is not 7946. 'srv:NAME' stands for the hosts in the DNS SRV records of this name.",
+            that differs from the agent's own port. 'srv:NAME' stands for the hosts in the DNS SRV records of \
+            this name.",
     options: &[REPLAY.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
