@@ -1,17 +1,27 @@
 //! Checks that the program accepts each example command of the manual. Tests with real agents check the output.
 
 use super::{topic_names, topic_path};
+use crate::cli::commands;
 use crate::cli::tests::{CommandOutput, UNREACHABLE_AGENT, serf};
+use crate::config::parse_arguments;
 use crate::consistency_tests::read_production_sources;
+use std::ffi::OsString;
 
-/// Returns the arguments of each `serf` command in the examples of a topic. Skips commands that contain `$(`, and cuts
-/// off redirections and `&`.
+/// Returns the arguments of each `serf` command in the examples of a topic, also after `sudo` and in a pipeline. Skips
+/// commands that contain `$(`, and cuts off redirections, comments and `&`.
 fn extract_commands(text: &str) -> Vec<Vec<String>> {
     let examples: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("    ")).collect();
     let joined = examples.join("\n").replace("\\\n", " ");
-    let lines = joined.lines().map(|line| line.trim_start_matches("$ ").trim());
-    let commands = lines.filter(|line| line.starts_with("serf ") && !line.contains("$("));
-    commands.map(|line| split_arguments(line.split(['&', '>']).next().unwrap_or_default())).collect()
+    let lines = joined.lines().filter(|line| !line.contains("$(")).flat_map(|line| line.split(" | "));
+    let commands = lines.map(|line| strip_sudo(line.trim_start_matches("$ ").trim()));
+    let commands = commands.filter(|line| line.starts_with("serf "));
+    commands.map(|line| split_arguments(line.split(['&', '>', '#']).next().unwrap_or_default())).collect()
+}
+
+fn strip_sudo(line: &str) -> &str {
+    let on_host =
+        line.strip_prefix("ssh ").and_then(|rest| rest.split_once(' ')).map_or(line, |(_, rest)| rest);
+    on_host.trim_start_matches("sudo -u serf ").trim_start_matches("sudo ")
 }
 
 /// Splits a command line into arguments, respecting single quotes. Omits the name of the program.
@@ -48,18 +58,34 @@ fn arguments_were_accepted(ran: &CommandOutput) -> bool {
     ran.err.is_empty() || absent.iter().any(|why| ran.err.contains(why)) && !ran.err.contains("Usage:")
 }
 
+/// Returns whether a command would change this machine, or read its configuration or the terminal, even without an
+/// agent. `tests/agents` runs such commands on virtual hosts.
+fn uses_this_machine(command: &[String]) -> bool {
+    ["as-root", "init"].contains(&command[0].as_str())
+        || command
+            .iter()
+            .any(|word| word == "-allow-addresses" || word.ends_with("=/etc/serf") || word.ends_with("=-"))
+}
+
+/// Runs a command without an agent, or only parses it if it would use this machine. Returns the error that shows a
+/// mistake in the command.
+fn check_example(command: &[String]) -> Result<(), String> {
+    if uses_this_machine(command) {
+        let spec = commands().into_iter().find(|spec| spec.name == command[0]).ok_or("unknown command")?;
+        let arguments = command[1..].iter().map(OsString::from).collect();
+        return parse_arguments(spec, arguments).map(drop).map_err(|why| why.to_string());
+    }
+    let ran = run_without_agent(command);
+    if arguments_were_accepted(&ran) { Ok(()) } else { Err(ran.err) }
+}
+
 #[test]
 fn example_commands_are_accepted() {
     let mut tested = 0;
     // Skip the topic `recipes`. Its examples are whole scripts, and `tests/agents/recipes.rs` runs them.
     for topic in topic_names().into_iter().filter(|topic| topic != "recipes") {
         for command in extract_commands(&std::fs::read_to_string(topic_path(&topic)).unwrap()) {
-            // This command needs no agent, so it would really run. `tests/agents/as_root.rs` has hosts for that.
-            if command[0] == "as-root" {
-                continue;
-            }
-            let ran = run_without_agent(&command);
-            assert!(arguments_were_accepted(&ran), "{topic}: {command:?}: {}", ran.err);
+            assert_eq!(check_example(&command), Ok(()), "{topic}: {command:?}");
             tested += 1;
         }
     }
@@ -110,7 +136,10 @@ fn the_program_writes_the_log_lines_of_the_manual() {
 fn invalid_example_commands_are_detected() {
     let found = extract_commands("x\n    $ serf event 'a  b' c \\\n        -d &\n    1 serf\n");
     assert_eq!(found, [["event", "a  b", "c", "-d"]]);
-    for line in ["serf members -bogus", "serf agent -tag no-value", "serf memebers"] {
-        assert!(!arguments_were_accepted(&run_without_agent(&split_arguments(line))), "{line}");
+    let found =
+        extract_commands("    $ sudo serf jobs  # x\n    ssh h sudo serf init -token | sudo serf init -join");
+    assert_eq!(found, [&["jobs"][..], &["init", "-token"], &["init", "-join"]]);
+    for line in ["serf members -bogus", "serf agent -tag no-value", "serf memebers", "serf init -bogus"] {
+        assert!(check_example(&split_arguments(line)).is_err(), "{line}");
     }
 }
