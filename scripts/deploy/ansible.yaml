@@ -49,8 +49,12 @@
   environment: *serf_environment
   vars:
     serf_folder: "{{ serf_packages | default(playbook_dir ~ '/../../target/package') }}"
-    serf_renamed_processors: {i386: i686, armv7l: armv7, armv6l: arm}
-    serf_processor: "{{ serf_renamed_processors[ansible_facts.architecture] | default(ansible_facts.architecture) }}"
+    serf_renamed_processors: {i386: i686, armv8l: armv7, armv7l: armv7, armv6l: arm}
+    # Ansible reports the processor of the kernel. A 32-bit system can have a 64-bit kernel, as on a Raspberry Pi.
+    serf_32_bit_processors: "{{ {'aarch64': 'armv7', 'x86_64': 'i686'} if ansible_facts.userspace_bits == '32' else {} }}"
+    serf_processor: >-
+      {{ serf_32_bit_processors[ansible_facts.architecture]
+         | default(serf_renamed_processors[ansible_facts.architecture]) | default(ansible_facts.architecture) }}
     serf_debian_processors: {x86_64: amd64, i686: i386, aarch64: arm64, armv7: armhf, riscv64: riscv64}
     serf_uses_deb: "{{ ansible_facts.os_family == 'Debian' and serf_processor in serf_debian_processors }}"
     serf_pattern: >-
