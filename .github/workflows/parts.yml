@@ -18,7 +18,7 @@ jobs:
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - id: list
         run: |
           names=$(scripts/test release --list)
@@ -41,17 +41,17 @@ jobs:
     env:
       SERF_SIM_SERIES: ${{ inputs.series }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The tests beside earlier releases build them from the history.
           fetch-depth: 0
           persist-credentials: false
       - name: Let root read the history of the checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           # The packages and the systems in which they are installed are created again by each run.
           path: |
@@ -64,7 +64,7 @@ jobs:
       - run: scripts/test release ${{ matrix.part }}
       - name: Keep the inputs with which the fuzzer has found a fault
         if: failure() && matrix.part == 'fuzz'
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: fuzz-artifacts
           path: tests/fuzz/artifacts

@@ -23,7 +23,7 @@ jobs:
       # The same compiler as in the tests.
       RUSTUP_TOOLCHAIN: 1.95.0
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # Only the upload gets the token, not the build scripts of the dependencies.
           persist-credentials: false
