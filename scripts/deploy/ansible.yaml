@@ -51,7 +51,8 @@
     serf_folder: "{{ serf_packages | default(playbook_dir ~ '/../../target/package') }}"
     serf_renamed_processors: {i386: i686, armv8l: armv7, armv7l: armv7, armv6l: arm}
     # Ansible reports the processor of the kernel. A 32-bit system can have a 64-bit kernel, as on a Raspberry Pi.
-    serf_32_bit_processors: "{{ {'aarch64': 'armv7', 'x86_64': 'i686'} if ansible_facts.userspace_bits == '32' else {} }}"
+    serf_is_32_bit: "{{ ansible_facts.userspace_bits == '32' }}"
+    serf_32_bit_processors: "{{ {'aarch64': 'armv7', 'x86_64': 'i686'} if serf_is_32_bit else {} }}"
     serf_processor: >-
       {{ serf_32_bit_processors[ansible_facts.architecture]
          | default(serf_renamed_processors[ansible_facts.architecture]) | default(ansible_facts.architecture) }}
