@@ -1,10 +1,11 @@
-//! Keeps root from following symbolic links that the user of the service may have created. Any member of the cluster can
-//! run handlers as that user, who can replace each file and folder in the state folder with a named pipe or with a link
-//! to any file.
+//! Keeps root from following symbolic links that the user of the service may have created. Any member of the cluster
+//! can run handlers as that user, who can replace each file and folder in the state folder with a named pipe or with a
+//! link to any file.
 //!
-//! A path is *foreign* from the first component that the user of the service owns. In the foreign part, root follows no
-//! link, not even a link that root owns, because the owner of a folder can rename the links in it. For other paths, and
-//! if this process is not root, the functions of this module behave like those of the standard library.
+//! A path is *foreign* from the first component that the user of the service owns, and from any user's link in a folder
+//! like `/tmp`. In the foreign part, root follows no link, not even a link that root owns, because the owner of a
+//! folder can rename the links in it. For other paths, and if this process is not root, the functions of this module
+//! behave like those of the standard library.
 
 use super::accounts::may_be_unmapped;
 use super::privileges::is_root;
@@ -53,13 +54,26 @@ pub(crate) fn walk<E>(
 ///
 /// Two kinds of files are trusted whoever owns them: character devices, which only root can create (a terminal belongs
 /// to its user), and files with an unmapped owner, which is how the host's root appears in a user namespace.
-fn is_foreign_file(file: &Metadata) -> bool {
+fn is_foreign_file(path: &Path, file: &Metadata) -> bool {
     let owner = file.uid();
     #[cfg(test)]
     if owner == tests::SERVICE_UID {
         return true;
     }
-    owner != 0 && !file.file_type().is_char_device() && service::may_run_as(owner) && !may_be_unmapped(owner)
+    owner != 0
+        && !file.file_type().is_char_device()
+        && (service::may_run_as(owner) || file.is_symlink() && is_in_shared_folder(path, owner))
+        && !may_be_unmapped(owner)
+}
+
+/// Returns whether `owner` is a guest in the folder of the path, and that folder is open to everybody, like `/tmp`. The
+/// kernel follows no link of such a user (`fs.protected_symlinks`), but does not see the links that [`walk`] resolves.
+fn is_in_shared_folder(path: &Path, owner: u32) -> bool {
+    const STICKY_AND_WORLD_WRITABLE: u32 = 0o1002;
+    let folder = path.parent().and_then(|folder| folder.metadata().ok());
+    folder.is_some_and(|it| {
+        it.mode() & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE && it.uid() != owner
+    })
 }
 
 /// Returns the path with its links resolved, if this process is root and the path has a foreign part. Otherwise returns
@@ -72,11 +86,11 @@ fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut links = 0;
     let resolved = walk(&std::path::absolute(Path::new(".").join(path))?, |part| {
         let Ok(found) = fs::symlink_metadata(part) else { return Ok(None) };
-        is_foreign = is_foreign || is_foreign_file(&found);
+        is_foreign = is_foreign || is_foreign_file(part, &found);
         if is_foreign && found.is_symlink() {
             return Err(io::Error::other(format!(
-                "{} is a link that the user of the service may have made, so root does not follow it. Delete the \
-                 link. If you have made it, use the path of its target instead.",
+                "{} is a link that another user may have made, so root does not follow it. Delete the link. If you \
+                 have made it, use the path of its target instead.",
                 part.display()
             )));
         }
@@ -93,15 +107,20 @@ pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolve_foreign(path)?.unwrap_or_else(|| follow(path)))
 }
 
-/// Follows all links in a path that the user has passed to a command. Such a path can contain a link that a handler
-/// has made on purpose, such as `current` for the latest deployment. Paths in the state folder of the service get the
-/// stricter [`resolve`].
+/// Follows all links in a path that the user has passed to a command. Such a path can contain a link that a handler has
+/// made on purpose, such as `current` for the latest deployment. A path that leads through the state folder of the
+/// service gets the stricter [`resolve`].
 pub(crate) fn resolve_named(path: &Path) -> io::Result<PathBuf> {
-    if std::path::absolute(path)?.starts_with(WORKING_FOLDER) {
-        return resolve(path);
-    }
-    let path = Path::new(".").join(follow(path));
-    Ok(path.parent().unwrap_or(&path).canonicalize()?.join(path.iter().next_back().unwrap_or_default()))
+    let state_folder = Path::new(WORKING_FOLDER).canonicalize().ok();
+    let mut enters_state_folder = false;
+    let mut links = 0;
+    let resolved = walk(&std::path::absolute(path)?, |part| {
+        enters_state_folder |= state_folder.as_deref() == Some(part);
+        let target = fs::read_link(part).ok().filter(|_| links < MAX_LINKS);
+        links += usize::from(target.is_some());
+        io::Result::Ok(target)
+    })?;
+    if enters_state_folder { resolve(path) } else { Ok(resolved) }
 }
 
 /// Follows the links in the last part of a path.
@@ -158,7 +177,7 @@ pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::system::atomic_file;
-    use std::os::unix::fs::{chown, lchown, symlink};
+    use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 
     /// User that counts as the user of the service in these tests, which cannot change the accounts of the machine.
     pub(super) const SERVICE_UID: u32 = 64_007;
@@ -201,6 +220,18 @@ mod tests {
             assert!(read(&at("state/hard")).unwrap_err().to_string().contains("is a hard link"));
             assert!(std::process::Command::new("mkfifo").arg(at("state/pipe")).status().unwrap().success());
             assert!(read(&at("state/pipe")).unwrap_err().to_string().contains("is no regular file"));
+        });
+    }
+
+    #[test]
+    fn root_follows_the_link_of_any_other_user_except_in_a_shared_folder() {
+        with_folders("shared", |at| {
+            symlink(at("root/file"), at("link")).unwrap();
+            lchown(at("link"), Some(SERVICE_UID + 1), None).unwrap();
+            assert_eq!(read(&at("link")).unwrap(), b"root");
+            fs::set_permissions(at(""), fs::Permissions::from_mode(0o1777)).unwrap();
+            let refusal = atomic_file::replace(&at("link"), b"new").unwrap_err();
+            assert!(refusal.to_string().contains("is a link that"), "{refusal}");
         });
     }
 

@@ -1,5 +1,5 @@
-//! Links and named pipes in the state folder, which belongs to the agent's user. Root must not use them, but follows the
-//! links of all other users.
+//! Links and named pipes in the state folder, which belongs to the agent's user. Root must not use them, but follows
+//! the links of all other users.
 
 use super::reset::{RESET, record_disabling};
 use super::{install, join, wait_for_members};
@@ -48,9 +48,13 @@ fn link_in_the_place_of_a_stored_file_is_refused() {
     for name in ["keyring", "snapshot", "tags"] {
         cases.extend([(name, CHECK), (name, "serf agent -config-dir=/etc/serf")]);
     }
-    let output = "sh -c 'serf agent -bind=127.0.0.1 > /dev/null 2>&1 &
-        serf ready -wait=30s; serf members -format=names -output=/var/lib/serf/members'";
-    cases.push(("members", output));
+    let outputs = ["/var/lib/serf/members", "/run/state/members"].map(|path| {
+        format!(
+            "sh -c 'serf agent -bind=127.0.0.1 > /dev/null 2>&1 & ln -sfn /var/lib/serf /run/state
+            serf ready -wait=30s; serf members -format=names -output={path}'"
+        )
+    });
+    cases.extend(outputs.iter().map(|command| ("members", command.as_str())));
     expect_refusals("ln -s /etc/private/$name .; chown -h 1 $name", &cases);
 }
 
@@ -153,8 +157,9 @@ fn only_the_users_of_the_service_are_distrusted_outside_the_state_folder() {
         r#"{"encrypt_key_file": "/run/app/current/key", "snapshot_path": "/run/app/current/snapshot",
             "tags_file": "/run/app/current/tags", "rpc_addr": "unix:/run/app/current/rpc.sock"}"#,
     );
-    // The user 1 owns the state folder.
-    for user in ["1", "serf", "_serf"] {
+    // The user 1 owns the state folder, and the user 2 runs a service with another folder.
+    machine.run("install -o 2 /dev/null /run/serf-root.sock");
+    for user in ["1", "2", "serf", "_serf"] {
         let check = format!("chown -hR {user} /run/app; serf agent -check-config -config-file=/etc/app.json");
         let why = machine.try_run(&check).unwrap_err();
         assert!(why.contains("/run/app/current is a link"), "{user}: {why}");
