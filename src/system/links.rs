@@ -2,9 +2,9 @@
 //! can run handlers as that user, who can replace each file and folder in the state folder with a named pipe or with a
 //! link to any file.
 //!
-//! A path is *foreign* from the first component that the user of the service owns, and from any user's link in a folder
-//! like `/tmp`. In the foreign part, root follows no link, not even a link that root owns, because the owner of a
-//! folder can rename the links in it. For other paths, and if this process is not root, the functions of this module
+//! A path is *foreign* from the first component that the user of the service owns, or that any user but root owns in a
+//! folder like `/tmp`. In the foreign part, root follows no link, not even a link that root owns, because the owner of
+//! a folder can rename the links in it. For other paths, and if this process is not root, the functions of this module
 //! behave like those of the standard library.
 
 use super::accounts::may_be_unmapped;
@@ -50,35 +50,41 @@ pub(crate) fn walk<E>(
     Ok(passed)
 }
 
+/// Users whose files and folders make the rest of a path foreign.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Distrust {
+    /// The user of the service, and each user in a folder like `/tmp`.
+    Service,
+    /// Every user but root. This also covers a hand-written service, whose user is unknown.
+    AllUsers,
+}
+
 /// Returns whether a file or folder makes the rest of a path foreign.
 ///
 /// Two kinds of files are trusted whoever owns them: character devices, which only root can create (a terminal belongs
 /// to its user), and files with an unmapped owner, which is how the host's root appears in a user namespace.
-fn is_foreign_file(path: &Path, file: &Metadata) -> bool {
+fn is_foreign_file(path: &Path, file: &Metadata, distrust: Distrust) -> bool {
     let owner = file.uid();
     #[cfg(test)]
     if owner == tests::SERVICE_UID {
         return true;
     }
-    owner != 0
-        && !file.file_type().is_char_device()
-        && (service::may_run_as(owner) || file.is_symlink() && is_in_shared_folder(path, owner))
-        && !may_be_unmapped(owner)
+    if owner == 0 || file.file_type().is_char_device() || may_be_unmapped(owner) {
+        return false;
+    }
+    distrust == Distrust::AllUsers || service::may_run_as(owner) || is_in_shared_folder(path)
 }
 
-/// Returns whether `owner` is a guest in the folder of the path, and that folder is open to everybody, like `/tmp`. The
-/// kernel follows no link of such a user (`fs.protected_symlinks`), but does not see the links that [`walk`] resolves.
-fn is_in_shared_folder(path: &Path, owner: u32) -> bool {
+/// Returns whether the path is directly in a folder like `/tmp`, where any user can take a name before root does.
+fn is_in_shared_folder(path: &Path) -> bool {
     const STICKY_AND_WORLD_WRITABLE: u32 = 0o1002;
     let folder = path.parent().and_then(|folder| folder.metadata().ok());
-    folder.is_some_and(|it| {
-        it.mode() & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE && it.uid() != owner
-    })
+    folder.is_some_and(|it| it.mode() & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE)
 }
 
 /// Returns the path with its links resolved, if this process is root and the path has a foreign part. Otherwise returns
 /// `None`. Fails if the foreign part contains a symbolic link.
-fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
+fn resolve_foreign(path: &Path, distrust: Distrust) -> io::Result<Option<PathBuf>> {
     if !is_root() {
         return Ok(None);
     }
@@ -86,7 +92,7 @@ fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut links = 0;
     let resolved = walk(&std::path::absolute(Path::new(".").join(path))?, |part| {
         let Ok(found) = fs::symlink_metadata(part) else { return Ok(None) };
-        is_foreign = is_foreign || is_foreign_file(part, &found);
+        is_foreign = is_foreign || is_foreign_file(part, &found, distrust);
         if is_foreign && found.is_symlink() {
             return Err(io::Error::other(format!(
                 "{} is a link that another user may have made, so root does not follow it. Delete the link. If you \
@@ -104,7 +110,7 @@ fn resolve_foreign(path: &Path) -> io::Result<Option<PathBuf>> {
 /// returned path is still a link. A foreign path can change afterwards, so pass the result only to the
 /// functions of this module if it is opened or changed.
 pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
-    Ok(resolve_foreign(path)?.unwrap_or_else(|| follow(path)))
+    Ok(resolve_foreign(path, Distrust::Service)?.unwrap_or_else(|| follow(path)))
 }
 
 /// Follows all links in a path that the user has passed to a command. Such a path can contain a link that a handler has
@@ -136,8 +142,17 @@ fn follow(path: &Path) -> PathBuf {
 
 /// Calls `action` with an equivalent path in which the user of the service cannot replace a folder with a symbolic
 /// link. `action` itself must not follow a link in the last component.
-pub(crate) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-    let Some(parent) = resolve_foreign(path.parent().unwrap_or(path))? else { return action(path) };
+pub(super) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    in_folder_distrusting(Distrust::Service, path, action)
+}
+
+/// Does the same as [`in_folder`], with a choice of the users whose links are refused.
+pub(crate) fn in_folder_distrusting<T>(
+    distrust: Distrust,
+    path: &Path,
+    action: impl FnOnce(&Path) -> io::Result<T>,
+) -> io::Result<T> {
+    let Some(parent) = resolve_foreign(path.parent().unwrap_or(path), distrust)? else { return action(path) };
     let flags = FOLDER_ACCESS | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let top = rustix::fs::open("/", flags, Mode::empty())?;
     let folder = parent.iter().try_fold(top, |folder, part| openat(folder, part, flags, Mode::empty()))?;
@@ -153,7 +168,7 @@ pub(crate) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let open = |path: &Path, more| {
         Ok(File::from(rustix::fs::open(path, flags | more | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?))
     };
-    let Some(path) = resolve_foreign(path)? else { return open(path, OFlags::empty()) };
+    let Some(path) = resolve_foreign(path, Distrust::Service)? else { return open(path, OFlags::empty()) };
     let file = in_folder(&path, |path| open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK))?;
     let found = file.metadata()?;
     // Without `fs.protected_hardlinks`, every user can make a hard link to a file of root.
@@ -226,12 +241,18 @@ mod tests {
     #[test]
     fn root_follows_the_link_of_any_other_user_except_in_a_shared_folder() {
         with_folders("shared", |at| {
-            symlink(at("root/file"), at("link")).unwrap();
-            lchown(at("link"), Some(SERVICE_UID + 1), None).unwrap();
-            assert_eq!(read(&at("link")).unwrap(), b"root");
+            fs::create_dir(at("app")).unwrap();
+            for name in ["link", "app/link"] {
+                symlink(at("root/file"), at(name)).unwrap();
+                lchown(at(name), Some(SERVICE_UID + 1), None).unwrap();
+                assert_eq!(read(&at(name)).unwrap(), b"root");
+            }
+            chown(at("app"), Some(SERVICE_UID + 1), None).unwrap();
             fs::set_permissions(at(""), fs::Permissions::from_mode(0o1777)).unwrap();
-            let refusal = atomic_file::replace(&at("link"), b"new").unwrap_err();
-            assert!(refusal.to_string().contains("is a link that"), "{refusal}");
+            for name in ["link", "app/link"] {
+                let refusal = atomic_file::replace(&at(name), b"new").unwrap_err();
+                assert!(refusal.to_string().contains("is a link that"), "{refusal}");
+            }
         });
     }
 

@@ -14,9 +14,6 @@ const DEBIAN_USER: &str = "_serf";
 pub(crate) const CONFIG_FOLDER: &str = "/etc/serf";
 /// Folder in which the service runs, except on OpenWrt.
 pub(crate) const WORKING_FOLDER: &str = "/var/lib/serf";
-/// Socket of `serf as-root` for callers other than root. Its owner is the agent's user. It is not in `/run/serf`,
-/// because that user can replace the files there.
-pub(crate) const ROOT_SOCKET: &str = "/run/serf-root.sock";
 
 /// Shell commands of a service manager besides systemd.
 struct OtherManager {
@@ -104,11 +101,10 @@ pub(crate) fn state_folder() -> &'static Path {
     Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { WORKING_FOLDER })
 }
 
-/// Returns whether the service may run as this user: a user of the packages, or the owner of [`WORKING_FOLDER`] or of
-/// [`ROOT_SOCKET`]. The services of the packages give that folder to the configured user when they start the agent.
+/// Returns whether the service may run as this user: a user of the packages, or the owner of [`WORKING_FOLDER`]. Each
+/// service manager gives that folder to the configured user when it starts the agent.
 pub(super) fn may_run_as(uid: u32) -> bool {
-    let is_owner = |path| Path::new(path).metadata().is_ok_and(|found| found.uid() == uid);
-    if is_owner(WORKING_FOLDER) || is_owner(ROOT_SOCKET) {
+    if Path::new(WORKING_FOLDER).metadata().is_ok_and(|folder| folder.uid() == uid) {
         return true;
     }
     let accounts = Accounts::read();

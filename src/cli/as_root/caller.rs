@@ -4,14 +4,13 @@
 use super::input::{CHUNK_BYTES, check_input, start_input_copy};
 use super::listener::MAX_PARALLEL_CALLS;
 use super::processes::read_ancestor_environments;
-use super::protocol::{Ending, Outputs, Reply, Request};
+use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
 use super::runner::{other_user_error, spawn_runner};
 use super::signals::{StopSignals, leave_signals};
 use crate::cli::console::Failure;
 use crate::daemon::{EVENT_VARIABLE, is_script_variable, is_unprotected_handler};
 use crate::model::{Context, Problem, Text, problem};
 use crate::system::accounts::Accounts;
-use crate::system::service::ROOT_SOCKET;
 use crate::system::thread::spawn_named;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{ioctl_fionread, retry_on_intr};
@@ -109,25 +108,24 @@ fn start_own_runner() -> Result<UnixStream, Problem> {
 }
 
 fn connect() -> Result<UnixStream, StartError> {
-    UnixStream::connect(ROOT_SOCKET).map_err(|why| match why.kind() {
+    UnixStream::connect(SOCKET).map_err(|why| match why.kind() {
         io::ErrorKind::PermissionDenied => StartError::Final(other_user_error()),
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             StartError::Unread(explain_missing_listener())
         }
-        _ => StartError::Final(problem!("Error connecting to {ROOT_SOCKET}: {why}")),
+        _ => StartError::Final(problem!("Error connecting to {SOCKET}: {why}")),
     })
 }
 
 fn explain_missing_listener() -> Problem {
     if Path::new("/run/systemd/system").exists() {
         return problem!(
-            "serf-root.socket is stopped, so nothing listens at {ROOT_SOCKET}. Run 'sudo systemctl restart \
-             serf-root.socket'."
+            "serf-root.socket is stopped, so nothing listens at {SOCKET}. Run 'sudo systemctl restart serf-root.socket'."
         );
     }
     problem!(
-        "Nothing listens at {ROOT_SOCKET}. Restart the service 'serf'. If you have written that service yourself, \
-         let it start 'serf as-root -listen -user={0}' as root before the agent ('serf help root').",
+        "Nothing listens at {SOCKET}. Restart the service 'serf'. If you have written that service yourself, let it \
+         start 'serf as-root -listen -user={0}' as root before the agent ('serf help root').",
         Accounts::read().user_name(geteuid().as_raw())
     )
 }
@@ -147,7 +145,7 @@ fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Resu
         Ok(Reply::Started) => Ok(StartedCall { socket, pipes }),
         Ok(Reply::Refused(why)) => Err(StartError::Final(why)),
         Err(why) if is_closed_unread(&why) => Err(StartError::Unread(problem!(
-            "'{name}' has not run. Either the socket {ROOT_SOCKET} is being stopped, or {MAX_PARALLEL_CALLS} calls are \
+            "'{name}' has not run. Either the socket {SOCKET} is being stopped, or {MAX_PARALLEL_CALLS} calls are \
              already running, or 'serf as-root -serve' cannot start. The system log has the reason."
         ))),
         Ok(Reply::Ended(_)) | Err(_) => Err(StartError::Final(problem!(

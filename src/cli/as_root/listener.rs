@@ -1,16 +1,16 @@
 //! `serf as-root -listen`: accepts calls on hosts without systemd, where no socket unit can do that. The listener
 //! starts a runner for each connection, and reads nothing from the callers.
 //!
-//! The listener exits when [`ROOT_SOCKET`] no longer refers to its socket. Each start of the service therefore replaces
-//! any earlier listener, and deleting the socket file stops the listener. No service has to track its process id.
+//! The listener exits when [`SOCKET`] no longer refers to its socket. Each start of the service therefore replaces any
+//! earlier listener, and deleting the socket file stops the listener. No service has to track its process id.
 
 use super::processes::list_ids;
+use super::protocol::SOCKET;
 use super::runner::{log_call, spawn_runner};
 use super::supervision::catch_signals;
 use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
 use crate::system::children::reset_inherited_files_and_signals;
-use crate::system::service::ROOT_SOCKET;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::Mode;
 use signal_hook::consts::{SIGHUP, SIGTERM, SIGUSR1};
@@ -25,7 +25,7 @@ use std::{fs, io};
 /// Maximum number of calls that run at the same time. `serf-root.socket` has the same limit.
 pub(super) const MAX_PARALLEL_CALLS: usize = 64;
 
-/// Interval at which an idle listener checks that [`ROOT_SOCKET`] still refers to its socket.
+/// Interval at which an idle listener checks that [`SOCKET`] still refers to its socket.
 const PATH_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 
 /// Time for which the listener keeps accepting calls after SIGTERM. A shutdown or `killall serf` also sends SIGTERM to
@@ -45,8 +45,8 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
     // Look up the path only once. After an upgrade, the same path refers to the new program, whereas a new lookup would
     // return the deleted file.
     let own_program = std::env::current_exe().context("Error finding this program in /proc")?;
-    if Path::new("/run/systemd/system").exists() && UnixStream::connect(ROOT_SOCKET).is_ok() {
-        return Err(problem!("{ROOT_SOCKET} is in use. Under systemd, serf-root.socket accepts the calls."));
+    if Path::new("/run/systemd/system").exists() && UnixStream::connect(SOCKET).is_ok() {
+        return Err(problem!("{SOCKET} is in use. Under systemd, serf-root.socket accepts the calls."));
     }
     // Detach from the terminal and the working directory of the script that has started this process in the background.
     // Also ignore signals that are meant for the agent, as from `killall -HUP serf`.
@@ -54,8 +54,7 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
     let _ = std::env::set_current_dir("/");
     reset_inherited_files_and_signals(|signal| [SIGHUP, SIGUSR1].contains(&signal));
     let mut signals = catch_signals(&[SIGTERM]).context("Error handling signals")?;
-    let socket =
-        BoundSocket::replace(uid).map_err(|why| problem!("Error listening at {ROOT_SOCKET}: {why}"))?;
+    let socket = BoundSocket::replace(uid).map_err(|why| problem!("Error listening at {SOCKET}: {why}"))?;
     let mut runners: Vec<Child> = Vec::new();
     let mut ends = None;
     while ends.is_none_or(|time| Instant::now() < time) {
@@ -110,9 +109,9 @@ struct BoundSocket {
 }
 
 impl BoundSocket {
-    /// Creates a socket that only `owner` and root can open, and atomically moves it to [`ROOT_SOCKET`].
+    /// Creates a socket that only `owner` and root can open, and atomically moves it to [`SOCKET`].
     fn replace(owner: u32) -> io::Result<BoundSocket> {
-        let temporary = format!("{ROOT_SOCKET}.{}", std::process::id());
+        let temporary = format!("{SOCKET}.{}", std::process::id());
         // A killed process with the same id may have left the file.
         let _ = fs::remove_file(&temporary);
         rustix::process::umask(Mode::XUSR | Mode::RWXG | Mode::RWXO);
@@ -120,11 +119,11 @@ impl BoundSocket {
         listener.set_nonblocking(true)?;
         std::os::unix::fs::lchown(&temporary, Some(owner), None)?;
         let inode = fs::symlink_metadata(&temporary)?.ino();
-        fs::rename(&temporary, ROOT_SOCKET)?;
+        fs::rename(&temporary, SOCKET)?;
         Ok(BoundSocket { listener, inode })
     }
 
     fn has_path(&self) -> bool {
-        fs::symlink_metadata(ROOT_SOCKET).is_ok_and(|file| file.ino() == self.inode)
+        fs::symlink_metadata(SOCKET).is_ok_and(|file| file.ino() == self.inode)
     }
 }

@@ -19,6 +19,10 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+/// Socket for callers other than root. Its owner is the agent's user. It is not in `/run/serf`, because that user can
+/// replace the files there.
+pub(super) const SOCKET: &str = "/run/serf-root.sock";
+
 /// Maximum time to receive a whole request, so that idle connections cannot use up the limit of parallel calls.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of pipes in a reply: one for each standard stream.

@@ -1,13 +1,12 @@
 //! The runner: the process that runs as root and handles one call of `serf as-root`.
 
 use super::program::{ProgramName, find_trusted_program};
-use super::protocol::{Ending, Outputs, Reply, Request};
+use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
 use super::supervision::{CallerState, Deputy, STOP_SIGNALS, catch_signals, read_caller_state, supervise};
 use crate::daemon::{is_unprotected_handler, remove_untrusted_tags};
 use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
 use crate::system::children::reset_inherited_files_and_signals;
-use crate::system::service::ROOT_SOCKET;
 use crate::system::shell::SHELL;
 use crate::system::socket_owner::unix_peer;
 use rustix::fs::Mode;
@@ -131,7 +130,7 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
 /// agent's user is the owner of the socket, which only root can change. That user can send any variables, so the second
 /// check only guards against configuration mistakes.
 fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
-    if !std::fs::symlink_metadata(ROOT_SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
+    if !std::fs::symlink_metadata(SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
         return Err(other_user_error());
     }
     if is_unprotected_handler(&request.variables) {
@@ -144,7 +143,7 @@ fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
 }
 
 pub(super) fn other_user_error() -> Problem {
-    problem!("Only root and the agent's user, who owns {ROOT_SOCKET}, may call. Use sudo.")
+    problem!("Only root and the agent's user, who owns {SOCKET}, may call. Use sudo.")
 }
 
 /// Starts the program in a process group of its own, and sets `pipes` to the caller's ends of its pipes.

@@ -149,7 +149,7 @@ fn only_the_users_of_the_service_are_distrusted_outside_the_state_folder() {
     let machine = prepare(&hosts);
     machine.run(
         "sed -i '/^_\\?serf:/d' /etc/passwd; printf 'serf:x:64990:64990::/:\\n_serf:x:64991:64991::/:\\n' >> /etc/passwd
-        mkdir -p /run/app/releases/1; cd /run/app; ln -s releases/1 current
+        chmod 755 /run; mkdir -p /run/app/releases/1; cd /run/app; ln -s releases/1 current
         (umask 077; serf keygen > current/key)",
     );
     machine.write(
@@ -157,9 +157,8 @@ fn only_the_users_of_the_service_are_distrusted_outside_the_state_folder() {
         r#"{"encrypt_key_file": "/run/app/current/key", "snapshot_path": "/run/app/current/snapshot",
             "tags_file": "/run/app/current/tags", "rpc_addr": "unix:/run/app/current/rpc.sock"}"#,
     );
-    // The user 1 owns the state folder, and the user 2 runs a service with another folder.
-    machine.run("install -o 2 /dev/null /run/serf-root.sock");
-    for user in ["1", "2", "serf", "_serf"] {
+    // The user 1 owns the state folder.
+    for user in ["1", "serf", "_serf"] {
         let check = format!("chown -hR {user} /run/app; serf agent -check-config -config-file=/etc/app.json");
         let why = machine.try_run(&check).unwrap_err();
         assert!(why.contains("/run/app/current is a link"), "{user}: {why}");
@@ -170,4 +169,20 @@ fn only_the_users_of_the_service_are_distrusted_outside_the_state_folder() {
         serf ready -wait=30s || cat /var/log/serf >&2
         serf info | grep 'encrypted = true'; serf tags -set rack=7; grep rack /run/app/releases/1/tags",
     );
+}
+
+/// The user 2 stands for a hand-written service with a user and a folder of its own.
+#[test]
+fn reset_deletes_nothing_through_the_link_of_any_user() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let machine = prepare(&hosts);
+    let before = machine.run(LIST_PRIVATE);
+    machine.run("chmod 755 /run; mkdir /run/own; ln -s /etc/private /run/own/state; chown -hR 2 /run/own");
+    machine.write(
+        "etc/serf/own.json",
+        r#"{"keyring_file": "/run/own/state/keyring", "tags_file": "/run/own/state/tags"}"#,
+    );
+    let why = machine.try_run(RESET).unwrap_err();
+    assert!(why.contains("/run/own/state is a link"), "{why}");
+    assert_eq!(machine.run(LIST_PRIVATE), before);
 }

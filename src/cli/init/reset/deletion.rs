@@ -1,10 +1,11 @@
 //! Deletes the files that an agent has stored.
 //!
-//! The agent's user owns their folder, and can replace each of them with a link to any file. So root follows no link.
+//! The agent's user owns their folder, and can replace each of them with a link to any file. A deletion cannot be
+//! undone, so root follows no link of any other user.
 
 use crate::config::StoredFiles;
 use crate::model::{Problem, problem};
-use crate::system::links;
+use crate::system::links::{self, Distrust};
 use crate::system::privileges::explain_file_error;
 use crate::system::service::{CONFIG_FOLDER, WORKING_FOLDER};
 use std::fs::{self, File};
@@ -18,7 +19,8 @@ const LEFT_FILES: &str = "/etc/serf/left-by-reset";
 /// Deletes the keyring. An error is ignored here, because [`delete_all`] tries again and reports it.
 pub(super) fn delete_keyring(files: &StoredFiles) {
     if let Some(path) = &files.keyring {
-        let _ = links::in_folder(&as_seen_by_service(path), delete_configured);
+        let _ =
+            links::in_folder_distrusting(Distrust::AllUsers, &as_seen_by_service(path), delete_configured);
     }
 }
 
@@ -27,7 +29,7 @@ pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
     let mut failures: Vec<String> = Vec::new();
     let mut delete_each = |paths: Vec<PathBuf>, delete: fn(&Path) -> io::Result<()>| {
         for path in paths.iter().map(|path| as_seen_by_service(path)) {
-            let Err(why) = links::in_folder(&path, delete) else { continue };
+            let Err(why) = links::in_folder_distrusting(Distrust::AllUsers, &path, delete) else { continue };
             let is_absent = [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&why.kind());
             let failure = format!("Error deleting {}: {}", path.display(), explain_file_error(why));
             if !is_absent && !failures.contains(&failure) {
