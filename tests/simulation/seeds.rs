@@ -14,7 +14,7 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("event_law::members_run", &[29, 31, 50, 281, 294, 318, 1835]),
     ("random_faults_in_small_clusters", &[14]),
     ("reachable_members_stay_alive_during_random_partitions", &[10, 110]),
-    ("removed_members_stay_removed_and_no_rotation_overlooks_a_member", &[23, 111, 793]),
+    ("removed_members_stay_removed_and_no_rotation_overlooks_a_member", &[23, 111, 466, 793, 1115]),
 ];
 
 /// Distance between the seeds of two series. All usual seeds are below it.

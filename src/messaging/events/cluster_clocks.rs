@@ -234,9 +234,12 @@ impl ClusterClocks {
             return;
         }
         self.has_changed = true;
-        // If the oldest clock is running, this member has the true time of its cluster, and the jump says nothing about
-        // its own absence.
-        if self.oldest(now).is_some_and(|oldest| oldest.accuracy() != Accuracy::Running) {
+        // Only the oldest clock measures this member's absence. Another clock can be behind because this member has
+        // copied it from a host that had just restarted.
+        let is_outdated =
+            |oldest: &Clock| oldest.id() == stamp.cluster && oldest.accuracy() != Accuracy::Running;
+        if self.oldest(now).is_some_and(is_outdated) {
+            // Clocks of about the same age become the oldest one in turn, and each of them shows the same absence.
             self.lag = self.lag.max(jump);
         }
     }
