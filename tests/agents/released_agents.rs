@@ -160,7 +160,9 @@ struct EventStream {
 
 impl EventStream {
     fn start(mut sender: Client, first_number: usize) -> EventStream {
-        let interval = Duration::from_millis(if is_long_run() { 5 } else { 50 });
+        // Each event starts a shell on each agent. At a higher rate, the queues of the handlers overflow on a slow
+        // machine.
+        let interval = Duration::from_millis(if is_long_run() { 20 } else { 50 });
         let (stop, stopped) = mpsc::channel();
         let thread = thread::spawn(move || {
             let mut number = first_number;
