@@ -107,8 +107,8 @@ fn resolve_foreign(path: &Path, distrust: Distrust) -> io::Result<Option<PathBuf
 }
 
 /// Follows symbolic links and returns the path of the target, which need not exist. If the links form a loop, the
-/// returned path is still a link. A foreign path can change afterwards, so pass the result only to the
-/// functions of this module if it is opened or changed.
+/// returned path is still a link. A foreign path can change afterwards, so use only the functions of this module to
+/// open or change the result.
 pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolve_foreign(path, Distrust::Service)?.unwrap_or_else(|| follow(path)))
 }

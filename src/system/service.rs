@@ -101,8 +101,8 @@ pub(crate) fn state_folder() -> &'static Path {
     Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { WORKING_FOLDER })
 }
 
-/// Returns whether the service may run as this user: a user of the packages, or the owner of [`WORKING_FOLDER`]. Each
-/// service manager gives that folder to the configured user when it starts the agent.
+/// Returns whether the service may run as this user: a user of the packages, or the owner of [`WORKING_FOLDER`]. The
+/// services of the packages give that folder to their configured user when they start the agent.
 pub(super) fn may_run_as(uid: u32) -> bool {
     if Path::new(WORKING_FOLDER).metadata().is_ok_and(|folder| folder.uid() == uid) {
         return true;

@@ -33,10 +33,10 @@ struct HttpStateInner {
 /// Rights of HTTP clients, which a reload can change.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Access {
-    /// Everybody reads everything.
+    /// All clients may read all data.
     #[default]
     Open,
-    /// Everybody reads what RPC shows to users outside `rpc_users`. HTTP cannot tell which user a client is.
+    /// The status page shows only what RPC shows to users outside `rpc_users`, because HTTP identifies no user.
     Restricted,
     /// Only clients with this value of `rpc_auth` are served, and read everything.
     AuthKey(String),
