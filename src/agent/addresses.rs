@@ -21,7 +21,7 @@ impl Sockets {
     /// Opens the sockets and logs which address was chosen. If this host lacks an address that the configuration
     /// requires, the error kind is `AddrNotAvailable`.
     pub(crate) fn open(config: &AgentConfig) -> io::Result<Sockets> {
-        let mut endpoints = find_endpoints(config, config.bind)?;
+        let mut endpoints = find_endpoints(config)?;
         let (tcp, udp) = bind_sockets(&mut endpoints)?;
         check_seeds_are_reachable(config, endpoints.advertise)?;
         log::info!(target: "agent", "Serf agent starting");
@@ -66,7 +66,7 @@ fn check_seeds_are_reachable(config: &AgentConfig, advertise: SocketAddr) -> io:
 
 /// Chooses the addresses to bind and to advertise from the current addresses of this host. If the configuration
 /// requires an address that the host does not have, the error is of the kind `AddrNotAvailable`.
-pub(super) fn find_endpoints(config: &AgentConfig, bind: SocketAddr) -> io::Result<Endpoints> {
+fn find_endpoints(config: &AgentConfig) -> io::Result<Endpoints> {
     // The network interfaces are listed only if an address has to be detected or an interface is configured.
     let is_needed =
         is_address_auto_detected(config) || config.interface.is_some() || config.mdns.interface.is_some();
@@ -82,12 +82,11 @@ pub(super) fn find_endpoints(config: &AgentConfig, bind: SocketAddr) -> io::Resu
         let why = format!("Invalid mDNS network interface: there is no '{missing}'");
         return Err(missing_address_error(why));
     }
-    bind::choose_endpoints(&host, bind, config.interface.as_deref(), config.advertise)
+    bind::choose_endpoints(&host, config.bind, config.interface.as_deref(), config.advertise)
 }
 
-/// Returns whether the agent detects its address instead of using a configured one. Only then may the agent switch to
-/// another address.
-pub(super) fn is_address_auto_detected(config: &AgentConfig) -> bool {
+/// Returns whether the agent detects its address instead of using a configured one.
+fn is_address_auto_detected(config: &AgentConfig) -> bool {
     let is_advertised = config.advertise.is_some_and(|addr| !addr.ip().is_unspecified());
     config.bind.ip().is_unspecified() && (config.interface.is_some() || !is_advertised)
 }

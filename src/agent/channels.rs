@@ -11,7 +11,7 @@
 //! * `serf-snapshot`, `SnapshotSender`: 64 KiB. Above the limit, the waiting lines are dropped and counted, and the
 //!   thread rewrites the whole file.
 //! * `serf-lifecycle`, [`ToLifecycle`]: 256 messages. If the channel is full, key changes fail with an error. Requests
-//!   of the owner are always accepted.
+//!   of the owner, and messages that are sent only once, are always accepted.
 //!
 //! Broadcasts that are piggybacked on probe messages go from `serf-gossip` to `serf-probe` through a channel with a
 //! single slot, which is refilled when it is empty.
@@ -150,6 +150,8 @@ impl ToEvents {
 /// Messages to `serf-lifecycle`.
 pub(crate) enum ToLifecycle {
     StartRetryJoin,
+    /// The first ping of another member has arrived. It is sent only once.
+    Reached,
     SetRetryJoin(Vec<String>),
     /// An attempt of `retry_join` with these addresses has ended.
     RetryJoinFinished(Vec<String>, JoinResult),

@@ -8,6 +8,7 @@ use super::channels::ToLifecycle;
 use super::hooks::{EndReason, OnEnd};
 use super::keys::KeyringStore;
 use super::net::address_watch::AddressWatch;
+use super::net::home::Home;
 use super::shared_state::SharedState;
 use crate::channel::Receiver;
 use crate::config::AgentConfig;
@@ -39,6 +40,8 @@ pub(super) struct LifecycleActor {
     pub(super) mdns: Option<Thread>,
     /// Watches whether this host still has the advertised address. `None` if the address cannot change.
     pub(super) address: Option<AddressWatch>,
+    /// `None` if the address is configured.
+    pub(super) home: Option<Home>,
     /// State of the attempts to rejoin the members from the snapshot. `None` once an attempt has succeeded or all
     /// attempts have failed.
     pub(super) rejoin: Option<Rejoin>,
@@ -94,6 +97,7 @@ impl LifecycleActor {
                     leave.handle_broadcast_finished(notify_id, self.shared.now());
                 }
             }
+            ToLifecycle::Reached => self.address.iter_mut().for_each(AddressWatch::check_now),
             ToLifecycle::ChangeKey { change, query } => self.change_key(&change, query),
         }
     }

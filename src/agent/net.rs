@@ -19,6 +19,7 @@ pub(crate) mod bind;
 mod buffer;
 pub(crate) mod datagrams;
 pub(crate) mod gossip;
+pub(crate) mod home;
 pub(crate) mod host;
 pub(crate) mod mdns;
 pub(crate) mod probe;

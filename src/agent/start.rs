@@ -13,6 +13,7 @@ use super::net::address_watch::AddressWatch;
 use super::net::backlog::Backlog;
 use super::net::datagrams::{DatagramReceiver, DatagramSender};
 use super::net::gossip::GossipActor;
+use super::net::home::Home;
 use super::net::mdns;
 use super::net::probe::{self, ProbeActor};
 use super::net::stream::StreamOptions;
@@ -239,6 +240,7 @@ impl<'a> PreparedMember<'a> {
         let registry = lifecycle_poll.registry();
         let actor = LifecycleActor {
             mdns: mdns.map_err(with_context("Error starting mDNS listener"))?,
+            home: endpoints.chosen.as_ref().map(|first| Home::Unproven(first.ip)),
             address: AddressWatch::start(endpoints, registry, lifecycle::ADDRESSES, shared.now()),
             poll: lifecycle_poll,
             messages: ends.lifecycle,

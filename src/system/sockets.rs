@@ -108,6 +108,20 @@ pub(crate) fn is_local_address(mut addr: SocketAddr) -> bool {
     !bind(addr, SocketType::DGRAM).is_err_and(|why| why.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
+/// Returns whether the sysctl `ip_nonlocal_bind` lets programs bind to addresses of this family that the host lacks.
+/// [`is_local_address`] is then true for all of them. Returns `None` if the system does not tell.
+pub(crate) fn allows_nonlocal_bind(ip: IpAddr) -> Option<bool> {
+    let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
+    std::fs::read(format!("/proc/sys/net/{family}/ip_nonlocal_bind")).ok().map(|value| value != b"0\n")
+}
+
+/// Returns the address from which this host sends to `peer`, or `None` if it has no route there.
+pub(crate) fn source_address(peer: SocketAddr) -> Option<IpAddr> {
+    // Connecting a UDP socket sends nothing, but makes the kernel choose the source address.
+    let socket = std::net::UdpSocket::from(create_socket(peer.ip(), SocketType::DGRAM).ok()?);
+    socket.connect(peer).and_then(|()| socket.local_addr()).ok().map(|source| source.ip())
+}
+
 /// Creates a socket for the address family of `ip`. Scripts that the agent starts do not inherit the socket.
 pub(crate) fn create_socket(ip: IpAddr, kind: SocketType) -> io::Result<OwnedFd> {
     let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };

@@ -2,9 +2,12 @@
 
 use crate::harness::netns::Hosts;
 use crate::harness::peers::hashicorp_serf;
-use crate::harness::{AgentSpec, Scratch, check_alive_at, check_exact_members, soon, wait_until};
+use crate::harness::{
+    Agent, AgentSpec, Scratch, check_alive_at, check_exact_members, check_throughout, soon, wait_until,
+};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
 
 /// Creates the specification of an agent that determines its own address, from any interface or from the given one.
 fn spec_with_automatic_address(hosts: &Hosts, name: &str, host: u8, interface: Option<&str>) -> AgentSpec {
@@ -133,6 +136,71 @@ fn agent_adopts_and_advertises_a_new_address() {
     });
     wait_until(soon(), "all agents agree again", || check_exact_members(&all, &alive));
     n3.wait_logged(1, "This host has lost the address");
+}
+
+#[track_caller]
+fn change(hosts: &Hosts, host: u8, script: &str) {
+    let done = hosts.command("sh", host).args(["-ec", script]).status();
+    assert!(done.is_ok_and(|status| status.success()), "{script}");
+}
+
+const ADD_DOCKER: &str = "ip link add docker0 up type bridge; ip addr add 172.17.0.1/16 dev docker0";
+const MOVED: &str = "This host has another address";
+
+/// Starts an agent beside `peer`, and waits until a ping of `peer` has reached it.
+fn start_reached(spec: AgentSpec, peer: &Agent) -> Agent {
+    let agent = spec.flag("-log-level=debug").join(peer.gossip()).start();
+    agent.wait_logged(1, "A member has reached this agent");
+    agent
+}
+
+#[test]
+fn reached_agent_waits_for_its_address_instead_of_taking_a_bridge_or_ipv6() {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let n3 = hosts.agent("n3", 3).start();
+    for (host, interface) in [(1, None), (2, Some("eth0"))] {
+        hosts.add_ipv6(host);
+        // With this sysctl, a socket can be bound to an address that the host has lost.
+        change(&hosts, host, &format!("{ADD_DOCKER}; echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind"));
+        let agent =
+            start_reached(spec_with_automatic_address(&hosts, &format!("n{host}"), host, interface), &n3);
+        hosts.remove_address(host);
+        agent.wait_logged(1, "it has no other suitable one yet");
+        hosts.add_address(host, hosts.ip(host));
+        agent.wait_logged(1, &format!("This host has the address {} again", hosts.ip(host)));
+        assert_eq!(agent.log_count(MOVED), 0, "{}", agent.log());
+    }
+}
+
+#[test]
+fn reached_agent_ignores_a_new_default_route_until_it_loses_its_address_and_then_returns() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    hosts.add_second_network();
+    change(&hosts, 2, "ip addr add 10.50.0.2/24 dev eth1");
+    let n2 = hosts.agent("n2", 2).start();
+    let n1 = start_reached(spec_with_automatic_address(&hosts, "n1", 1, None), &n2);
+    change(&hosts, 1, "ip route replace default dev eth1; ip addr add 10.50.0.1/24 dev eth1");
+    check_throughout(Duration::from_secs(2), "the agent stays", || {
+        check_alive_at(&[&n1], "n1", "10.99.0.1:7946")
+    });
+    hosts.remove_address(1);
+    wait_until(soon(), "the agent moves", || check_alive_at(&[&n1, &n2], "n1", "10.50.0.1:7946"));
+    change(&hosts, 1, "ip addr add 10.99.0.1/24 dev eth0");
+    wait_until(soon(), "the agent returns", || check_alive_at(&[&n1, &n2], "n1", "10.99.0.1:7946"));
+}
+
+/// The default route arrives only after the agent has joined with the address of the bridge.
+#[test]
+fn agent_that_starts_before_dhcp_leaves_the_bridge_of_docker() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let n2 = hosts.agent("n2", 2).start();
+    hosts.remove_address(1);
+    change(&hosts, 1, &format!("ip -6 route del default; {ADD_DOCKER}"));
+    let n1 = spec_with_automatic_address(&hosts, "n1", 1, None).start();
+    change(&hosts, 1, "ip addr add 10.99.0.1/24 dev eth0");
+    n1.ctl(&["join", &hosts.gossip(2).to_string()]).expect_success();
+    change(&hosts, 1, "ip route add default dev eth0");
+    wait_until(soon(), "the agent moves", || check_alive_at(&[&n1, &n2], "n1", "10.99.0.1:7946"));
 }
 
 /// The same link-local address can exist on several interfaces, so the interface is a part of it.

@@ -1,67 +1,95 @@
-//! Switches the agent to another address when the address of this host changes.
+//! Switches the agent to another address when the addresses of this host change. `net/home.rs` has the rule.
 
 use super::LifecycleActor;
 use crate::agent::addresses;
 use crate::agent::channels::{ToProbe, ToSync};
 use crate::agent::hooks::panic_callback;
+use crate::agent::net::address_watch::{AddressState, has_address};
+use crate::agent::net::bind::Endpoints;
+use crate::agent::net::home::{Choice, Home};
+use crate::agent::net::host::Host;
 use crate::agent::net::mdns;
+use crate::agent::shared_state::SharedState;
+use crate::system::sockets::source_address;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Maximum time that this thread waits for room in the channel of another thread.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of members whose routes are looked up in one check.
+const MAX_ROUTE_LOOKUPS: usize = 16;
 
 impl LifecycleActor {
-    /// Checks whether this host still has the agent's address, if the check is due.
+    /// Checks whether the agent still has the right address, if the check is due.
     pub(super) fn check_address(&mut self) {
-        let Some(watch) = &mut self.address else { return };
-        let Some((was_missing, is_missing)) = watch.check_if_due(self.shared.now()) else { return };
-        let addr = watch.endpoints().advertise.ip();
-        if !is_missing {
-            if was_missing {
-                log::info!(target: "agent", "This host has the address {addr} again");
-            }
-            return;
-        }
-        let what_now = if addresses::is_address_auto_detected(&self.config) {
-            match self.change_address() {
-                Ok(()) => return,
-                Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => {
-                    "it has no other one yet".to_string()
-                }
-                Err(why) => why.to_string(),
-            }
-        } else {
-            "the configuration names it".to_string()
+        let now = self.shared.now();
+        let Some(mut watch) = self.address.take_if(|watch| watch.is_due(now)) else { return };
+        let old = watch.endpoints.host_address();
+        let found = self.choose_again(&mut watch.endpoints);
+        let state = match &found {
+            Ok(state) => *state,
+            Err(_) if has_address(old) => AddressState::Provisional,
+            Err(_) => AddressState::Missing,
         };
-        if !was_missing {
-            log::warn!(
-                target: "agent", "This host has lost the address {addr}, at which others reach this agent: {what_now}"
-            );
+        let before = watch.finish_check(state, now);
+        let ip = watch.endpoints.advertise.ip();
+        match found {
+            Err(why) if state == AddressState::Missing && before != state => log::warn!(
+                target: "agent", "This host has lost the address {ip}, at which others reach this agent: {why}"
+            ),
+            Err(why) => log::debug!(target: "agent", "The agent keeps the address {ip}: {why}"),
+            Ok(_) if before == AddressState::Missing && watch.endpoints.host_address() == old => {
+                log::info!(target: "agent", "This host has the address {ip} again");
+            }
+            Ok(_) => {}
         }
+        self.address = Some(watch);
     }
 
-    /// Chooses another address, binds new sockets if necessary, and announces the address to the cluster.
-    fn change_address(&mut self) -> io::Result<()> {
-        let Some(watch) = &mut self.address else { return Ok(()) };
-        let before = watch.endpoints().clone();
-        // Keep the current port, even if it was originally assigned by the system.
-        let bind = SocketAddr::new(self.config.bind.ip(), before.bind.port());
-        let mut endpoints = addresses::find_endpoints(&self.config, bind)?;
+    /// Chooses among the current addresses of this host, and moves the agent if necessary.
+    fn choose_again(&mut self, endpoints: &mut Endpoints) -> io::Result<AddressState> {
+        let is_present = has_address(endpoints.host_address());
+        let (Some(home), Some(current)) = (&mut self.home, &endpoints.chosen) else {
+            let why = "the configuration names it";
+            return if is_present { Ok(AddressState::Settled) } else { Err(io::Error::other(why)) };
+        };
+        if matches!(home, Home::Unproven(_)) && has_been_reached(&self.shared, endpoints, is_present) {
+            log::debug!(target: "agent", "A member has reached this agent at {}, so it keeps that address", current.ip);
+            *home = Home::Proven(current.clone());
+        }
+        // Most notifications end here, without reading the routes.
+        if is_present && home.is_proven_at(current.ip) {
+            return Ok(AddressState::Settled);
+        }
+        let host = Host::detect()?;
+        let interface = self.config.interface.as_deref().filter(|name| !name.is_empty());
+        let best = home.choose(&host, current.ip, Choice { wildcard: self.config.bind.ip(), interface });
+        let best = best.ok_or_else(|| io::Error::other("it has no other suitable one yet"))?;
+        let awaits_route =
+            matches!(home, Home::Unproven(_)) && !host.default_routes.contains(&best.interface);
+        if best.ip != current.ip {
+            self.change_address(endpoints, endpoints.moved_to(best))?;
+        }
+        Ok(if awaits_route { AddressState::Provisional } else { AddressState::Settled })
+    }
+
+    /// Binds new sockets if necessary, and announces the new address to the cluster.
+    fn change_address(&mut self, endpoints: &mut Endpoints, mut new: Endpoints) -> io::Result<()> {
         let shared = &self.shared;
-        if endpoints.bind != before.bind {
-            let (tcp, udp) = addresses::bind_sockets(&mut endpoints)?;
+        if new.bind != endpoints.bind {
+            let (tcp, udp) = addresses::bind_sockets(&mut new)?;
             let taken = shared.channels.sync.send_timeout(ToSync::ReplaceListener(tcp), SEND_TIMEOUT)
                 && shared.channels.probe.send_timeout(ToProbe::ReplaceSocket(udp), SEND_TIMEOUT);
             if !taken {
                 log::error!(target: "agent", "The threads did not take the sockets of the new address");
             }
         }
-        let from = before.advertise;
-        let to = endpoints.advertise;
-        log::info!(target: "agent", "This host has another address: bound to {}, advertising {to}", endpoints.bind);
-        watch.set_endpoints(endpoints, shared.now());
+        let from = endpoints.advertise;
+        let to = new.advertise;
+        log::info!(target: "agent", "This host has another address: bound to {}, advertising {to}", new.bind);
+        *endpoints = new;
         if to == from {
             return Ok(());
         }
@@ -76,4 +104,24 @@ impl LifecycleActor {
         }
         Ok(())
     }
+}
+
+/// Returns whether a member has reached the agent at its current address, which the host may have just lost.
+///
+/// A socket on all addresses also receives the pings for the address that the agent had before a reboot. So while the
+/// host has the current address, a ping counts only if the host sends to a member from that address.
+fn has_been_reached(shared: &SharedState, endpoints: &Endpoints, is_present: bool) -> bool {
+    if !shared.gauges.has_been_reached.load(Ordering::Relaxed) {
+        return false;
+    }
+    if !is_present || !endpoints.bind.ip().is_unspecified() {
+        return true;
+    }
+    let own = endpoints.advertise.ip();
+    let peers: Vec<SocketAddr> = {
+        let members = &shared.table.read().members;
+        let others = members.rows().filter(|row| row.is_active() && row.addr.ip() != own);
+        others.map(|row| row.addr).take(MAX_ROUTE_LOOKUPS).collect()
+    };
+    peers.into_iter().any(|peer| source_address(peer) == Some(own))
 }

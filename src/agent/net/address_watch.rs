@@ -1,28 +1,42 @@
-//! Checks whether this host still has the address that other members use to contact this agent.
+//! Decides when the agent looks at the addresses of this host.
 //!
 //! Linux notifies the agent when addresses are added or removed, so the agent can announce a new address before other
-//! members declare it failed. On other systems, and while the address is missing, the agent checks at regular
-//! intervals. It checks by binding a socket to the address, which takes the same time regardless of the number of
-//! interfaces.
+//! members declare it failed. On other systems, and while the agent waits for an address or a route, it checks at
+//! regular intervals.
 
 use super::bind::Endpoints;
 use crate::model::Moment;
-use crate::system::sockets::is_local_address;
+use crate::system::sockets::{allows_nonlocal_bind, is_local_address};
 use mio::{Registry, Token};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Interval between two checks if the system sends no notifications.
+/// Interval between two checks without a notification.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Time after a new address by which its default route usually exists. Routes cause no notifications here, because a
+/// router can change thousands of them in a second.
+const ROUTE_DELAY: Duration = Duration::from_millis(500);
+
+/// Result of a check, which determines the time of the next one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AddressState {
+    /// Only a change of this host's addresses can move the agent.
+    Settled,
+    /// The host has the address, but a new default route can still move the agent.
+    Provisional,
+    Missing,
+}
 
 #[derive(Debug)]
 pub(crate) struct AddressWatch {
     /// Addresses that the agent binds to and advertises.
-    endpoints: Endpoints,
+    pub(crate) endpoints: Endpoints,
     notifications: Option<AddressNotifications>,
     next: Moment,
-    is_missing: bool,
+    /// Time of the latest notification.
+    notified: Moment,
+    state: AddressState,
 }
 
 impl AddressWatch {
@@ -34,58 +48,58 @@ impl AddressWatch {
         token: Token,
         now: Moment,
     ) -> Option<AddressWatch> {
-        let addr = address_to_watch(&endpoints);
-        if addr.ip().is_loopback() || !is_local_address(addr) {
+        let addr = endpoints.host_address();
+        if addr.ip().is_loopback() || !has_address(addr) {
             return None;
         }
         let notifications = AddressNotifications::open(registry, token)
             .inspect_err(|e| log::debug!(target: "agent", "Looking at addresses from time to time: {e}"))
             .ok();
-        let mut watch = AddressWatch { endpoints, notifications, next: Moment::NEVER, is_missing: false };
-        watch.schedule_check(now);
-        Some(watch)
+        // The first check is due at once, because the addresses may have changed since the agent has chosen one.
+        Some(AddressWatch {
+            endpoints,
+            notifications,
+            next: now,
+            notified: now,
+            state: AddressState::Settled,
+        })
     }
 
-    pub(crate) fn endpoints(&self) -> &Endpoints {
-        &self.endpoints
-    }
-
-    /// Returns the time at which [`AddressWatch::check_if_due`] has to be called next, unless a notification arrives
-    /// earlier.
+    /// Returns the time at which [`AddressWatch::is_due`] has to be called next, unless a notification arrives earlier.
     pub(crate) fn next_deadline(&self) -> Moment {
         self.next
     }
 
-    /// Checks the address if the system has sent a notification or the next regular check is due. Returns whether the
-    /// address was missing before, and whether it is missing now.
-    pub(crate) fn check_if_due(&mut self, now: Moment) -> Option<(bool, bool)> {
+    /// Returns whether the system has sent a notification, or the time for the next check has come.
+    pub(crate) fn is_due(&mut self, now: Moment) -> bool {
         let is_notified = self.notifications.as_ref().is_some_and(AddressNotifications::drain_notifications);
-        if !is_notified && now < self.next {
-            return None;
+        if is_notified {
+            self.notified = now;
         }
-        let is_missing = !is_local_address(address_to_watch(&self.endpoints));
-        let was_missing = std::mem::replace(&mut self.is_missing, is_missing);
-        self.schedule_check(now);
-        Some((was_missing, is_missing))
+        is_notified || now >= self.next
     }
 
-    /// Replaces the watched addresses after the agent has switched to a new address.
-    pub(crate) fn set_endpoints(&mut self, endpoints: Endpoints, now: Moment) {
-        self.endpoints = endpoints;
-        self.is_missing = false;
-        self.schedule_check(now);
+    /// Makes the next check due at once.
+    pub(crate) fn check_now(&mut self) {
+        self.next = Moment::ZERO;
     }
 
-    fn schedule_check(&mut self, now: Moment) {
-        let is_notified = self.notifications.is_some() && !self.is_missing;
-        self.next = if is_notified { Moment::NEVER } else { now + CHECK_INTERVAL };
+    /// Records the result of a check, and schedules the next one. Returns the result of the previous check.
+    pub(crate) fn finish_check(&mut self, state: AddressState, now: Moment) -> AddressState {
+        self.next = match state {
+            AddressState::Settled if self.notifications.is_some() => Moment::NEVER,
+            _ if now < self.notified + ROUTE_DELAY => self.notified + ROUTE_DELAY,
+            _ => now + CHECK_INTERVAL,
+        };
+        std::mem::replace(&mut self.state, state)
     }
 }
 
-/// Returns the address that the host must have: the bound address, or the advertised one if the agent binds to a
-/// wildcard address.
-fn address_to_watch(endpoints: &Endpoints) -> SocketAddr {
-    if endpoints.bind.ip().is_unspecified() { endpoints.advertise } else { endpoints.bind }
+/// Returns whether this host has an address. Binding a socket is preferred, because it takes the same time regardless
+/// of the number of interfaces.
+pub(crate) fn has_address(addr: SocketAddr) -> bool {
+    let is_listed = || if_addrs::get_if_addrs().map_or(true, |all| all.iter().any(|it| it.ip() == addr.ip()));
+    is_local_address(addr) && (allows_nonlocal_bind(addr.ip()) != Some(true) || is_listed())
 }
 
 /// Wakes a poll when the system adds or removes an address of this host.

@@ -29,12 +29,32 @@ pub(crate) struct Endpoints {
     /// Address that other members use to contact this agent. Port 0 stands for the port that the system assigns to the
     /// socket.
     pub(crate) advertise: SocketAddr,
+    /// Address of the host that the agent has chosen by itself. `None` if the address is configured, and so must not
+    /// change.
+    pub(crate) chosen: Option<InterfaceAddr>,
     /// Line that the agent prints at startup, like HashiCorp's Serf: `Using interface 'x' address 'y'`.
     pub(crate) announce: Option<String>,
     /// Log message (INFO) that states which private address was chosen, and why.
     pub(crate) note: Option<String>,
     /// Log message (WARN) that explains why other members probably cannot reach this agent.
     pub(crate) warning: Option<String>,
+}
+
+impl Endpoints {
+    /// Returns the address that the host must have: the bound address, or the advertised one if the agent binds to a
+    /// wildcard address.
+    pub(crate) fn host_address(&self) -> SocketAddr {
+        if self.bind.ip().is_unspecified() { self.advertise } else { self.bind }
+    }
+
+    /// Returns the same endpoints with another [`Endpoints::host_address`]. An address from `-advertise` stays.
+    pub(crate) fn moved_to(&self, new: &InterfaceAddr) -> Endpoints {
+        let old = self.host_address().ip();
+        let replace =
+            |addr: SocketAddr| if addr.ip() == old { SocketAddr::new(new.ip, addr.port()) } else { addr };
+        let chosen = Some(new.clone());
+        Endpoints { bind: replace(self.bind), advertise: replace(self.advertise), chosen, ..self.clone() }
+    }
 }
 
 /// An error that the user corrects by setting an address. It is the payload of an [`io::Error`].
@@ -86,36 +106,39 @@ pub(crate) fn choose_endpoints(
     {
         return Err(io::Error::other(AddressNeeded::BesideLinkLocal(bind.ip())));
     }
-    let mut chosen = Endpoints { bind, advertise: bind, announce: None, note: None, warning: None };
+    let mut endpoints =
+        Endpoints { bind, advertise: bind, chosen: None, announce: None, note: None, warning: None };
 
     if let Some(name) = interface.filter(|name| !name.is_empty()) {
-        let ip = interface_address(host, name, bind.ip())?;
+        let found = interface_address(host, name, bind.ip())?;
+        let ip = found.ip;
         if ip != bind.ip() {
-            chosen.announce = Some(format!("Using interface '{name}' address '{ip}'"));
+            endpoints.announce = Some(format!("Using interface '{name}' address '{ip}'"));
+            endpoints.chosen = Some(found.clone());
         }
-        chosen.bind.set_ip(ip);
+        endpoints.bind.set_ip(ip);
     }
 
     match advertise {
-        Some(addr) if !addr.ip().is_unspecified() => chosen.advertise = addr,
+        Some(addr) if !addr.ip().is_unspecified() => endpoints.advertise = addr,
         _ => {
-            chosen.advertise = chosen.bind;
-            if chosen.bind.ip().is_unspecified() {
-                choose_private_address(host, &mut chosen)?;
+            endpoints.advertise = endpoints.bind;
+            if endpoints.bind.ip().is_unspecified() {
+                choose_private_address(host, &mut endpoints)?;
             }
             if let Some(addr) = advertise {
-                chosen.advertise.set_port(addr.port());
+                endpoints.advertise.set_port(addr.port());
             }
         }
     }
-    chosen.warning = advertise_warning(&chosen);
-    Ok(chosen)
+    endpoints.warning = advertise_warning(&endpoints);
+    Ok(endpoints)
 }
 
 /// Returns the address to bind on the named interface. `wanted` is the configured bind address, which may be a
 /// wildcard.
-fn interface_address(host: &Host, name: &str, wanted: IpAddr) -> io::Result<IpAddr> {
-    let addrs: Vec<IpAddr> = host.addrs.iter().filter(|a| a.interface == name).map(|a| a.ip).collect();
+fn interface_address<'a>(host: &'a Host, name: &str, wanted: IpAddr) -> io::Result<&'a InterfaceAddr> {
+    let addrs: Vec<&InterfaceAddr> = host.addrs.iter().filter(|a| a.interface == name).collect();
     if addrs.is_empty() {
         return Err(missing_address_error(if host.interfaces.iter().any(|i| i == name) {
             format!("Interface '{name}' has no addresses")
@@ -124,31 +147,40 @@ fn interface_address(host: &Host, name: &str, wanted: IpAddr) -> io::Result<IpAd
         }));
     }
     if !wanted.is_unspecified() {
-        return if addrs.contains(&wanted) {
-            Ok(wanted)
-        } else {
-            Err(missing_address_error(format!("Interface '{name}' has no '{wanted}' address")))
-        };
+        let found = addrs.into_iter().find(|a| a.ip == wanted);
+        return found
+            .ok_or_else(|| missing_address_error(format!("Interface '{name}' has no '{wanted}' address")));
     }
-    let usable = || addrs.iter().copied().filter(|ip| !is_link_local(*ip));
-    usable()
-        .find(|ip| ip.is_ipv6() == wanted.is_ipv6())
-        .or_else(|| usable().next())
+    rank_addresses(host, wanted, Some(name))
+        .first()
+        .copied()
         .ok_or_else(|| missing_address_error(format!("Failed to find usable address for interface '{name}'")))
 }
 
-/// Chooses the private address to advertise if the agent binds to a wildcard address.
-fn choose_private_address(host: &Host, chosen: &mut Endpoints) -> io::Result<()> {
-    let wildcard = chosen.bind.ip();
-    let mut candidates: Vec<(&InterfaceAddr, u8)> =
-        host.addrs.iter().filter_map(|a| private_address_preference(a.ip).map(|rank| (a, rank))).collect();
+/// Returns the addresses among which the agent chooses, the best one first. `wildcard` is the configured bind address.
+pub(crate) fn rank_addresses<'a>(
+    host: &'a Host,
+    wildcard: IpAddr,
+    interface: Option<&str>,
+) -> Vec<&'a InterfaceAddr> {
+    let is_usable = |a: &&InterfaceAddr| match interface {
+        Some(name) => a.interface == name && !is_link_local(a.ip),
+        None => private_address_preference(a.ip).is_some(),
+    };
+    let mut candidates: Vec<&InterfaceAddr> = host.addrs.iter().filter(is_usable).collect();
     // The sort is stable, so that the addresses of an interface stay in the kernel's order.
-    compact::sort_by_key(&mut candidates, |(a, rank)| {
-        let route = host.default_routes.iter().position(|name| *name == a.interface);
-        let preferred = a.ip.is_ipv6() == wildcard.is_ipv6();
-        (!preferred, !a.up, route.unwrap_or(usize::MAX), *rank, a.interface.as_str())
+    compact::sort_by_key(&mut candidates, |a| {
+        let is_preferred = a.ip.is_ipv6() == wildcard.is_ipv6();
+        let range = private_address_preference(a.ip).filter(|_| interface.is_none());
+        (!is_preferred, !a.up, host.route_rank(a), range, a.interface.as_str())
     });
-    let Some(((best, _), others)) = candidates.split_first() else {
+    candidates
+}
+
+/// Chooses the private address to advertise if the agent binds to a wildcard address.
+fn choose_private_address(host: &Host, endpoints: &mut Endpoints) -> io::Result<()> {
+    let candidates = rank_addresses(host, endpoints.bind.ip(), None);
+    let Some((best, others)) = candidates.split_first() else {
         let reachable = |a: &&InterfaceAddr| !a.ip.is_loopback() && !is_link_local(a.ip);
         let others = match host.addrs.iter().filter(reachable).cloned().collect::<Vec<_>>().as_slice() {
             [] => "only loopback and link-local addresses".to_string(),
@@ -156,7 +188,8 @@ fn choose_private_address(host: &Host, chosen: &mut Endpoints) -> io::Result<()>
         };
         return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, AddressNeeded::NoneIsPrivate { others }));
     };
-    chosen.advertise.set_ip(best.ip);
+    endpoints.advertise.set_ip(best.ip);
+    endpoints.chosen = Some((*best).clone());
 
     let why = if host.default_routes.contains(&best.interface) {
         "a private address on the interface of the default route"
@@ -167,10 +200,10 @@ fn choose_private_address(host: &Host, chosen: &mut Endpoints) -> io::Result<()>
     };
     let mut note = format!("Advertising {} of interface '{}': {why}", best.ip, best.interface);
     if !others.is_empty() {
-        let others: Vec<InterfaceAddr> = others.iter().map(|(a, _)| (*a).clone()).collect();
+        let others: Vec<InterfaceAddr> = others.iter().map(|a| (*a).clone()).collect();
         note += &format!(" (not chosen: {}; -advertise chooses another)", format_interfaces(&others));
     }
-    chosen.note = Some(note);
+    endpoints.note = Some(note);
     Ok(())
 }
 
@@ -213,9 +246,9 @@ fn require_unicast(flag: &str, addr: SocketAddr) -> io::Result<SocketAddr> {
 }
 
 /// Returns a warning if other members probably cannot reach the chosen addresses.
-fn advertise_warning(chosen: &Endpoints) -> Option<String> {
-    let bind = chosen.bind;
-    let advertise = chosen.advertise;
+fn advertise_warning(endpoints: &Endpoints) -> Option<String> {
+    let bind = endpoints.bind;
+    let advertise = endpoints.advertise;
     if advertise.ip().is_loopback() && !bind.ip().is_loopback() {
         Some(format!("Advertising the loopback address {}: no other host can reach it", advertise.ip()))
     } else if bind.ip().is_loopback() && !advertise.ip().is_loopback() {

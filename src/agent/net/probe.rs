@@ -5,7 +5,7 @@
 
 use super::backlog::Backlog;
 use super::datagrams::DatagramReceiver;
-use crate::agent::channels::ToProbe;
+use crate::agent::channels::{ToLifecycle, ToProbe};
 use crate::agent::hooks::Watchdog;
 use crate::agent::shared_state::SharedState;
 use crate::channel::Receiver;
@@ -221,10 +221,11 @@ impl ProbeActor {
         }
         let unconfirmed = self.datagram_protocol.disseminator.num_unconfirmed();
         self.shared.gauges.unconfirmed.store(unconfirmed, Ordering::Relaxed);
-        self.shared
-            .gauges
-            .has_been_reached
-            .store(self.datagram_protocol.has_been_reached(), Ordering::Relaxed);
+        let gauge = &self.shared.gauges.has_been_reached;
+        if self.datagram_protocol.has_been_reached() && !gauge.load(Ordering::Relaxed) {
+            gauge.store(true, Ordering::Relaxed);
+            self.shared.channels.lifecycle.force_send(ToLifecycle::Reached);
+        }
     }
 
     #[deny(unused_variables)]

@@ -12,10 +12,11 @@ use crate::rpc::record::{AgentInfo, MemberInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::links;
 use crate::system::service::{self, CONFIG_FOLDER};
+use crate::system::sockets::source_address;
 use crate::wire::departures::{Departure, Fate};
 use crate::wire::seal::Keyring;
 use std::fs;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -213,12 +214,7 @@ fn read_addresses() -> Result<Vec<InterfaceAddr>, Problem> {
 
 fn find_route(seeds: &[SocketAddr]) -> Route {
     let Some(first) = seeds.first() else { return Route::NoSeeds };
-    // Connecting a UDP socket sends nothing, but makes the kernel choose the source address.
-    let source_for = |seed: &SocketAddr| {
-        let socket = UdpSocket::bind((if seed.is_ipv4() { "0.0.0.0" } else { "::" }, 0)).ok()?;
-        socket.connect(seed).and_then(|()| socket.local_addr()).ok()
-    };
-    seeds.iter().find_map(source_for).map_or(Route::Missing(*first), |source| Route::From(source.ip()))
+    seeds.iter().copied().find_map(source_address).map_or(Route::Missing(*first), Route::From)
 }
 
 /// State of the running agent.
