@@ -71,7 +71,7 @@ pub use config::{Config, MAX_ACTIVE, Profile};
 pub use contact::Contact;
 pub(crate) use delta::{bucket_index, num_buckets, row_id};
 pub use departures::MAX_DEPARTURES;
-pub use effects::{Effects, StreamRequest, Target, TcpPingResult, Transmit};
+pub use effects::{Effects, LargeResponse, StreamRequest, Substitute, Target, TcpPingResult, Transmit};
 pub use previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
 pub use probe::Prober;
 pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};

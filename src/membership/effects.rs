@@ -98,12 +98,25 @@ pub enum StreamRequest {
         to: Target,
     },
     /// Send a query response over TCP, because it does not fit into a datagram.
-    QueryResponse {
-        to: Target,
-        response: QueryResponse,
-        /// Time at which the query ends.
-        deadline: Moment,
-    },
+    QueryResponse(LargeResponse),
+}
+
+/// Shorter payload of a [`LargeResponse`], which is sent in a datagram if no connection can be opened.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Substitute {
+    pub payload: Vec<u8>,
+    /// Time before which a failure to connect only leads to another attempt.
+    pub not_before: Moment,
+}
+
+/// Query response that is too large for a datagram.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LargeResponse {
+    pub to: Target,
+    pub response: QueryResponse,
+    pub substitute: Option<Substitute>,
+    /// Time at which the query ends.
+    pub deadline: Moment,
 }
 
 /// Result of a TCP ping.

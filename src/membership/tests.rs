@@ -381,7 +381,7 @@ impl TestMember {
             StreamRequest::Reconnect { ping, .. } => format!("reconnect to {}", ping.node),
             StreamRequest::VerifyState { node, .. } => format!("verify {node}"),
             StreamRequest::JoinAddress { display_name: whom, .. } => format!("join {whom}"),
-            StreamRequest::QueryResponse { to, .. } => format!("response to {}", to.addr),
+            StreamRequest::QueryResponse(large) => format!("response to {}", large.to.addr),
         };
         self.effects.streams.drain(..).map(line).collect()
     }

@@ -18,7 +18,7 @@ pub use outbound::MAX_UNKNOWN_BYTES;
 
 use super::internal_queries::CONFLICT_QUERY;
 use super::query_params::{QueryParams, QueryProgress};
-use crate::membership::{Effects, Members, Row, StreamRequest, Target, Transmit};
+use crate::membership::{Effects, LargeResponse, Members, Row, StreamRequest, Target, Transmit};
 use crate::model::expression::BadExpression;
 use crate::model::{
     Ceilings, LamportClock, LamportTime, Moment, NodeName, QueryEvent, QueryKey, Status, Versions,
@@ -422,7 +422,8 @@ impl Queries {
         let source = &pending.source;
         let to = Target::for_member(source.addr, &versions);
         if is_large {
-            effects.streams.push(StreamRequest::QueryResponse { to, response, deadline: pending.deadline });
+            let large = LargeResponse { to, response, substitute: None, deadline: pending.deadline };
+            effects.streams.push(StreamRequest::QueryResponse(large));
             return Ok(None);
         }
         let num_relays = usize::from(pending.relay_factor);

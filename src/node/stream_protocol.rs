@@ -286,9 +286,7 @@ impl StreamProtocol {
                 log_reconnect(&display_name, to.addr);
                 StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose: StreamPurpose::JoinAddress(display_name) })
             }
-            StreamRequest::QueryResponse { to, response, deadline } => {
-                return self.large_responses.send(to, response, deadline, effects);
-            }
+            StreamRequest::QueryResponse(response) => return self.large_responses.send(response, effects),
         });
     }
 

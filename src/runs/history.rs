@@ -309,7 +309,7 @@ impl History {
             self.recent_streams.push(RecentStream { key, sent: now });
             stream_deadline = Some(now + RESPONSE_TIME);
         }
-        Some(JobResponse { key, to: query.source.clone(), payload, stream_deadline })
+        Some(JobResponse { key, to: query.source.clone(), payload, stream_deadline, substitute: None })
     }
 
     fn encode_selection(&self, request: &HistoryRequest) -> Vec<u8> {

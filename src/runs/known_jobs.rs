@@ -3,7 +3,7 @@
 use super::claims::{Claims, Needs, describe_rival};
 use super::own_state::OwnState;
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
-use super::payload::{Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage};
+use super::payload::{Answer, JobKind, JobRequest, JobState, OutputDelivery, Purpose, Question, RunMessage};
 use super::turn::Subject;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
@@ -33,7 +33,7 @@ enum JobStage {
     Started,
     Ended {
         outcome: JobOutcome,
-        output_follows: bool,
+        delivery: OutputDelivery,
     },
 }
 
@@ -117,25 +117,36 @@ impl KnownJob {
             JobOrigin::EarlierProcess { .. } => process,
         };
         let state = match &self.stage {
-            JobStage::Ended { outcome, output_follows } => JobState::Ended {
-                outcome: outcome.clone(),
-                output_follows: *output_follows,
-                time_left,
-                successor,
-            },
+            JobStage::Ended { outcome, delivery } => {
+                JobState::Ended { outcome: outcome.clone(), delivery: *delivery, time_left, successor }
+            }
             stage => JobState::Running { has_started: Some(matches!(stage, JobStage::Started)), time_left },
         };
         let payload = state.encode();
         let mut stream_deadline = None;
-        if let JobStage::Ended { outcome, output_follows } = &mut self.stage
+        let mut substitute = None;
+        if let JobStage::Ended { outcome, delivery } = &mut self.stage
             && payload.len() > MAX_DATAGRAM_STATE
         {
+            substitute = Some(encode_end_of_output(outcome, time_left, successor));
             outcome.output = Vec::new();
-            *output_follows = true;
+            *delivery = OutputDelivery::Follows;
             stream_deadline = Some(self.deadline.max(now) + OUTPUT_GRACE);
         }
-        out.responses.push(JobResponse { key, to, payload, stream_deadline });
+        out.responses.push(JobResponse { key, to, payload, stream_deadline, substitute });
     }
+}
+
+/// Encodes the state of a job whose output cannot be sent over TCP, with as much of its end as fits into a datagram.
+fn encode_end_of_output(outcome: &JobOutcome, time_left: Duration, successor: Option<u64>) -> Vec<u8> {
+    let encode = |length: usize| {
+        let output =
+            outcome.output.get(outcome.output.len().saturating_sub(length)..).unwrap_or_default().to_vec();
+        let outcome = JobOutcome { output, is_truncated: true, message: outcome.message.clone(), ..*outcome };
+        JobState::Ended { outcome, delivery: OutputDelivery::Blocked, time_left, successor }.encode()
+    };
+    let excess = encode(MAX_DATAGRAM_STATE).len().saturating_sub(MAX_DATAGRAM_STATE);
+    encode(outcome.output.len().min(MAX_DATAGRAM_STATE).saturating_sub(excess))
 }
 
 /// Response to the caller of a run.
@@ -147,6 +158,8 @@ pub struct JobResponse {
     pub payload: Vec<u8>,
     /// Deadline for sending the payload over TCP. `None` if the payload fits into a datagram.
     pub stream_deadline: Option<Moment>,
+    /// Payload for a datagram, in case TCP is blocked.
+    pub substitute: Option<Vec<u8>>,
 }
 
 /// Progress of a job, for the history.
@@ -225,7 +238,13 @@ impl Jobs {
         let Some(state) = state else { return };
         let key = query.key();
         let to = query.source.clone();
-        out.responses.push(JobResponse { key, to, payload: state.encode(), stream_deadline: None });
+        out.responses.push(JobResponse {
+            key,
+            to,
+            payload: state.encode(),
+            stream_deadline: None,
+            substitute: None,
+        });
     }
 
     /// Returns the name of the caller of another run that conflicts with `run`, if there is such a run.
@@ -434,9 +453,13 @@ impl Jobs {
             JobUpdate::Started(id, deadline) => {
                 self.set_stage(id, JobStage::Started, Some(deadline), now, out)
             }
-            JobUpdate::Ended(id, outcome) => {
-                self.set_stage(id, JobStage::Ended { outcome, output_follows: false }, None, now, out)
-            }
+            JobUpdate::Ended(id, outcome) => self.set_stage(
+                id,
+                JobStage::Ended { outcome, delivery: OutputDelivery::Included },
+                None,
+                now,
+                out,
+            ),
         }
     }
 

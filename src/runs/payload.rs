@@ -167,8 +167,7 @@ pub enum JobState {
     },
     Ended {
         outcome: JobOutcome,
-        /// Whether `outcome` lacks the script's output. The member then sends the complete outcome over TCP.
-        output_follows: bool,
+        delivery: OutputDelivery,
         time_left: Duration,
         /// Id of the responding process, if an earlier process has started the job.
         successor: Option<u64>,
@@ -178,6 +177,18 @@ pub enum JobState {
     /// The ticket is too old: either the job did not start in time, or the member no longer stores its state.
     Expired,
     Answer(Answer),
+}
+
+/// Way in which the output of a script reaches the caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutputDelivery {
+    /// The outcome contains the output.
+    Included,
+    /// The outcome lacks the output. The member sends the complete outcome over TCP.
+    Follows,
+    /// The outcome contains only the end of the output, because the member cannot connect to the caller. Releases before
+    /// 1.5.0 read this as `Included`.
+    Blocked,
 }
 
 fn read_duration(record: &Record, field: &str) -> Result<Duration, DecodeError> {
@@ -438,7 +449,12 @@ impl Answer {
 impl JobState {
     /// Returns the state of a job that has ended with this complete outcome.
     pub fn ended(outcome: JobOutcome) -> JobState {
-        JobState::Ended { outcome, output_follows: false, time_left: Duration::ZERO, successor: None }
+        JobState::Ended {
+            outcome,
+            delivery: OutputDelivery::Included,
+            time_left: Duration::ZERO,
+            successor: None,
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -455,7 +471,7 @@ impl JobState {
             JobState::Running { has_started, time_left } => {
                 encode(RUNNING, &[("Started", number(*has_started)), ("Left", duration(*time_left))])
             }
-            JobState::Ended { outcome, output_follows, time_left, successor } => encode(
+            JobState::Ended { outcome, delivery, time_left, successor } => encode(
                 ENDED,
                 &[
                     ("Result", Value::Bytes(outcome.result.as_str().as_bytes())),
@@ -464,7 +480,8 @@ impl JobState {
                     ("Message", Value::Bytes(truncate_bytes(outcome.message.as_bytes(), MAX_MESSAGE_BYTES))),
                     ("Output", Value::Bytes(&outcome.output)),
                     ("Cut", Value::Switch(outcome.is_truncated)),
-                    ("Follows", Value::Switch(*output_follows)),
+                    ("Follows", Value::Switch(*delivery == OutputDelivery::Follows)),
+                    ("Blocked", Value::Switch(*delivery == OutputDelivery::Blocked)),
                     ("Left", duration(*time_left)),
                     ("Process", number(*successor)),
                 ],
@@ -492,7 +509,7 @@ impl JobState {
                 RUNNING => JobState::Running { has_started: read_flag(r, "Started")?, time_left },
                 ENDED => JobState::Ended {
                     outcome: read_outcome(r)?,
-                    output_follows: r.field("Follows").read_bool()?,
+                    delivery: read_delivery(r)?,
                     time_left,
                     successor: read_optional(r, "Process")?,
                 },
@@ -504,6 +521,16 @@ impl JobState {
         });
         state.ok()
     }
+}
+
+fn read_delivery(r: &Record) -> Result<OutputDelivery, DecodeError> {
+    Ok(if r.field("Follows").read_bool()? {
+        OutputDelivery::Follows
+    } else if r.field("Blocked").read_bool()? {
+        OutputDelivery::Blocked
+    } else {
+        OutputDelivery::Included
+    })
 }
 
 fn read_outcome(r: &Record) -> Result<JobOutcome, DecodeError> {

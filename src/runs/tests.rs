@@ -2,7 +2,7 @@
 //! together.
 
 use super::payload::{
-    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, TargetFacts, Ticket,
+    Answer, JobKind, JobRequest, JobState, OutputDelivery, Purpose, Question, RunMessage, TargetFacts, Ticket,
 };
 use super::turn::Subject;
 use super::*;
@@ -149,7 +149,7 @@ fn restart_before_the_end_of_the_script_counts_only_if_the_host_stays_up() {
     caller.respond(
         "a",
         Subject::Script,
-        JobState::Ended { outcome, output_follows: false, time_left, successor: Some(2) },
+        JobState::Ended { outcome, delivery: OutputDelivery::Included, time_left, successor: Some(2) },
     );
     caller.wait(S(9));
     caller.respond("a", Subject::Reboot, ready(2, 1));
@@ -386,7 +386,7 @@ fn local_member_that_is_out_of_service_goes_after_other_such_targets_and_before_
 fn resumed_turn_asks_for_the_outcome_without_a_valid_ticket() {
     let ended_in = |successor| JobState::Ended {
         outcome: JobOutcome::default(),
-        output_follows: false,
+        delivery: OutputDelivery::Included,
         time_left: Duration::ZERO,
         successor,
     };

@@ -4,7 +4,7 @@
 mod reboot;
 
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE, RESTART_TIME, RunParams};
-use super::payload::{JobKind, JobRequest, JobState, RunMessage, Ticket};
+use super::payload::{JobKind, JobRequest, JobState, OutputDelivery, RunMessage, Ticket};
 use super::target::Target;
 use super::waits::Wait;
 use crate::membership::Row;
@@ -26,6 +26,8 @@ const PLAIN_COPY_TIME: Duration = Duration::from_secs(1);
 
 pub(super) const NO_STATUS: &str =
     "an agent of HashiCorp or of an earlier release, which cannot report a status";
+const TCP_IS_BLOCKED: &str =
+    "the output is cut, because the member cannot connect to this host; allow TCP in the firewall";
 pub(super) const CANNOT_DRAIN: &str =
     "release 1.1.0 or an earlier one, which supports neither -drain nor -dry-run";
 
@@ -392,9 +394,10 @@ impl Turn {
             {
                 self.step = Step::NextAgent { refusal: outcome };
             }
-            JobState::Ended { mut outcome, output_follows, time_left, successor } => {
+            JobState::Ended { mut outcome, delivery, time_left, successor } => {
                 self.extend_deadline(time_left, ctx);
-                self.output_due = output_follows
+                self.notes.extend((delivery == OutputDelivery::Blocked).then(|| TCP_IS_BLOCKED.into()));
+                self.output_due = (delivery == OutputDelivery::Follows)
                     .then(|| self.deadline.clamp(ctx.now, ctx.now + MAX_OUTPUT_DELAY) + OUTPUT_GRACE);
                 let output = std::mem::take(&mut outcome.output);
                 self.handle_script_end(outcome.clone(), successor, ctx);
@@ -433,8 +436,10 @@ impl Turn {
 
     /// Returns the outcome with the script's output, if `state` contains the output and the output is still expected.
     fn handle_late_output(&mut self, state: JobState) -> Option<JobOutcome> {
-        let JobState::Ended { outcome, output_follows: false, .. } = state else { return None };
-        self.output_due.take().map(|_| outcome)
+        let JobState::Ended { outcome, delivery, .. } = state else { return None };
+        self.output_due.take_if(|_| delivery != OutputDelivery::Follows)?;
+        self.notes.extend((delivery == OutputDelivery::Blocked).then(|| TCP_IS_BLOCKED.into()));
+        Some(outcome)
     }
 
     fn handle_check_state(&mut self, state: JobState, ctx: TurnContext) {

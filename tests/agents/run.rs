@@ -342,3 +342,16 @@ fn payload_for_other_members_has_to_fit_into_a_datagram() {
     assert!(printed.contains("too long for a datagram"), "{printed}");
     assert!(run(&a, &format!("-node=a count {payload}")).expect_success().starts_with("a: ok"));
 }
+
+#[test]
+fn caller_that_lets_no_tcp_connection_in_gets_the_end_of_the_output_and_the_cause() {
+    let Some(hosts) = tool("nft").and_then(|_| Hosts::claim(2)) else { return };
+    let rules = "add table inet f; add chain inet f in { type filter hook input priority 0; }
+        add rule inet f in tcp dport 7946 reject with icmpx admin-prohibited";
+    assert!(hosts.command("nft", 1).arg(rules).status().is_ok_and(|status| status.success()));
+    let target = with_handlers(hosts.agent("target", 2), &["query:count=seq 600"]).start();
+    let caller = hosts.agent("caller", 1).join(target.gossip()).start();
+    let output = run(&caller, "-node=target count");
+    let text = output.expect_success();
+    assert!(text.contains("allow TCP in the firewall") && text.contains("    599\n    600\n"), "{output}");
+}

@@ -56,7 +56,7 @@ fn run_jobs(name: NodeName) -> MessageHandler {
             jobs.handle_update(JobUpdate::Ended(JobId(query.id), outcome), Moment::ZERO, &mut out);
         }
         let mut datagrams = Vec::new();
-        for JobResponse { key, to, payload, stream_deadline } in out.responses {
+        for JobResponse { key, to, payload, stream_deadline, .. } in out.responses {
             let from = name.clone();
             let kind = ResponseKind::Payload;
             let response =

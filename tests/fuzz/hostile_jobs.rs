@@ -4,7 +4,7 @@ use super::{Choices, Liar};
 use serf::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, Moment, Role, Seat};
 use serf::runs::RUN_QUERY;
 use serf::runs::payload::{
-    Answer, JobKind, JobRequest, JobState, Purpose, Question, RunMessage, TargetFacts, Ticket,
+    Answer, JobKind, JobRequest, JobState, OutputDelivery, Purpose, Question, RunMessage, TargetFacts, Ticket,
 };
 use serf::wire::message::{Query, QueryFilter};
 use std::time::Duration;
@@ -77,7 +77,11 @@ impl<C: Choices> Liar<'_, C> {
             5..8 => JobState::Answer(self.answer()),
             _ => JobState::Ended {
                 outcome: self.job_outcome(),
-                output_follows: self.coin(),
+                delivery: self.pick(&[
+                    OutputDelivery::Included,
+                    OutputDelivery::Follows,
+                    OutputDelivery::Blocked,
+                ]),
                 time_left: self.duration(),
                 successor: self.coin().then(|| self.process()),
             },

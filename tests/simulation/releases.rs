@@ -223,8 +223,8 @@ fn strip_state(state: JobState) -> JobState {
     match state {
         JobState::Ready { process, now, .. } => JobState::Ready { process, now, host: None },
         JobState::Running { .. } => JobState::Running { has_started: None, time_left },
-        JobState::Ended { outcome, output_follows, .. } => {
-            JobState::Ended { outcome, output_follows, time_left, successor: None }
+        JobState::Ended { outcome, delivery, .. } => {
+            JobState::Ended { outcome, delivery, time_left, successor: None }
         }
         state => state,
     }

@@ -336,7 +336,9 @@ impl World {
 
     /// Fails a connection with a timeout.
     pub(crate) fn time_out(&mut self, id: u64) {
-        self.fail(id, &StreamFailure::Broken("timed out".into()));
+        let failure =
+            if self.network.blocks_tcp { StreamFailure::NotConnected } else { StreamFailure::Broken };
+        self.fail(id, &failure("timed out".into()));
     }
 
     fn fail(&mut self, id: u64, why: &StreamFailure) {

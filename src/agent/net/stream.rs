@@ -170,6 +170,14 @@ impl Stream {
         self.connected && self.is_outbox_empty()
     }
 
+    /// Distinguishes the failure of an attempt to connect from that of an established connection.
+    pub(crate) fn classify(&self, failure: &StreamFailure) -> StreamFailure {
+        match failure {
+            StreamFailure::Broken(why) if !self.connected => StreamFailure::NotConnected(why.clone()),
+            _ => failure.clone(),
+        }
+    }
+
     fn is_outbox_empty(&self) -> bool {
         self.sent == self.outbox.len()
     }

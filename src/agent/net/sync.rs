@@ -416,7 +416,7 @@ impl SyncActor {
     /// Closes a stream that has failed, and reports the failure.
     fn abort_stream(&mut self, token: Token, why: &StreamFailure) {
         if let Some((stream, state)) = self.remove_stream(token) {
-            self.report_stream_failure(state, stream.peer, why);
+            self.report_stream_failure(state, stream.peer, &stream.classify(why));
         }
     }
 

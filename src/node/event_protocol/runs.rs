@@ -2,7 +2,7 @@
 //! protocol.
 
 use super::{EventContext, EventProtocol, EventReply};
-use crate::membership::{StreamRequest, Target, Transmit};
+use crate::membership::{LargeResponse, StreamRequest, Substitute, Target, Transmit};
 use crate::model::{JobId, JobUpdate, QueryKey, problem};
 use crate::node::inputs::RequestId;
 use crate::runs::{
@@ -10,6 +10,11 @@ use crate::runs::{
 };
 use crate::telemetry::counters;
 use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind};
+use std::time::Duration;
+
+/// Minimum time for which connections to the caller have to fail before it gets only the end of an output. A firewall
+/// can reject them for a moment while it reloads its rules.
+const SUBSTITUTE_DELAY: Duration = Duration::from_secs(3);
 
 /// Maximum number of concurrent `serf run` commands that this agent executes.
 const MAX_RUNS: usize = 64;
@@ -136,7 +141,7 @@ impl EventProtocol {
     }
 
     pub(super) fn send_job_response(&mut self, response: JobResponse, ctx: &mut EventContext) {
-        let JobResponse { key: QueryKey { ltime, id }, to, payload, stream_deadline } = response;
+        let JobResponse { key: QueryKey { ltime, id }, to, payload, stream_deadline, substitute } = response;
         let from = ctx.members.local_name().clone();
         let kind = ResponseKind::Payload;
         let response = QueryResponse { ltime, id, from, kind, payload, is_relayed: false };
@@ -147,7 +152,10 @@ impl EventProtocol {
             let outgoing = &mut ctx.output.outgoing;
             match stream_deadline {
                 Some(deadline) => {
-                    outgoing.streams.push(StreamRequest::QueryResponse { to, response, deadline })
+                    let not_before = ctx.now + SUBSTITUTE_DELAY;
+                    let substitute = substitute.map(|payload| Substitute { payload, not_before });
+                    let large = LargeResponse { to, response, substitute, deadline };
+                    outgoing.streams.push(StreamRequest::QueryResponse(large));
                 }
                 None => outgoing.transmits.push(Transmit::new(to, vec![Message::from(response)])),
             }

@@ -175,7 +175,10 @@ pub enum StreamFailure {
     /// The host has refused the connection, so no process listens at the address.
     #[error("connection refused")]
     ConnectionRefused,
-    /// The stream could not be opened for another reason, was interrupted, or timed out.
+    /// The attempt to connect has failed in another way, as behind a firewall, or has timed out.
+    #[error("{0}")]
+    NotConnected(Cow<'static, str>),
+    /// This agent could not attempt to connect, or the stream was interrupted or has timed out.
     #[error("{0}")]
     Broken(Cow<'static, str>),
     /// The other process has closed the stream without a response.

@@ -54,7 +54,7 @@ impl StreamProtocol {
             StreamPurpose::Reconnect { node, has_left: true, .. } => {
                 // After a timeout or a network error, the member may be only temporarily unreachable, so this agent
                 // will contact it again. After any other failure, this agent does not contact the member again.
-                if !matches!(error, StreamFailure::Broken(_)) {
+                if !matches!(error, StreamFailure::NotConnected(_) | StreamFailure::Broken(_)) {
                     ctx.table.members.update_probe_record(&node, |probes| *probes = ProbeRecord::default());
                 }
             }
@@ -84,6 +84,9 @@ impl StreamProtocol {
             StreamPurpose::QueryResponse(id) => {
                 log::debug!(target: "serf", "{peer} has not accepted a query response yet: {error}");
                 self.large_responses.schedule_retry(id, now);
+                if matches!(error, StreamFailure::ConnectionRefused | StreamFailure::NotConnected(_)) {
+                    ctx.output.outgoing.transmits.extend(self.large_responses.substitute(id, now));
+                }
             }
         }
     }

@@ -1,10 +1,11 @@
 //! Query responses that do not fit into a datagram. They are sent over TCP.
 //!
 //! The sender of the query accepts as many responses at a time as fit into its queue, and closes the other streams. A
-//! response is therefore sent again until it is acknowledged or the query ends.
+//! response is therefore sent again until it is acknowledged or the query ends. If no connection can be opened at all, a
+//! shorter response, the *substitute*, is also sent in a datagram, so that the sender of the query stops waiting.
 
 use super::effects::{LargeResponseId, StreamEffect, StreamPurpose};
-use crate::membership::Target;
+use crate::membership::{LargeResponse, Transmit};
 use crate::model::Moment;
 use crate::telemetry::counters;
 use crate::wire::message::{Ack, Message, QueryResponse};
@@ -28,24 +29,16 @@ pub(super) struct LargeResponses {
 
 #[derive(Debug)]
 struct PendingResponse {
-    to: Target,
-    response: QueryResponse,
-    deadline: Moment,
+    large: LargeResponse,
     retry_delay: Duration,
     /// Time of the next retry, or [`Moment::NEVER`] while the response is being sent.
     retry_at: Moment,
 }
 
 impl LargeResponses {
-    pub(super) fn send(
-        &mut self,
-        to: Target,
-        response: QueryResponse,
-        deadline: Moment,
-        effects: &mut Vec<StreamEffect>,
-    ) {
-        let size = response.payload.len();
-        while self.waiting.values().map(|w| w.response.payload.len()).sum::<usize>() + size
+    pub(super) fn send(&mut self, large: LargeResponse, effects: &mut Vec<StreamEffect>) {
+        let size = large.response.payload.len();
+        while self.waiting.values().map(|w| w.large.response.payload.len()).sum::<usize>() + size
             > MAX_WAITING_BYTES
             && self.waiting.pop_first().is_some()
         {
@@ -53,10 +46,10 @@ impl LargeResponses {
         }
         let id = LargeResponseId(self.next_id);
         self.next_id += 1;
-        effects.push(build_connect_effect(id, to, &response));
+        effects.push(build_connect_effect(id, &large));
         let retry_delay = INITIAL_RETRY_DELAY;
         let retry_at = Moment::NEVER;
-        self.waiting.insert(id, PendingResponse { to, response, deadline, retry_delay, retry_at });
+        self.waiting.insert(id, PendingResponse { large, retry_delay, retry_at });
     }
 
     /// Removes a response, because the sender of the query has acknowledged it.
@@ -72,6 +65,13 @@ impl LargeResponses {
         }
     }
 
+    /// Returns the datagram to send after a failed attempt to connect, if the response has a substitute that is due.
+    pub(super) fn substitute(&self, id: LargeResponseId, now: Moment) -> Option<Transmit> {
+        let LargeResponse { to, response, substitute, .. } = &self.waiting.get(&id)?.large;
+        let payload = substitute.as_ref().filter(|it| now >= it.not_before)?.payload.clone();
+        Some(Transmit::new(*to, vec![Message::from(QueryResponse { payload, ..response.clone() })]))
+    }
+
     /// Returns when [`LargeResponses::tick`] has to be called next.
     pub(super) fn next_deadline(&self) -> Moment {
         self.waiting.values().map(|w| w.retry_at).min().unwrap_or(Moment::NEVER)
@@ -83,21 +83,21 @@ impl LargeResponses {
             if waiting.retry_at > now {
                 return true;
             }
-            if waiting.deadline <= now {
+            if waiting.large.deadline <= now {
                 counters::RESPONSES_LOST.inc();
-                log::debug!(target: "serf", "The response to {} was not acknowledged before the end of the query", waiting.to.addr);
+                log::debug!(target: "serf", "The response to {} was not acknowledged before the end of the query", waiting.large.to.addr);
                 return false;
             }
             waiting.retry_at = Moment::NEVER;
-            effects.push(build_connect_effect(*id, waiting.to, &waiting.response));
+            effects.push(build_connect_effect(*id, &waiting.large));
             true
         });
     }
 }
 
-fn build_connect_effect(id: LargeResponseId, to: Target, response: &QueryResponse) -> StreamEffect {
-    let message = StreamMessage::User(Message::from(response.clone()));
-    StreamEffect::Connect { to, message, purpose: StreamPurpose::QueryResponse(id) }
+fn build_connect_effect(id: LargeResponseId, large: &LargeResponse) -> StreamEffect {
+    let message = StreamMessage::User(Message::from(large.response.clone()));
+    StreamEffect::Connect { to: large.to, message, purpose: StreamPurpose::QueryResponse(id) }
 }
 
 /// Returns the message that acknowledges a query response.
@@ -108,6 +108,7 @@ pub fn response_ack() -> StreamMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Target;
     use crate::membership::tests::{MS, S, addr, name};
     use crate::model::{LamportTime, Versions};
     use crate::wire::message::ResponseKind;
@@ -120,7 +121,7 @@ mod tests {
         let response =
             QueryResponse { ltime, id: 1, from, kind: ResponseKind::Payload, payload, is_relayed: false };
         let mut effects = Vec::new();
-        responses.send(to, response, deadline, &mut effects);
+        responses.send(LargeResponse { to, response, substitute: None, deadline }, &mut effects);
         assert_eq!(effects.len(), 1, "the response is sent immediately");
         LargeResponseId(responses.next_id - 1)
     }

@@ -103,7 +103,12 @@ fn responses_keep_their_released_bytes() {
         (JobState::Running { has_started: Some(false), time_left }, b"\x42\x82\xa7Started\x00\xa4Left\x06"),
         (JobState::ended(success), b"\x43\x82\xa6Result\xa2ok\xa6Status\x00"),
         (
-            JobState::Ended { outcome: failure, output_follows: true, time_left, successor: Some(7) },
+            JobState::Ended {
+                outcome: failure,
+                delivery: OutputDelivery::Follows,
+                time_left,
+                successor: Some(7),
+            },
             b"\x43\x88\xa6Result\xa6failed\xa6Signal\x0f\xa7Message\xa3why\xa6Output\xa3out\xa3Cut\xc3\
               \xa7Follows\xc3\xa4Left\x06\xa7Process\x07",
         ),
@@ -131,7 +136,7 @@ proptest! {
         let seats = vec![Seat { election: "vip".into(), role: Role::Standby, voters: Some(3) }];
         let target = TargetFacts { process: 7, uptime: time_left, keeps_jobs: false, check_lapses: 2, seats };
         for state in [
-            JobState::Ended { outcome, output_follows: true, time_left, successor: Some(5) },
+            JobState::Ended { outcome, delivery: OutputDelivery::Follows, time_left, successor: Some(5) },
             JobState::Ready { process: 1, now: sent, host: None },
             JobState::Ready { process: 1, now: sent, host: Some(HostFacts { boot: Some(0), keeps_jobs: false }) },
             JobState::Running { has_started: Some(false), time_left },

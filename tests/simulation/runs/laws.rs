@@ -307,8 +307,11 @@ impl Trial {
         let has_ended_with = |result| ended.is_some_and(|ended| ended.result == result);
         // An ordinary query may run again after a restart, so that the report belongs to the earlier script.
         let is_plain = host.release.is_plain();
+        let is_cut =
+            self.world.network.blocks_tcp && outcome.message.to_lossy().contains("the output is cut");
+        let matches = |all: &[u8], output: &[u8]| all == output || is_cut && all.ends_with(output);
         assert!(
-            is_plain || output.is_none_or(|output| ended.is_some_and(|ended| ended.output == *output)),
+            is_plain || output.is_none_or(|output| ended.is_some_and(|ended| matches(&ended.output, output))),
             "{name}"
         );
         // If the result or the output of the script has not arrived, the report has to mention that.

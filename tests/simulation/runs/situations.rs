@@ -126,6 +126,9 @@ fn output_that_cannot_be_delivered_does_not_fail_a_healthy_host() {
     trial.world.network.blocks_tcp = true;
     let index = trial.start_run(CALLER, with_check(&trial, Duration::ZERO));
     let run = trial.finish(index);
-    assert!(run.has_succeeded() && run.outputs.is_empty(), "{:?}: {:?}", run.end, run.results);
-    assert!(run.results.values().all(|outcome| outcome.message == "the output has not arrived"));
+    assert!(run.has_succeeded(), "{:?}: {:?}", run.end, run.results);
+    for (name, outcome) in &run.results {
+        assert!(outcome.message.to_lossy().contains("allow TCP"), "{outcome:?}");
+        assert!((300..480).contains(&run.outputs[name].len()), "{name}");
+    }
 }
