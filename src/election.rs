@@ -58,7 +58,7 @@ use contest::{Election, Release};
 #[cfg(any(doc, feature = "internals"))]
 pub use exchange::ADDRESS_EXPIRY_DELAY;
 pub use exchange::{
-    Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness,
+    Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, Stray,
     TermLimit, VotingRules,
 };
 use fastrand::Rng;

@@ -7,7 +7,7 @@ use super::checks::{ObjectValues, parse_json_string};
 use super::cross_checks::tags_error;
 use super::json::{BOOLEAN, TEXT};
 use super::raw::{RawConfig, Value};
-use crate::election::address::AddressConfig;
+use crate::election::address::{AddressConfig, MAX_ADDRESSES};
 use crate::election::{DEFAULT_SPARE_TIME, MAX_STOP_TIME, VotingRules};
 use crate::model::compact::CollectMap;
 use crate::model::{Network, Problem, ResultTag, Role, Tags, Text, is_unicast, problem};
@@ -16,18 +16,28 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
-const MAX_ADDRESSES: usize = 64;
+fn is_interface_name(name: &str) -> bool {
+    (1..16).contains(&name.len()) && !name.contains(['/', ':', ' '])
+}
+
+/// Parses an address that may name its interface, as in `192.0.2.100/24 dev eth1`.
+fn parse_address(text: &str) -> Option<(Network, Option<&str>)> {
+    match text.split(' ').collect::<Vec<_>>()[..] {
+        [address] => Some((Network::parse(address)?, None)),
+        [address, "dev", name] if is_interface_name(name) => Some((Network::parse(address)?, Some(name))),
+        _ => None,
+    }
+}
 
 fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, Problem> {
-    let expected = "an address in quotes, such as \"10.0.0.100/24\", or a list of them";
+    let expected =
+        "an address in quotes, such as \"10.0.0.100/24\" or \"10.0.0.100/24 dev eth1\", or a list of them";
     let texts = values.parse_value("address", expected, |json| match parse_json_string(json) {
         Some(text) => Some(vec![text]),
         None => serde_json::from_str::<Vec<String>>(json).ok().filter(|list| !list.is_empty()),
     })?;
     let interface = values.parse_value("interface", "the name of a network interface in quotes", |json| {
-        parse_json_string(json)
-            .filter(|name| (1..16).contains(&name.len()) && !name.contains(['/', ':', ' ']))
+        parse_json_string(json).filter(|name| is_interface_name(name))
     })?;
     let Some(texts) = texts else {
         return interface.map_or(Ok(None), |_| Err("interface has no effect without address".into()));
@@ -36,9 +46,10 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
         return Err(problem!("address: the list is too long (expected {MAX_ADDRESSES} addresses or fewer)"));
     }
     let mut addresses = Vec::new();
+    let mut own_interfaces = Vec::new();
     for text in &texts {
-        let address =
-            Network::parse(text).ok_or_else(|| format!("address: '{text}' (expected {expected})"))?;
+        let (address, own_interface) =
+            parse_address(text).ok_or_else(|| format!("address: '{text}' (expected {expected})"))?;
         let is_reserved = match address.ip {
             // The first and the last address of a network stand for the network itself.
             IpAddr::V4(ip) if address.prefix_len < 31 => {
@@ -53,7 +64,7 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
                 "address: '{text}' cannot move between hosts (expected an unused address of your network)"
             ));
         }
-        if address.is_ipv6_link_local() && interface.is_none() {
+        if address.is_ipv6_link_local() && interface.is_none() && own_interface.is_none() {
             return Err(problem!(
                 "address: '{text}' is link-local, so it fits every interface; set \"interface\""
             ));
@@ -62,9 +73,14 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
         if address.prefix_len < 8 {
             return Err(problem!("address: '{text}' has a prefix that is too short (expected /8 or longer)"));
         }
+        // In one election, the IP address identifies an address, even if it is link-local.
+        if addresses.iter().any(|known: &Network| known.ip == address.ip) {
+            return Err(problem!("address: {} is configured twice", address.ip));
+        }
         addresses.push(address);
+        own_interfaces.extend(own_interface.map(|name| (address.ip, name.to_string())));
     }
-    Ok(Some(AddressConfig { addresses, interface }))
+    Ok(Some(AddressConfig { addresses, interface, own_interfaces }))
 }
 
 fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<ElectionConfig, Problem> {
@@ -137,7 +153,8 @@ fn find_repeated_address(elections: &[ElectionConfig]) -> Option<IpAddr> {
     let mut seen = Vec::new();
     for config in elections.iter().filter_map(|election| election.address.as_ref()) {
         for address in &config.addresses {
-            let scoped = (address.ip, config.interface.as_ref().filter(|_| address.is_ipv6_link_local()));
+            let scoped =
+                (address.ip, config.named_interface(address.ip).filter(|_| address.is_ipv6_link_local()));
             if seen.contains(&scoped) {
                 return Some(address.ip);
             }
@@ -250,17 +267,25 @@ mod tests {
         assert_eq!(read("cron", r#"{"voters": 3, "start": "", "stop": ""}"#), Ok(without_scripts));
         let both = r#"{"address": ["10.0.0.100/24", "fd00::100"], "interface": "eth1", "start": "a"}"#;
         let both = read("vip", both).unwrap().0.remove(0);
-        let AddressConfig { addresses, interface } = &**both.address.as_ref().unwrap();
+        let AddressConfig { addresses, interface, .. } = &**both.address.as_ref().unwrap();
         assert_eq!(
             format!("{} {} {interface:?}", addresses[0], addresses[1]),
             r#"10.0.0.100/24 fd00::100/128 Some("eth1")"#
         );
         assert_eq!((both.stop.len(), both.rules.stop_time), (0, Duration::ZERO));
         assert_eq!(both.rules.spare_time, DEFAULT_SPARE_TIME);
+        let own = r#"{"address": ["10.0.0.100/24", "192.0.2.100/24 dev eth1", "fe80::1 dev eth2"]}"#;
+        let own = read("vip", own).unwrap().0.remove(0).address.unwrap();
+        let interfaces: Vec<_> =
+            own.addresses.iter().map(|address| own.named_interface(address.ip)).collect();
+        assert_eq!(interfaces, [None, Some("eth1"), Some("eth2")]);
         let fast = read("vip", r#"{"address": "10.0.0.100", "stop_time": "0s"}"#).unwrap().0;
         assert_eq!(fast[0].rules.spare_time, Duration::ZERO);
         for (name, json, expected) in [
             ("vip", r#"{"address": "10.0.0.100/33"}"#, "address: '10.0.0.100/33' (expected an address"),
+            ("vip", r#"{"address": "10.0.0.100/24 dev"}"#, r#"or "10.0.0.100/24 dev eth1""#),
+            ("vip", r#"{"address": "10.0.0.100/24 dev eth0 label eth0:1"}"#, "(expected an address"),
+            ("vip", r#"{"address": ["fe80::1 dev eth0", "fe80::1 dev eth1"]}"#, "configured twice"),
             ("vip", r#"{"address": []}"#, "address: [] (expected an address"),
             ("vip", r#"{"address": "10.0.0.0/24"}"#, "'10.0.0.0/24' cannot move between hosts"),
             ("vip", r#"{"address": "10.0.0.255/24"}"#, "cannot move between hosts"),

@@ -2,7 +2,7 @@
 //! the main thread, because they read or write files, which can be slow.
 
 use super::executor::JobFiles;
-use super::floating::find_misplaced_address;
+use super::floating::{check_listeners, find_misplaced_address};
 use super::main_loop::Daemon;
 use super::start::log_warning;
 use super::tags::write_tags_file;
@@ -20,6 +20,7 @@ impl Daemon {
         print_line(&self.logger, "Reloading configuration...");
         let LoadedConfig { config: new, warnings, sources } =
             AgentConfig::load_with_sources(&self.flags, true)?;
+        check_listeners(&new).map_err(Problem::new)?;
         // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
         for election in &new.leader {
             let mut previous = self.config.leader.iter().filter(|old| old.name == election.name);

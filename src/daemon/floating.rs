@@ -3,7 +3,9 @@
 mod announcer;
 #[cfg(target_os = "linux")]
 mod frames;
+mod listeners;
 mod placement;
+mod routes;
 mod sweeper;
 #[cfg(target_os = "linux")]
 mod watcher;
@@ -18,8 +20,10 @@ use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
+pub(super) use listeners::check_listeners;
 pub(crate) use placement::find_misplaced_address;
 use placement::{LinkLocalPlaces, Placement, place_addresses};
+use routes::Routes;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -38,6 +42,7 @@ pub(super) struct FloatingAddresses {
     announcer: Option<Announcer>,
     sweeper: Sweeper,
     link_local: LinkLocalPlaces,
+    routes: Routes,
     error_limit: RateLimit<usize>,
     clock: Clock,
     #[cfg(target_os = "linux")]
@@ -51,6 +56,7 @@ impl FloatingAddresses {
             announcer: None,
             sweeper: Sweeper::default(),
             link_local: LinkLocalPlaces::default(),
+            routes: Routes::default(),
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
             #[cfg(target_os = "linux")]
@@ -119,11 +125,11 @@ impl FloatingAddresses {
         let netlink = self.netlink.take().map_or_else(Netlink::open, Ok)?;
         let netlink = self.netlink.insert(netlink);
         let all = netlink.addresses()?;
-        let named = config.interface.as_ref().and_then(|name| netlink.interface_index(name));
         let is_configured = |found: &&InterfaceAddress| {
             // A link-local address is specific to its interface, so ignore the same address on other interfaces.
             let is_in_scope = !found.network.is_ipv6_link_local()
-                || named == Some(found.interface)
+                || config.named_interface(found.network.ip).and_then(|name| netlink.interface_index(name))
+                    == Some(found.interface)
                 || self.link_local.contains(config, found.interface);
             is_in_scope && config.addresses.iter().any(|it| it.ip == found.network.ip)
         };
@@ -133,6 +139,7 @@ impl FloatingAddresses {
                 netlink.remove(found.interface, found.network)?;
             }
             self.link_local.remove(config);
+            self.routes.remove(election, config, &all, netlink);
             return Ok(AddressResult::Done);
         }
         let Some(announcer) = open_announcer(&mut self.announcer, netlink)? else {
@@ -162,7 +169,7 @@ impl FloatingAddresses {
         let was_missing = !placements.iter().all(is_present);
         let renews = renews || was_missing;
         let mut lifetime = Duration::ZERO;
-        for Placement { address, interface, has_route } in &placements {
+        for placement @ Placement { address, interface, .. } in &placements {
             // Read the clock as late as possible, because the lifetime counts from the request.
             lifetime = address_lifetime(held_until, self.clock.now());
             if lifetime.is_zero() {
@@ -174,13 +181,7 @@ impl FloatingAddresses {
                     .add_floating(*interface, address.ip, lifetime.as_secs() as u32)
                     .map_err(with_context(&address.ip.to_string()))?;
             }
-            // The route can vanish while the address stays, for example if the interface is down for a moment.
-            if !has_route
-                && *address != Network::single(address.ip)
-                && netlink.add_route(*interface, *address)?
-            {
-                log::info!(target: "agent", "Election '{election}': added a route to {}/{}", address.first(), address.prefix_len);
-            }
+            self.routes.update(election, placement, netlink)?;
         }
         let places: Vec<_> =
             placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
@@ -225,14 +226,13 @@ fn find_obstacle(
     if config.addresses.iter().filter(is_missing).any(|address| is_member_address(address.ip)) {
         return Some(AddressObstacle::TakenByMember);
     }
-    // This check is needed only with `interface`. Otherwise the host must already have an address in the same IPv6
+    // This check is needed only for a named interface. Otherwise the host must already have an address in the same IPv6
     // network, which shows that IPv6 is enabled.
     let lacks_ipv6 = |name| {
         std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6")).is_ok_and(|it| it != b"0\n")
     };
-    if config.addresses.iter().any(|address| address.ip.is_ipv6())
-        && config.interface.as_ref().is_some_and(lacks_ipv6)
-    {
+    let ipv6 = config.addresses.iter().filter(|address| address.ip.is_ipv6());
+    if ipv6.filter_map(|address| config.named_interface(address.ip)).any(lacks_ipv6) {
         return Some(AddressObstacle::NoIpv6);
     }
     None

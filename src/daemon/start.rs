@@ -1,6 +1,7 @@
 //! Startup of the daemon. If an error occurs, the threads that are already running stop in reverse order.
 
 use super::dump::MetricsDump;
+use super::floating::check_listeners;
 use super::limits;
 use super::main_loop::{Daemon, DaemonPhase};
 use super::messages::ToMain;
@@ -27,6 +28,7 @@ const STARTUP_EXTENSION: Duration = Duration::from_secs(30);
 /// Checks whether an agent could start with this configuration. Conditions that can change, such as the addresses of
 /// the host, are not checked. `warn` receives warnings about the files that the configuration names.
 pub(crate) fn check_config(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<()> {
+    check_listeners(config)?;
     restore_tags(config, &mut warn)?;
     agent::check_config(config, warn)
 }
@@ -50,6 +52,7 @@ pub(super) fn start(
     flags: Flags,
     logger: &Logger,
 ) -> io::Result<Daemon> {
+    check_listeners(&config)?;
     let mut tags = restore_tags(&config, log_warning)?;
     tags.update_results(initial_tags(&config.leader));
     let notifier = Notifier::from_environment();

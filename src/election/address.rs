@@ -22,7 +22,7 @@ mod tenure;
 pub(super) mod watch;
 
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
-pub(crate) use addresses::{AddressSchedule, MAX_ADDRESS_LIFETIME};
+pub(crate) use addresses::{AddressSchedule, MAX_ADDRESS_LIFETIME, MAX_ADDRESSES};
 pub(crate) use budget::ArpBudget;
 pub use questions::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 pub(crate) use segments::{Segments, next_watch_tasks};

@@ -69,6 +69,17 @@ pub struct Observation {
     pub asking: Asking,
     /// Whether the leader has replied to the last few ARP requests.
     pub is_answered: bool,
+    pub stray: Option<Stray>,
+}
+
+/// Floating address that the setting `interface` puts on one interface, although its network is only on another one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stray {
+    pub address: IpAddr,
+    /// The setting `interface`.
+    pub named: String,
+    /// Name of the interface that is in the network of the address.
+    pub home: String,
 }
 
 /// Whether an interface can send ARP requests or neighbour solicitations.

@@ -18,6 +18,7 @@ const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
 const RTM_NEWROUTE: u16 = 24;
+const RTM_DELROUTE: u16 = 25;
 const RTM_GETROUTE: u16 = 26;
 // Flags of messages.
 const NLM_F_REQUEST: u16 = 0x1;
@@ -149,6 +150,11 @@ impl Netlink {
         None
     }
 
+    #[cfg(target_os = "linux")]
+    pub(crate) fn interface_name(&self, index: u32) -> Option<String> {
+        rustix::net::netdevice::index_to_name(&self.socket, index).ok()
+    }
+
     /// Returns whether this process may change addresses. The kernel checks that before it looks for the interface.
     pub(crate) fn may_change_addresses(&mut self) -> bool {
         let tried = self.remove(0, Network::single([0; 4].into()));
@@ -176,16 +182,14 @@ impl Netlink {
 
     /// Adds a route to a network on the link of an interface, unless it exists. Returns whether the route is new.
     pub(crate) fn add_route(&mut self, interface: u32, network: Network) -> io::Result<bool> {
-        let main_table = 254;
-        let static_protocol = 4;
-        let link_scope = 253;
-        let kind = [main_table, static_protocol, link_scope, RTN_UNICAST];
-        let mut request = [[family(network.ip), network.prefix_len, 0, 0], kind, [0; 4]].concat();
-        push_attribute(&mut request, RTA_DST, &octets(network.first()));
-        push_attribute(&mut request, RTA_OIF, &interface.to_ne_bytes());
-        push_attribute(&mut request, RTA_PRIORITY, &ROUTE_METRIC.to_ne_bytes());
+        let request = route_request(interface, network);
         let added = self.request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE, &request, &mut |_| ());
         ignore(io::ErrorKind::AlreadyExists, added)
+    }
+
+    /// Removes a route of [`Netlink::add_route`]. Other routes to the network have another metric, and stay.
+    pub(crate) fn remove_route(&mut self, interface: u32, network: Network) -> io::Result<()> {
+        self.request(RTM_DELROUTE, NLM_F_ACK, &route_request(interface, network), &mut |_| ())
     }
 
     /// Sends a request, and passes the body of each reply to `handle`.
@@ -257,6 +261,18 @@ fn address_request(interface: u32, Network { ip, prefix_len }: Network) -> Vec<u
     let mut request = [[family(ip), prefix_len, 0, 0], interface.to_ne_bytes()].concat();
     push_attribute(&mut request, IFA_LOCAL, &octets(ip));
     push_attribute(&mut request, IFA_ADDRESS, &octets(ip));
+    request
+}
+
+fn route_request(interface: u32, network: Network) -> Vec<u8> {
+    let main_table = 254;
+    let static_protocol = 4;
+    let link_scope = 253;
+    let kind = [main_table, static_protocol, link_scope, RTN_UNICAST];
+    let mut request = [[family(network.ip), network.prefix_len, 0, 0], kind, [0; 4]].concat();
+    push_attribute(&mut request, RTA_DST, &octets(network.first()));
+    push_attribute(&mut request, RTA_OIF, &interface.to_ne_bytes());
+    push_attribute(&mut request, RTA_PRIORITY, &ROUTE_METRIC.to_ne_bytes());
     request
 }
 

@@ -1,5 +1,6 @@
 //! Floating addresses on virtual hosts. The simulation tests the times (`tests/simulation/leader.rs`).
 
+mod networks;
 mod release;
 mod watch;
 

@@ -89,6 +89,7 @@ impl World {
             hardware: hardware_address(at),
             own_hardware: vec![hardware_address(at), twin_address(at)],
             interfaces: task.config.addresses.iter().map(|address| network_of(address) as u32).collect(),
+            stray: None,
         };
         if asker.asking == Asking::Possible {
             self.hosts[at].port.arrivals[network].answerers = self.ask(at, network);

@@ -11,8 +11,8 @@ pub(super) struct Placement {
     pub(super) address: Network,
     /// Index of the interface.
     pub(super) interface: u32,
-    /// Whether the interface has another address whose network contains this one. The agent then adds no route.
-    pub(super) has_route: bool,
+    /// Whether the agent has to add a route to the network, because no other address of the interface provides one.
+    pub(super) needs_route: bool,
 }
 
 /// Link-local addresses that this process has added and not yet removed. A link-local address is specific to its
@@ -23,14 +23,15 @@ pub(super) struct LinkLocalPlaces(Vec<LinkLocalPlace>);
 #[derive(PartialEq, Eq)]
 struct LinkLocalPlace {
     ip: IpAddr,
-    /// The setting `interface`.
+    /// Configured name of the interface.
     name: Option<String>,
     index: u32,
 }
 
 impl LinkLocalPlace {
     fn belongs_to(&self, config: &AddressConfig) -> bool {
-        self.name == config.interface && config.addresses.iter().any(|address| address.ip == self.ip)
+        self.name.as_deref() == config.named_interface(self.ip)
+            && config.addresses.iter().any(|address| address.ip == self.ip)
     }
 }
 
@@ -38,7 +39,8 @@ impl LinkLocalPlaces {
     /// Records an address, if it is link-local.
     pub(super) fn insert(&mut self, address: Network, config: &AddressConfig, index: u32) {
         if address.is_ipv6_link_local() {
-            let place = LinkLocalPlace { ip: address.ip, name: config.interface.clone(), index };
+            let name = config.named_interface(address.ip).map(String::from);
+            let place = LinkLocalPlace { ip: address.ip, name, index };
             if !self.0.contains(&place) {
                 self.0.push(place);
             }
@@ -60,13 +62,35 @@ pub(super) fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
 
-/// Returns a floating address for which this host has no interface: `interface` is not set, and no interface is in the
-/// network of the address.
+/// Returns a floating address for which this host has no interface: none is configured, and none is in the network of
+/// the address.
 pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
-    let all = Netlink::open().and_then(|mut netlink| netlink.addresses());
-    let all = all.ok().filter(|_| config.interface.is_none())?;
-    let has_place = |address: &Network| all.iter().any(|own| !own.is_floating && is_near(own, address));
+    let all = Netlink::open().and_then(|mut netlink| netlink.addresses()).ok()?;
+    let has_place = |address: &Network| {
+        config.named_interface(address.ip).is_some()
+            || all.iter().any(|own| !own.is_floating && is_near(own, address))
+    };
     config.addresses.iter().find(|address| !has_place(address)).map(|address| address.ip)
+}
+
+/// Returns an address that the setting `interface` takes away from the only interface in its network.
+#[cfg(target_os = "linux")]
+pub(super) fn find_stray_address(
+    config: &AddressConfig,
+    placements: &[Placement],
+    all: &[InterfaceAddress],
+    netlink: &Netlink,
+) -> Option<crate::election::Stray> {
+    let named = config.interface.as_ref()?;
+    let own = || all.iter().filter(|own| !own.is_floating);
+    placements.iter().find_map(|Placement { address, interface, .. }| {
+        let is_intended = config.own_interface(address.ip).is_some()
+            || address.is_ipv6_link_local()
+            || own().any(|own| own.interface == *interface && is_near(own, address));
+        let home = own().find(|own| !is_intended && own.network.contains(address.ip))?;
+        let home = netlink.interface_name(home.interface)?;
+        Some(crate::election::Stray { address: address.ip, named: named.clone(), home })
+    })
 }
 
 /// Finds the interface for each address: the configured interface, or else the one with the smallest network that
@@ -77,9 +101,9 @@ pub(super) fn place_addresses(
     all: &[InterfaceAddress],
     netlink: &mut Netlink,
 ) -> Result<Vec<Placement>, AddressObstacle> {
-    let find_interface = |name: &String| netlink.interface_index(name).ok_or(AddressObstacle::NoInterface);
-    let named = config.interface.as_ref().map(find_interface).transpose()?;
     let place = |address: &Network| {
+        let find_interface = |name| netlink.interface_index(name).ok_or(AddressObstacle::NoInterface);
+        let named = config.named_interface(address.ip).map(find_interface).transpose()?;
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
         let near = own.filter(|own| is_near(own, address));
@@ -95,7 +119,8 @@ pub(super) fn place_addresses(
         });
         let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
         let has_route = best.is_some_and(|own| own.network.contains(address.ip));
-        Ok(Placement { address: *address, interface, has_route })
+        let needs_route = !has_route && *address != Network::single(address.ip);
+        Ok(Placement { address: *address, interface, needs_route })
     };
     config.addresses.iter().map(place).collect()
 }

@@ -6,7 +6,7 @@
 
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
-use super::placement::{Placement, is_near, place_addresses};
+use super::placement::{Placement, find_stray_address, is_near, place_addresses};
 use crate::election::Asking;
 use crate::election::address::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use crate::model::HardwareAddress;
@@ -87,6 +87,7 @@ impl Watcher {
             hardware: hardware.unwrap_or_default(),
             own_hardware: announcer.hardware_addresses().chain(hardware).collect(),
             interfaces: placements.iter().map(|placement| placement.interface).collect(),
+            stray: find_stray_address(config, &placements, &all, netlink),
         }))
     }
 

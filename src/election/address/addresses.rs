@@ -10,9 +10,12 @@ use super::budget::ArpBudget;
 use crate::election::exchange::{ADDRESS_EXPIRY_DELAY, ElectionResult, MIN_ADDRESS_LIFETIME};
 use crate::election::reason::AddressObstacle;
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
+pub(crate) const MAX_ADDRESSES: usize = 64;
 /// Interval at which the leader checks the addresses, and thereby notices a lost link or a missing address.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which the leader renews addresses with a long lifetime. ntpd looks for new addresses only after two
@@ -33,14 +36,27 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Floating addresses of an election.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressConfig {
     pub addresses: Vec<Network>,
-    /// Name of the network interface. If `None`, each address goes to the interface that is in its network.
+    /// Name of the network interface for the addresses that name none. If `None`, each of these goes to the interface
+    /// that is in its network.
     pub interface: Option<String>,
+    /// Addresses that name an interface of their own, each with that name.
+    pub own_interfaces: Vec<(IpAddr, String)>,
 }
 
 impl AddressConfig {
+    /// Returns the name of the interface that an address names itself.
+    pub(crate) fn own_interface(&self, ip: IpAddr) -> Option<&str> {
+        self.own_interfaces.iter().find(|(address, _)| *address == ip).map(|(_, name)| name.as_str())
+    }
+
+    /// Returns the name of the interface that is configured for an address.
+    pub(crate) fn named_interface(&self, ip: IpAddr) -> Option<&str> {
+        self.own_interface(ip).or(self.interface.as_deref())
+    }
+
     /// Returns a checksum that is the same for the same addresses in any order.
     pub(crate) fn digest(&self) -> u32 {
         let hash = |address: &Network| fnv1a(FNV_START, address.ip.to_string().as_bytes()) as u32;
@@ -50,12 +66,12 @@ impl AddressConfig {
     /// Returns the addresses that `other` lacks or puts on another interface, or `None` if there are none.
     fn without(&self, other: &AddressConfig) -> Option<Arc<AddressConfig>> {
         let is_kept = |address: &Network| {
-            self.interface == other.interface && other.addresses.iter().any(|it| it.ip == address.ip)
+            self.named_interface(address.ip) == other.named_interface(address.ip)
+                && other.addresses.iter().any(|it| it.ip == address.ip)
         };
         let addresses: Vec<Network> =
             self.addresses.iter().copied().filter(|address| !is_kept(address)).collect();
-        (!addresses.is_empty())
-            .then(|| Arc::new(AddressConfig { addresses, interface: self.interface.clone() }))
+        (!addresses.is_empty()).then(|| Arc::new(AddressConfig { addresses, ..self.clone() }))
     }
 }
 

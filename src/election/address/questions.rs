@@ -8,7 +8,7 @@
 
 use super::addresses::AddressConfig;
 use super::budget::Urgency;
-use crate::election::exchange::{Asking, LeaderHardware, Observation};
+use crate::election::exchange::{Asking, LeaderHardware, Observation, Stray};
 use crate::model::{HardwareAddress, Moment, Network, Text};
 use crate::wire::sighting::{Answer, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
 use std::sync::Arc;
@@ -67,6 +67,7 @@ pub struct Asker {
     pub own_hardware: Vec<HardwareAddress>,
     /// For each address of the election, the index of its interface.
     pub interfaces: Vec<u32>,
+    pub stray: Option<Stray>,
 }
 
 /// Senders of the frames that have arrived at the interface of an address.
@@ -232,6 +233,7 @@ impl QuestionSchedule {
             asking: if self.unsent < addresses.len() { Asking::Possible } else { asker.asking },
             is_answered: self.rounds.iter().rev().take_while(|it| it.is_answered).count() >= STEADY_ROUNDS,
             own_hardware: asker.own_hardware.clone(),
+            stray: asker.stray.clone(),
             addresses,
             sighting,
         }));

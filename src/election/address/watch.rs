@@ -12,7 +12,7 @@
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 
-use crate::election::exchange::{Asking, Candidacy, LeaderHardware, Observation, Questioning};
+use crate::election::exchange::{Asking, Candidacy, LeaderHardware, Observation, Questioning, Stray};
 use crate::election::group::Electorate;
 use crate::election::step::StepContext;
 use crate::model::{HardwareAddress, Moment, NodeName};
@@ -257,6 +257,14 @@ impl AddressWatch {
             warnings.push(format!(
                 "the host with the hardware address {hardware} answers for {address}, but is not the leader; remove \
                  the address there, or choose an unused one, unless that host is a router with proxy ARP"
+            ));
+        }
+        if let Some(Stray { address, named, home }) =
+            candidacy.observations.iter().find_map(|own| own.stray.as_ref())
+        {
+            warnings.push(format!(
+                "\"interface\" puts {address} on {named}, but its network is on {home}; remove \"interface\", and add \
+                 \" dev {named}\" to each address that belongs on {named}"
             ));
         }
         if let Some(own) = candidacy.observations.iter().find(|own| own.asking == Asking::NoSource) {

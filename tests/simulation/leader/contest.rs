@@ -39,7 +39,7 @@ pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
 /// Gives an election a floating address. Without scripts, the election has the settings that the address alone implies.
 pub(crate) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
     let addresses = vec![Network::single([10, 0, 0, 100].into())];
-    config.address = Some(Arc::new(AddressConfig { addresses, interface: None }));
+    config.address = Some(Arc::new(AddressConfig { addresses, ..AddressConfig::default() }));
     if !has_scripts {
         config.start = Default::default();
         config.stop = Default::default();

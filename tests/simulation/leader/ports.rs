@@ -77,7 +77,7 @@ impl Trial {
         let count = rng.u8(networks..=3);
         let addresses = (0..count).map(|n| Network::single([10, 0, n % networks, 100 + n].into())).collect();
         let has_proxy = rng.bool();
-        let address = Arc::new(AddressConfig { addresses, interface: None });
+        let address = Arc::new(AddressConfig { addresses, ..AddressConfig::default() });
         let has_scripts = rng.bool();
         let mut contest = Contest::new(seed, lan());
         for number in 0..voters {
@@ -211,7 +211,7 @@ fn address_comes_to_rest_in_any_network_that_does_not_change() {
         let mut contest = Contest::new(seed, lan());
         let voters = rng.usize(3..=5);
         let addresses = (0..rng.u8(1..=3)).map(|n| Network::single([10, 0, n % 2, 100 + n].into())).collect();
-        let address = Arc::new(AddressConfig { addresses, interface: None });
+        let address = Arc::new(AddressConfig { addresses, ..AddressConfig::default() });
         let fault_share = [0.1, 0.3, 0.6][rng.usize(..3)];
         for number in 0..voters {
             contest.add_host(&format!("m{number}"), Some(election(Some(voters))), |host| {
@@ -299,7 +299,7 @@ fn no_host_sends_more_than_14_arp_packets_in_a_second() {
         let voters = [3, 3, 5, 7, 12][rng.usize(..5)];
         let count = [1, 2, 3, 6, 8, 8][rng.usize(..6)];
         let addresses = (0..count).map(|n| Network::single([10, 0, 0, 100 + n].into())).collect();
-        let address = Arc::new(AddressConfig { addresses, interface: None });
+        let address = Arc::new(AddressConfig { addresses, ..AddressConfig::default() });
         for number in 0..voters {
             contest.add_host(&format!("m{number}"), Some(election(Some(voters))), |host| {
                 add_address(config(host), false);

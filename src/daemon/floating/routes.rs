@@ -1,0 +1,83 @@
+//! Routes to the networks of floating addresses. A route exists only while an address on this host needs it, because it
+//! takes the traffic for its whole network away from the router.
+
+use super::placement::{Placement, place_addresses};
+use crate::election::address::AddressConfig;
+use crate::model::{Network, Text};
+use crate::system::netlink::{InterfaceAddress, Netlink};
+use std::io;
+use std::net::IpAddr;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Route {
+    interface: u32,
+    network: Network,
+}
+
+impl Route {
+    fn for_placement(Placement { address, interface, .. }: &Placement) -> Route {
+        Route { interface: *interface, network: Network { ip: address.first(), ..*address } }
+    }
+}
+
+/// Floating address on this host that needs a route. Addresses of several elections can need the same one.
+struct Need {
+    election: Text,
+    address: IpAddr,
+    route: Route,
+}
+
+#[derive(Default)]
+pub(super) struct Routes(Vec<Need>);
+
+impl Routes {
+    /// Adds the route that an address needs. Removes the one that it has needed before, for example with another prefix
+    /// length, or while the interface had no address of its own.
+    pub(super) fn update(
+        &mut self,
+        election: &Text,
+        placement: &Placement,
+        netlink: &mut Netlink,
+    ) -> io::Result<()> {
+        let address = placement.address.ip;
+        let old = self.take(election, address);
+        let new = placement.needs_route.then(|| Route::for_placement(placement));
+        self.0.extend(new.map(|route| Need { election: election.clone(), address, route }));
+        old.into_iter().for_each(|route| self.remove_unless_needed(election, route, netlink));
+        // The route can vanish while the address stays, for example if the interface is down for a moment.
+        if let Some(Route { interface, network }) = new
+            && netlink.add_route(interface, network)?
+        {
+            log::info!(target: "agent", "Election '{election}': added a route to {network}");
+        }
+        Ok(())
+    }
+
+    /// Removes the routes of these addresses, including those that a killed agent has left behind.
+    pub(super) fn remove(
+        &mut self,
+        election: &Text,
+        config: &AddressConfig,
+        all: &[InterfaceAddress],
+        netlink: &mut Netlink,
+    ) {
+        let mut routes: Vec<Route> =
+            config.addresses.iter().filter_map(|it| self.take(election, it.ip)).collect();
+        routes.extend(place_addresses(config, all, netlink).iter().flatten().map(Route::for_placement));
+        routes.into_iter().for_each(|route| self.remove_unless_needed(election, route, netlink));
+    }
+
+    fn take(&mut self, election: &Text, address: IpAddr) -> Option<Route> {
+        let at = self.0.iter().position(|need| need.election == *election && need.address == address)?;
+        Some(self.0.swap_remove(at).route)
+    }
+
+    fn remove_unless_needed(&self, election: &Text, route: Route, netlink: &mut Netlink) {
+        // The removal fails if the route or its interface is gone, and if the agent lacks the right to have added it.
+        if self.0.iter().all(|need| need.route != route)
+            && netlink.remove_route(route.interface, route.network).is_ok()
+        {
+            log::info!(target: "agent", "Election '{election}': removed the route to {}", route.network);
+        }
+    }
+}
