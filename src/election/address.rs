@@ -6,7 +6,7 @@
 //! | `tenure` | the lapses of these addresses are counted |
 //! | `segments`, `questions` | each candidate asks for the addresses on each of their interfaces, and sums up the answers |
 //! | `budget` | how many ARP packets the agent sends |
-//! | `watch` | whether the leader has become unreachable in the network of the addresses |
+//! | `watch` | whether the leader or a candidate has become unreachable in the network of the addresses |
 //! | `inquiries` | the messages for `watch` |
 //!
 //! The last two run with the votes, on `serf-probe`. The others run with the scripts, on `serf-handlers`, where

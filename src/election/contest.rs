@@ -198,9 +198,9 @@ impl Election {
         usual_hold(&self.candidacy.rules, lease)
     }
 
-    /// Returns this member's offer to become the leader, or `None` if the member is not ready.
+    /// Returns this member's offer to become the leader, or `None` if the member is not ready or is passed over.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
-        let since = self.ready_since.filter(|_| self.can_vote)?;
+        let since = self.ready_since.filter(|_| self.can_vote && !self.watch.is_passed_over())?;
         let is_steady =
             self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME);
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
@@ -380,7 +380,7 @@ impl Election {
 
     /// Returns the number of candidates whose turn comes before the turn of this member.
     fn candidate_rank(&self, ctx: &StepContext<'_>, last_holder: Option<&NodeName>) -> u32 {
-        let is_last_resort = self.candidacy.readiness == Readiness::LastResort;
+        let is_last_resort = self.candidacy.readiness == Readiness::LastResort || self.watch.is_passed_over();
         let precedes = |peer: &&Peer| {
             let is_candidate = is_waiting(peer) && Some(&peer.name) != last_holder;
             is_candidate

@@ -72,6 +72,15 @@ pub struct Observation {
     pub stray: Option<Stray>,
 }
 
+impl Observation {
+    /// Returns whether this member can ask for an address, and has had no answer to its latest ARP request.
+    pub(super) fn lacks_answer_from(&self, address: IpAddr) -> bool {
+        self.addresses.contains(&address)
+            && self.asking == Asking::Possible
+            && self.sighting.last_answered != Some(self.sighting.last_asked)
+    }
+}
+
 /// Floating address that the setting `interface` puts on one interface, although its network is only on another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stray {

@@ -62,7 +62,8 @@ pub enum BallotKind {
         /// the addresses.
         note: Option<LeaderNote>,
     },
-    /// Response to an `Inquiry`, with the ARP results for one interface of the sender.
+    /// Response to an `Inquiry`, with the ARP results for one interface of the sender. The leader also passes on such
+    /// results, with its own process id, to tell a candidate that another one gets answers.
     Sighting { sent: u64, sighting: Box<Sighting<u32>> },
 }
 

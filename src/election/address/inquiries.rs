@@ -40,7 +40,8 @@ pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepConte
     watch.update(candidacy, group, ctx.now);
 }
 
-/// Asks all candidates for their ARP results, if that request is due. `process` is the random id of this process.
+/// Asks all candidates for their ARP results, if that request is due. A candidate that gets no answers also receives the
+/// results of one that does. `process` is the random id of this process.
 pub(in crate::election) fn send_if_due(
     election: &mut Election,
     process: Option<u64>,
@@ -55,6 +56,10 @@ pub(in crate::election) fn send_if_due(
     let rows = candidates.filter_map(|peer| ctx.members.row(&peer.name));
     for row in rows.filter(|row| row.versions.supports_sightings()) {
         send_ballot(inquiry.clone(), row, effects);
+        for sighting in election.watch.better_sightings(&row.name, ctx.now) {
+            let kind = BallotKind::Sighting { sent: ctx.now.as_nanos(), sighting: Box::new(sighting) };
+            send_ballot(Ballot { kind, ..inquiry.clone() }, row, effects);
+        }
     }
 }
 
@@ -86,6 +91,11 @@ pub(in crate::election) fn handle_ballot(
         {
             let sent = Moment::from_start(Duration::from_nanos(sent));
             election.watch.handle_sighting(&ballot.from, sent, &sighting);
+            Vec::new()
+        }
+        // Releases before 1.5.0 ignore such a sighting, because it carries the id of another process.
+        BallotKind::Sighting { sighting, .. } if election.leader(now) == Some(&ballot.from) => {
+            election.watch.handle_better_sighting(&sighting);
             Vec::new()
         }
         _ => Vec::new(),

@@ -6,16 +6,21 @@
 //! address that has never answered may well work for the clients. The former leader is `failed` until the new leader
 //! answers it, or until the address is vacant.
 //!
+//! **A candidate that gets no answer while another one does is *passed over*: until it gets an answer, it makes no offer
+//! to lead, and takes the last turn.** So it is not chosen as a successor or for its priority, but still leads if no
+//! other member can. The candidate keeps this state itself, because it has to outlast the leader that has noticed it.
+//!
 //! Each candidate asks for the addresses (`questions.rs`), and thereby also receives the questions of the other
 //! candidates. The leader requests their [`Sighting`]s, and judges each of its interfaces separately. Only answers from
 //! the leader's hardware addresses count, because a router with proxy ARP also answers in the wrong network.
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 
+use super::addresses::MAX_ADDRESSES;
 use crate::election::exchange::{Asking, Candidacy, LeaderHardware, Observation, Questioning, Stray};
 use crate::election::group::Electorate;
 use crate::election::step::StepContext;
-use crate::model::{HardwareAddress, Moment, NodeName};
+use crate::model::{HardwareAddress, Moment, NodeName, Role};
 use crate::wire::ballot::{BallotKind, to_millis};
 use crate::wire::sighting::{Answer, Claim, LeaderNote, MAX_LEADER_HARDWARE, Sighting};
 use std::net::IpAddr;
@@ -28,6 +33,9 @@ const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);
 /// Longest time between two sightings of a candidate that does not count as a pause. It allows for one lost message.
 const MAX_REPORT_GAP: Duration = Duration::from_millis(2500);
+/// Time by which the last answer to a candidate has to be older than that to another candidate, before the leader tells
+/// it of the other one. Candidates in a working network ask at different times.
+const MAX_ANSWER_LAG: Duration = Duration::from_secs(2);
 /// Time after a takeover in which a late answer can still come from the previous leader.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 
@@ -90,6 +98,16 @@ impl HeldSegment {
         })
     }
 
+    /// Returns the sighting of a candidate that gets answers, if the candidate `name` has had none for longer.
+    fn better_sighting(&self, name: &NodeName) -> Option<&Sighting<Moment>> {
+        let answered =
+            self.reports.iter().map(|it| &it.sighting).filter(|it| it.unanswered_since().is_none());
+        let best = answered.max_by_key(|sighting| sighting.last_answered)?;
+        let own = self.reports.iter().find(|report| report.from == *name);
+        let expected = own.and_then(|report| report.sighting.last_answered).map(|at| at + MAX_ANSWER_LAG);
+        (best.last_answered > expected).then_some(best)
+    }
+
     /// Returns whether the leader has to step down because its addresses no longer reply to ARP requests. This requires
     /// another candidate that can lead, because an address that no member holds is unreachable too.
     fn has_stopped_answering(&self, own: &Observation, group: &Electorate) -> bool {
@@ -103,7 +121,10 @@ impl HeldSegment {
                 .is_some_and(|start| last_answer < start && start < own.sighting.last_asked)
         });
         accusers.clone().any(|report| {
-            let can_lead = group.peer(&report.from).is_some_and(|peer| peer.record.offer.is_some());
+            // A standby that is passed over makes no offer.
+            let can_lead = group
+                .peer(&report.from)
+                .is_some_and(|peer| peer.record.offer.is_some() || peer.role == Role::Standby);
             can_lead && accusers.clone().any(|other| other.sighting.is_in_contact_with(&report.sighting))
         })
     }
@@ -130,6 +151,8 @@ pub(in crate::election) struct AddressWatch {
     next_inquiry: Moment,
     /// Whether this member has given up the addresses because they had stopped answering.
     pub(super) has_given_up: bool,
+    /// Addresses that have not answered this member since it has learned that they answer another candidate.
+    answer_only_others: Vec<IpAddr>,
     /// Whether this member knows of no leader that has had a quorum recently.
     pub(super) is_vacant: bool,
     /// Senders whose answers count for this member.
@@ -144,6 +167,11 @@ impl AddressWatch {
     /// Returns whether this member must not lead. A vacancy only suspends that, because this member may be cut off.
     pub(in crate::election) fn is_unreachable(&self) -> bool {
         self.has_given_up && !self.is_vacant
+    }
+
+    /// Returns whether all other candidates take precedence over this member, whatever its priority is.
+    pub(in crate::election) fn is_passed_over(&self) -> bool {
+        !self.answer_only_others.is_empty()
     }
 
     pub(in crate::election) fn intruder(&self) -> Option<Claim> {
@@ -197,11 +225,24 @@ impl AddressWatch {
             self.leader_hardware = LeaderHardware::Reported(hardware);
             self.intruder = intruder.map(|claim| (claim, now)).or(self.intruder);
         }
-        let sightings = candidacy.observations.iter().map(|own| &own.sighting);
-        // A leader of release 1.3.0 ignores a candidate whose last question is a few seconds old.
-        sightings
-            .map(|it| Sighting { last_asked: 0, ..it.convert_times(|at| to_millis(now.since(at))) })
-            .collect()
+        candidacy.observations.iter().map(|own| to_message(&own.sighting, now)).collect()
+    }
+
+    /// Returns the sightings by which the leader tells a candidate that other candidates get answers, if it gets none.
+    pub(super) fn better_sightings(
+        &self,
+        candidate: &NodeName,
+        now: Moment,
+    ) -> impl Iterator<Item = Sighting<u32>> {
+        self.segments.iter().filter_map(|it| it.better_sighting(candidate)).map(move |it| to_message(it, now))
+    }
+
+    /// Handles the sighting of another candidate that gets answers, which the leader has passed on.
+    pub(super) fn handle_better_sighting(&mut self, sighting: &Sighting<u32>) {
+        let is_new = !self.answer_only_others.contains(&sighting.segment);
+        if is_new && self.answer_only_others.len() < MAX_ADDRESSES {
+            self.answer_only_others.push(sighting.segment);
+        }
     }
 
     /// Records the ARP results with which a voter has responded to the request that was sent at `sent`.
@@ -245,6 +286,11 @@ impl AddressWatch {
         let is_answered = testable.peek().is_some() && testable.all(|own| own.is_answered);
         // There are no observations after a reload has changed the addresses.
         self.has_given_up &= !(is_answered || candidacy.observations.is_empty());
+        // Before its first ARP request, this member does not know whether it would get an answer.
+        let has_not_asked = candidacy.observations.is_empty() && candidacy.address_expires.is_some();
+        self.answer_only_others.retain(|address| {
+            has_not_asked || candidacy.observations.iter().any(|own| own.lacks_answer_from(*address))
+        });
         // The warning keeps its text for as long as the same host answers.
         let known = self.intruder().filter(|known| foreign.iter().any(|it| it.hardware == known.hardware));
         if let Some(claim) = known.or(foreign.first().copied()) {
@@ -273,7 +319,28 @@ impl AddressWatch {
                 own.sighting.segment
             ));
         }
+        let is_lasting = |address: &&IpAddr| {
+            let mut observations = candidacy.observations.iter();
+            observations
+                .any(|own| own.lacks_answer_from(**address) && own.sighting.unanswered_since().is_some())
+        };
+        // The leader has warnings of its own, and a member that has given up the addresses has the role `failed`.
+        if let Some(address) = self.answer_only_others.iter().find(is_lasting)
+            && self.segments.is_empty()
+            && !self.has_given_up
+        {
+            warnings.push(format!(
+                "{address} has answered another candidate, but does not answer this host, which therefore leads only \
+                 if no other one can; check its switch port"
+            ));
+        }
         warnings
             .extend(self.held(candidacy).find_map(|(segment, own)| segment.warning(own.sighting.segment)));
     }
+}
+
+/// Converts the times of a sighting to ages.
+fn to_message(sighting: &Sighting<Moment>, now: Moment) -> Sighting<u32> {
+    // A leader of release 1.3.0 ignores a candidate whose last question is a few seconds old.
+    Sighting { last_asked: 0, ..sighting.convert_times(|at| to_millis(now.since(at))) }
 }

@@ -4,6 +4,8 @@
 //! * A leader whose port breaks hands over if two other candidates reach each other, and otherwise warns. That also holds
 //!   if the addresses are in two networks, of which one or both fail, and if a router answers in the wrong network.
 //! * It then stays `failed` until its port works. A verdict never leaves the election without a leader.
+//! * A standby whose port is broken takes over only if no other member can, whatever ends the term, and whatever its
+//!   priority is.
 //! * Whatever a network does to ARP, the address comes to rest after at most one move, unless the network changes.
 //! * With up to eight addresses, no host sends more than 14 ARP packets in a second, which leaves one for its kernel.
 
@@ -170,6 +172,10 @@ impl Trial {
         let new = self.leader;
         let is_settled = |contest: &Contest| is_unreachable(contest, old) && contest.leaders() == [new];
         run_while(&mut self.contest, S(20), "the old leader is `failed`", is_settled);
+        self.restart(old);
+        run_while(&mut self.contest, S(25), "a restart does not bring the address back", |it| {
+            it.leaders() == [new]
+        });
         self.repair(old, S(120));
         run_until(&mut self.contest, S(15), "the priority counts again", |it| it.leaders() == [old]);
         took
@@ -356,6 +362,58 @@ fn only_the_leaders_own_port_moves_the_address() {
         let took = trial.break_leader(&mut tally);
         (tally, took)
     });
+}
+
+#[test]
+fn standby_with_a_broken_port_is_passed_over_until_its_repair() {
+    let expected = ["handovers", "losses of power"];
+    run("standby_with_a_broken_port", 0..runs(by_effort(12, 300)), &expected, |seed| {
+        let mut tally = Tally::default();
+        let mut rng = Rng::with_seed(seed);
+        let mut contest = start_with_ports(|_, _| ());
+        let priority = rng.u32(..2) * 5;
+        contest.reload(0, |host| config(host).rules.priority = 9);
+        contest.reload(1, |host| config(host).rules.priority = priority);
+        contest.run_for(S(15) + MS(rng.u64(..1000)));
+        assert_eq!(contest.leader(), 0);
+        contest.world.hosts[1].port.state = FAULTS[rng.usize(..FAULTS.len())];
+        contest.world.hosts[1].port.has_proxy = rng.bool();
+        run_until(&mut contest, S(7), "the standby warns", |it| warns(it, 1, "does not answer this host"));
+        // The leader learns with the next renewal of its votes that the standby has withdrawn its offer.
+        contest.run_for(MS(500));
+        if rng.bool() {
+            tally.count("handovers");
+            contest.reload(0, |host| host.maintenance = Some("vip"));
+        } else {
+            tally.count("losses of power");
+            contest.switch_off(0);
+        }
+        run_while(&mut contest, S(45), "the broken host does not lead", |it| !it.leaders().contains(&1));
+        assert_eq!(contest.leader(), 2);
+        contest.world.hosts[1].port.state = PortState::Working;
+        contest.run_for(S(8));
+        assert_eq!(contest.leader(), if priority > 0 { 1 } else { 2 });
+        assert!(!warns(&contest, 1, ""), "{}", contest.describe());
+        (tally, Duration::ZERO)
+    });
+}
+
+#[test]
+fn standby_that_is_passed_over_leads_if_no_other_member_can() {
+    let mut contest = start_with_ports(|_, _| ());
+    contest.run_for(S(15));
+    contest.world.hosts[1].port.filtered = vec![0];
+    run_until(&mut contest, S(7), "the standby warns", |it| warns(it, 1, "does not answer this host"));
+    [2, 0].into_iter().for_each(|at| contest.reload(at, |host| host.maintenance = Some("vip")));
+    run_until(&mut contest, S(2), "the standby leads", |it| it.leaders() == [1]);
+}
+
+#[test]
+fn priority_counts_for_a_host_that_cannot_ask_beside_others_that_can() {
+    let mut contest = start_with_ports(|at, port| port.asking = (at == 2).then_some(Asking::NoSource));
+    contest.run_for(S(15));
+    contest.reload(2, |host| config(host).rules.priority = 9);
+    run_until(&mut contest, S(10), "the priority counts", |it| it.leaders() == [2]);
 }
 
 #[test]
