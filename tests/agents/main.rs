@@ -42,6 +42,7 @@ mod check_config;
 mod child_processes;
 mod containers;
 mod dns;
+mod drills;
 mod handlers;
 mod health_checks;
 mod host_limits;

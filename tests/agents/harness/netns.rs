@@ -15,6 +15,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
 
 /// Gossip port. Each host has its own network namespace, so all hosts use the same ports.
 const GOSSIP_PORT: u16 = 7946;
@@ -109,6 +110,12 @@ impl Hosts {
         }
     }
 
+    /// Changes the switch port of a host's `eth0` with these arguments of `ip link set`.
+    pub(crate) fn set_port(&self, host: u8, change: &str) {
+        let done = in_namespace(&self.switches(), &format!("link set port{host} {change}"));
+        done.unwrap_or_else(|why| panic!("the port of {host} does not change: {why}"));
+    }
+
     /// Changes the switch port of a host's `eth1` with these arguments of `ip link set`.
     pub(crate) fn set_second_port(&self, host: u8, change: &str) {
         let done = in_namespace(&self.switches(), &format!("link set second{host} {change}"));
@@ -144,7 +151,7 @@ impl Hosts {
     }
 
     /// Returns the command prefix that runs a program on this host.
-    fn command_prefix(&self, host: u8) -> [String; 4] {
+    pub(crate) fn command_prefix(&self, host: u8) -> [String; 4] {
         ["ip", "netns", "exec", &self.namespace(host)].map(str::to_string)
     }
 
@@ -245,22 +252,27 @@ impl AddressHolders {
 
     /// Returns the holders at the start, and after each change. The last entry is the current state.
     pub(crate) fn history(&self) -> Vec<BTreeSet<u8>> {
-        let text = self.monitor.text();
+        let changed = self.changes().into_iter().map(|(_, holders)| holders);
+        [BTreeSet::new()].into_iter().chain(changed).collect()
+    }
+
+    /// Returns the time of each change, and the holders after it.
+    pub(crate) fn changes(&self) -> Vec<(Instant, BTreeSet<u8>)> {
         let wanted = format!(" inet {}/", self.address);
         let mut holders = BTreeSet::new();
-        let mut history = vec![BTreeSet::new()];
+        let mut changes = Vec::new();
         // A line looks like `[nsid 3]Deleted 2: eth0    inet 10.99.0.100/32 scope global eth0`.
-        for line in text.lines().filter(|line| line.contains(&wanted)) {
+        for (at, line) in self.monitor.timed_lines().iter().filter(|(_, line)| line.contains(&wanted)) {
             let parts = line.strip_prefix("[nsid ").and_then(|rest| rest.split_once(']'));
             let (host, change) = parts.unwrap_or_else(|| panic!("unexpected output of ip: {line}"));
             let host = host.parse().expect("the id of a namespace is the number of its host");
             let has_changed =
                 if change.starts_with("Deleted") { holders.remove(&host) } else { holders.insert(host) };
             if has_changed {
-                history.push(holders.clone());
+                changes.push((*at, holders.clone()));
             }
         }
-        history
+        changes
     }
 }
 

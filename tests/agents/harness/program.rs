@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Maximum run time of a command. A command that takes longer is considered hung and killed.
 pub(crate) const COMMAND_DEADLINE: Duration = Duration::from_secs(30);
@@ -149,7 +149,13 @@ pub(crate) fn wait_or_kill(child: &mut Child, deadline: Duration) -> ExitStatus 
 /// Command that runs in the background while its standard output is collected. The process is killed on drop.
 pub(crate) struct RunningCommand {
     child: Child,
-    printed: Arc<Mutex<Vec<u8>>>,
+    printed: Arc<Mutex<Vec<Chunk>>>,
+}
+
+/// Output that one read has returned.
+struct Chunk {
+    arrived: Instant,
+    bytes: Vec<u8>,
 }
 
 impl RunningCommand {
@@ -161,16 +167,14 @@ impl RunningCommand {
             .stderr(Stdio::inherit())
             .spawn()
             .unwrap_or_else(|e| panic!("cannot run {}: {e}", program.display()));
-        let printed = Arc::<Mutex<Vec<u8>>>::default();
+        let printed = Arc::<Mutex<Vec<Chunk>>>::default();
         let mut stdout = child.stdout.take().expect("standard output is piped");
         let collected = printed.clone();
         thread::spawn(move || {
-            let mut chunk = [0; 4096];
-            while let Ok(length @ 1..) = stdout.read(&mut chunk) {
-                collected
-                    .lock()
-                    .expect("no thread panics while it holds the lock")
-                    .extend_from_slice(&chunk[..length]);
+            let mut buffer = [0; 4096];
+            while let Ok(length @ 1..) = stdout.read(&mut buffer) {
+                let chunk = Chunk { arrived: Instant::now(), bytes: buffer[..length].to_vec() };
+                collected.lock().expect("no thread panics while it holds the lock").push(chunk);
             }
         });
         RunningCommand { child, printed }
@@ -178,8 +182,25 @@ impl RunningCommand {
 
     /// Returns the standard output so far.
     pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.printed.lock().expect("no thread panics while it holds the lock"))
-            .into_owned()
+        let printed = self.printed.lock().expect("no thread panics while it holds the lock");
+        let bytes: Vec<u8> = printed.iter().flat_map(|chunk| &chunk.bytes).copied().collect();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// Returns the complete lines of the standard output so far, each with the time at which it has arrived.
+    pub(crate) fn timed_lines(&self) -> Vec<(Instant, String)> {
+        let mut lines = Vec::new();
+        let mut line = Vec::new();
+        for chunk in self.printed.lock().expect("no thread panics while it holds the lock").iter() {
+            for part in chunk.bytes.split_inclusive(|byte| *byte == b'\n') {
+                line.extend_from_slice(part);
+                if part.ends_with(b"\n") {
+                    lines.push((chunk.arrived, String::from_utf8_lossy(&line).into_owned()));
+                    line.clear();
+                }
+            }
+        }
+        lines
     }
 
     /// Returns an error unless the command has printed `text`.

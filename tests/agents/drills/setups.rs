@@ -1,0 +1,116 @@
+//! The ways in which people set up a floating address.
+
+use super::site::{Lan, SERVERS, Site};
+use crate::harness::{soon, wait_until};
+use serde_json::{Value, json};
+
+/// Troubles that a setup gets.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Exposure {
+    AllTroubles,
+    /// What happens to a host depends little on the setup, so most setups get only the troubles of the network.
+    NetworkTroubles,
+}
+
+pub(super) struct Setup {
+    pub(super) name: &'static str,
+    pub(super) lan: Lan,
+    pub(super) exposure: Exposure,
+    /// Configures the servers, and starts their agents.
+    pub(super) start: fn(&Site),
+}
+
+const fn setup(name: &'static str, lan: Lan, start: fn(&Site)) -> Setup {
+    Setup { name, lan, exposure: Exposure::NetworkTroubles, start }
+}
+
+pub(super) const SETUPS: &[Setup] = &[
+    Setup { exposure: Exposure::AllTroubles, ..setup("readme", Lan::First, follow_readme) },
+    setup("docker", Lan::First, |site| {
+        SERVERS.into_iter().for_each(|host| add_docker_and_ipv6(site, host));
+        start_by_hand(site, |_| json!({"leader": {"vip": election(site)}}));
+    }),
+    setup("two-networks", Lan::Second, |site| start_bound(site, |_| election(site))),
+    setup("priority", Lan::Second, |site| start_bound(site, |host| election_with_priority(site, host))),
+    setup("filtered", Lan::Filtered, |site| start_bound(site, |_| election(site))),
+    setup("filtered-priority", Lan::Filtered, |site| {
+        start_bound(site, |host| election_with_priority(site, host))
+    }),
+    setup("witness", Lan::First, |site| {
+        start_bound(
+            site,
+            |host| if host == 3 { json!({"voters": 3, "witness": true}) } else { election(site) },
+        )
+    }),
+];
+
+/// Starts the stand-in for the web server that the README's check looks for. The client's pings are its requests.
+pub(super) const START_WEB_SERVER: &str = "echo 0 > /proc/sys/net/ipv4/icmp_echo_ignore_all
+    cp /bin/sleep /run/nginx; /run/nginx 10000 > /dev/null 2>&1 & echo $! > /run/nginx.pid";
+pub(super) const STOP_WEB_SERVER: &str = "echo 1 > /proc/sys/net/ipv4/icmp_echo_ignore_all
+    kill $(cat /run/nginx.pid); rm /run/nginx";
+
+fn follow_readme(site: &Site) {
+    let mut paragraphs = include_str!("../../../README.md").split("\n\n");
+    let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
+    // The check would otherwise run only every ten seconds.
+    let config = config.replace(r#""pidof nginx""#, r#""pidof nginx", "interval": "1s""#);
+    for host in SERVERS {
+        site.configure(host, "agent.json", include_str!("../../../scripts/packaging/agent.json"));
+        site.run(host, START_WEB_SERVER);
+        site.service(host, "start");
+        wait_until(soon(), "the agent of the package runs", || site.server(host).try_run("serf members"));
+    }
+    site.run(1, "serf init");
+    let token = site.run(1, "serf init -token");
+    for host in [2, 3] {
+        site.run(host, &format!("echo {} | serf init -join", token.trim()));
+    }
+    for host in SERVERS {
+        site.configure(host, "web.json", &config);
+        site.service(host, "restart");
+    }
+}
+
+/// Starts the agents with the settings of "Set up by hand" in `serf help cluster`, and with their own `settings`.
+fn start_by_hand(site: &Site, settings: impl Fn(u8) -> Value) {
+    let shared = json!({
+        "retry_join": [site.hosts.ip(1), site.hosts.ip(2)],
+        "keyring_file": "/var/lib/serf/keyring",
+        "snapshot_path": "/var/lib/serf/snapshot",
+        "rejoin_after_leave": true,
+        "tags_file": "/var/lib/serf/tags",
+    });
+    let key = site.run(1, "serf keygen");
+    for host in SERVERS {
+        site.run(host, &format!("umask 077; echo '[\"{}\"]' > /var/lib/serf/keyring", key.trim()));
+        site.configure(host, "agent.json", &shared.to_string());
+        site.configure(host, "vip.json", &settings(host).to_string());
+        site.service(host, "start");
+    }
+}
+
+fn start_bound(site: &Site, election: impl Fn(u8) -> Value) {
+    start_by_hand(site, |host| json!({"bind": site.hosts.ip(host), "leader": {"vip": election(host)}}));
+}
+
+fn election(site: &Site) -> Value {
+    json!({"voters": 3, "address": format!("{}/24", site.lan.floating_address())})
+}
+
+/// Returns an election as users of keepalived write it, with an interface and a priority. The first host has the highest.
+fn election_with_priority(site: &Site, host: u8) -> Value {
+    let mut election = election(site);
+    election["interface"] = site.lan.interface().into();
+    election["priority"] = (100 - host).into();
+    election
+}
+
+fn add_docker_and_ipv6(site: &Site, host: u8) {
+    site.hosts.add_ipv6(host);
+    site.run(
+        host,
+        "ip link add docker0 up type bridge; ip addr add 172.17.0.1/16 dev docker0
+        ip link add veth0 up master docker0 type veth peer name container; ip link set container up",
+    );
+}

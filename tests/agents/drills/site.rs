@@ -1,0 +1,157 @@
+//! The hosts of a drill: three servers, each with the agent as a service, and the switches between them.
+
+use crate::harness::netns::Hosts;
+use crate::harness::virtual_host::{Machine, boot};
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+pub(super) const SERVERS: [u8; 3] = [1, 2, 3];
+pub(super) const CLIENT: u8 = 4;
+
+/// Init script that stops the agent with the same signal as the unit for systemd. Process 1 of a host reaps no children,
+/// so the script looks for the program of the process, which a zombie no longer has.
+const INIT_SCRIPT: &str = r#"#!/bin/sh
+if [ -e /run/serf.pid ] && read pid < /run/serf.pid && [ -e /proc/$pid/exe ]; then
+    kill -INT $pid
+    while [ -e /proc/$pid/exe ]; do sleep 0.05; done
+fi
+[ "$1" = stop ] || exec setsid -f sh -c 'echo $$ > /run/serf.pid; exec serf agent -config-dir=/etc/serf' >> /var/log/serf 2>&1
+"#;
+
+/// Network that has the floating address. The agents always talk through the first one.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Lan {
+    First,
+    Second,
+    /// A second network whose switch lets the servers reach the client, but not each other.
+    Filtered,
+}
+
+impl Lan {
+    pub(super) fn interface(self) -> &'static str {
+        match self {
+            Lan::First => "eth0",
+            Lan::Second | Lan::Filtered => "eth1",
+        }
+    }
+
+    /// Returns the address of a host in this network.
+    pub(super) fn ip(self, host: u8) -> Ipv4Addr {
+        match self {
+            Lan::First => Ipv4Addr::new(10, 99, 0, host),
+            Lan::Second | Lan::Filtered => Ipv4Addr::new(10, 50, 0, host),
+        }
+    }
+
+    pub(super) fn floating_address(self) -> Ipv4Addr {
+        self.ip(100)
+    }
+}
+
+pub(super) struct Site {
+    servers: [Machine; 3],
+    pub(super) hosts: Hosts,
+    pub(super) lan: Lan,
+    /// Folder with the log of each agent, and with the steps of the drill.
+    logs: PathBuf,
+}
+
+impl Site {
+    /// Builds the network, and installs `program` as a service that is not running yet. Returns `None` if this machine
+    /// does not permit network namespaces.
+    pub(super) fn build(lan: Lan, program: &Path, logs: PathBuf) -> Option<Site> {
+        let hosts = Hosts::claim(CLIENT)?;
+        // The folder is missing before the first run of a drill.
+        let _ = fs::remove_dir_all(&logs);
+        fs::create_dir_all(&logs).unwrap();
+        if lan != Lan::First {
+            hosts.add_second_network();
+            for host in 1..=CLIENT {
+                let address = format!("{}/24", lan.ip(host));
+                let added = hosts.command("ip", host).args(["addr", "add", &address, "dev", "eth1"]).status();
+                assert!(added.is_ok_and(|status| status.success()));
+            }
+        }
+        let site = Site { servers: boot(&hosts), hosts, lan, logs };
+        for host in SERVERS {
+            let log = site.logs.join(format!("n{host}.log"));
+            site.run(
+                host,
+                &format!("rm -rf /etc/serf/*; mkdir -p /etc/init.d; ln -s '{}' /var/log/serf", log.display()),
+            );
+            site.server(host).write("etc/init.d/serf", INIT_SCRIPT);
+            site.run(host, "chmod +x /etc/init.d/serf");
+            site.install(host, program);
+            site.connect(host);
+        }
+        Some(site)
+    }
+
+    pub(super) fn server(&self, host: u8) -> &Machine {
+        &self.servers[usize::from(host) - 1]
+    }
+
+    /// Runs a shell script on a server, and returns its output.
+    #[track_caller]
+    pub(super) fn run(&self, host: u8, script: &str) -> String {
+        self.server(host).run(script)
+    }
+
+    /// Replaces the program of a server. A running agent is not affected.
+    pub(super) fn install(&self, host: u8, program: &Path) {
+        let link = self.server(host).files.path().join("bin/serf");
+        fs::remove_file(&link).and_then(|()| std::os::unix::fs::symlink(program, link)).unwrap();
+    }
+
+    pub(super) fn configure(&self, host: u8, file: &str, json: &str) {
+        self.server(host).write(&format!("etc/serf/{file}"), json);
+    }
+
+    /// Runs the init script with `start`, `stop` or `restart`.
+    pub(super) fn service(&self, host: u8, verb: &str) {
+        self.run(host, &format!("/etc/init.d/serf {verb}"));
+    }
+
+    pub(super) fn signal(&self, host: u8, signal: &str) {
+        self.run(host, &format!("kill -{signal} $(cat /run/serf.pid)"));
+    }
+
+    /// Changes the switch port of a server in the network of the floating address, with arguments of `ip link set`.
+    pub(super) fn set_port(&self, host: u8, change: &str) {
+        match self.lan {
+            Lan::First => self.hosts.set_port(host, change),
+            Lan::Second | Lan::Filtered => self.hosts.set_second_port(host, change),
+        }
+    }
+
+    /// Moves the switch port of a server into an empty VLAN. The server keeps its link.
+    pub(super) fn disconnect(&self, host: u8) {
+        self.set_port(host, "nomaster");
+    }
+
+    /// Puts the switch port of a server into the right VLAN.
+    pub(super) fn connect(&self, host: u8) {
+        let change = match self.lan {
+            Lan::First if self.hosts.is_left(host) => "master left",
+            Lan::First => "master right",
+            Lan::Second | Lan::Filtered => "master second",
+        };
+        self.set_port(host, change);
+        if self.lan == Lan::Filtered {
+            self.set_port(host, "type bridge_slave isolated on");
+        }
+    }
+
+    /// Adds a line with the time of day to `drill.log`, so that a reader can match it with the logs of the agents.
+    pub(super) fn log(&self, line: &str) {
+        let time = self.run(1, "date +%T.%3N");
+        let mut file = File::options().create(true).append(true).open(self.logs.join("drill.log")).unwrap();
+        writeln!(file, "{} {line}", time.trim()).unwrap();
+    }
+
+    pub(super) fn logs(&self) -> &Path {
+        &self.logs
+    }
+}

@@ -1,0 +1,162 @@
+//! The everyday troubles of a server and of its network.
+
+use super::setups::{START_WEB_SERVER, STOP_WEB_SERVER};
+use super::site::{Lan, SERVERS, Site};
+use crate::harness::{serf, soon, wait_until};
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    Host,
+    /// A trouble of a host, for which all servers begin with the previous release.
+    Upgrade,
+    Network,
+    /// A trouble of the network that the host does not show, so that an operator tries a restart of the leader's agent.
+    HiddenInNetwork,
+}
+
+pub(super) struct Trouble {
+    pub(super) name: &'static str,
+    pub(super) kind: Kind,
+    pub(super) cause: fn(&Site, u8),
+    pub(super) repair: fn(&Site, u8),
+}
+
+pub(super) const TROUBLES: &[Trouble] = &[
+    Trouble {
+        name: "power",
+        kind: Kind::Host,
+        cause: |site, host| {
+            site.set_port(host, "down");
+            site.signal(host, "KILL");
+            site.run(host, &format!("ip addr flush to {}", site.lan.floating_address()));
+        },
+        repair: |site, host| {
+            site.set_port(host, "up");
+            site.service(host, "start");
+        },
+    },
+    Trouble {
+        name: "stop",
+        kind: Kind::Host,
+        cause: |site, host| site.service(host, "stop"),
+        repair: |site, host| site.service(host, "start"),
+    },
+    Trouble {
+        name: "kill",
+        kind: Kind::Host,
+        cause: |site, host| site.signal(host, "KILL"),
+        repair: |site, host| site.service(host, "start"),
+    },
+    // Unlike in a paused virtual machine, the clock of the kernel goes on.
+    Trouble {
+        name: "pause",
+        kind: Kind::Host,
+        cause: |site, host| {
+            site.signal(host, "STOP");
+            site.disconnect(host);
+        },
+        repair: |site, host| {
+            site.connect(host);
+            site.signal(host, "CONT");
+        },
+    },
+    Trouble {
+        name: "check",
+        kind: Kind::Host,
+        cause: |site, host| drop(site.run(host, STOP_WEB_SERVER)),
+        repair: |site, host| drop(site.run(host, START_WEB_SERVER)),
+    },
+    Trouble {
+        name: "reload",
+        kind: Kind::Host,
+        cause: |site, host| reload(site, host, r#"{"tags": {"role": "web",}"#),
+        repair: |site, host| reload(site, host, r#"{"tags": {"role": "web"}}"#),
+    },
+    Trouble {
+        name: "disk",
+        kind: Kind::Host,
+        cause: fill_disk,
+        repair: |site, host| drop(site.run(host, "rm /var/lib/serf/filler")),
+    },
+    Trouble {
+        name: "upgrade",
+        kind: Kind::Upgrade,
+        cause: upgrade,
+        repair: |site, first| {
+            SERVERS.into_iter().filter(|host| *host != first).for_each(|host| upgrade(site, host))
+        },
+    },
+    Trouble {
+        name: "cable",
+        kind: Kind::Network,
+        cause: |site, host| site.set_port(host, "down"),
+        repair: |site, host| site.set_port(host, "up"),
+    },
+    Trouble { name: "vlan", kind: Kind::HiddenInNetwork, cause: Site::disconnect, repair: Site::connect },
+    Trouble {
+        name: "udp",
+        kind: Kind::HiddenInNetwork,
+        cause: |site, host| block(site, host, "udp"),
+        repair: unblock,
+    },
+    Trouble {
+        name: "tcp",
+        kind: Kind::HiddenInNetwork,
+        cause: |site, host| block(site, host, "tcp"),
+        repair: unblock,
+    },
+    Trouble {
+        name: "firewall",
+        kind: Kind::HiddenInNetwork,
+        cause: |site, host| block(site, host, "udp, tcp"),
+        repair: unblock,
+    },
+    Trouble { name: "address", kind: Kind::Network, cause: apply_network_configuration, repair: |_, _| () },
+];
+
+fn reload(site: &Site, host: u8, json: &str) {
+    site.configure(host, "tags.json", json);
+    site.signal(host, "HUP");
+}
+
+/// Fills the disk of the agent's files, and makes the agent write more than fits into the last block of its snapshot.
+fn fill_disk(site: &Site, host: u8) {
+    site.run(
+        host,
+        "mount -o remount,size=256k /var/lib/serf; ! cat /dev/zero > /var/lib/serf/filler
+        for number in $(seq 100); do serf event -coalesce=false deploy $number; done",
+    );
+}
+
+/// Upgrades a server as `serf help upgrades` says.
+fn upgrade(site: &Site, host: u8) {
+    site.install(host, &serf());
+    site.service(host, "restart");
+    wait_until(soon(), "the upgraded agent is ready", || site.server(host).try_run("serf ready -wait=1m"));
+}
+
+/// Drops the packets of these protocols that arrive at the agent's port.
+fn block(site: &Site, host: u8, protocols: &str) {
+    let rules = format!(
+        "add table inet drill; add chain inet drill input {{ type filter hook input priority 0; }}
+        add rule inet drill input meta l4proto {{ {protocols} }} th dport 7946 drop"
+    );
+    site.run(host, &format!("nft '{rules}'"));
+}
+
+fn unblock(site: &Site, host: u8) {
+    site.run(host, "nft delete table inet drill");
+}
+
+/// Removes all IPv4 addresses of the interface for a second, as `netplan apply` does.
+fn apply_network_configuration(site: &Site, host: u8) {
+    let interface = site.lan.interface();
+    let ip = site.lan.ip(host);
+    site.run(
+        host,
+        &format!("ip -4 addr flush dev {interface}; sleep 1; ip addr add {ip}/24 dev {interface}"),
+    );
+    if site.lan == Lan::First {
+        site.run(host, "ip route replace default dev eth0");
+    }
+}
