@@ -149,8 +149,12 @@ const MOVED: &str = "This host has another address";
 
 /// Starts an agent beside `peer`, and waits until a ping of `peer` has reached it.
 fn start_reached(spec: AgentSpec, peer: &Agent) -> Agent {
-    let agent = spec.flag("-log-level=debug").join(peer.gossip()).start();
-    agent.wait_logged(1, "A member has reached this agent");
+    let agent = spec.join(peer.gossip()).start();
+    // A member gets the coordinate of another one with the ack to its own ping.
+    wait_until(soon(), "the peer has pinged the agent", || {
+        let estimate = peer.ctl(&["rtt", agent.name()]);
+        if estimate.code() == Some(0) { Ok(()) } else { Err(estimate.to_string()) }
+    });
     agent
 }
 
@@ -158,14 +162,13 @@ fn start_reached(spec: AgentSpec, peer: &Agent) -> Agent {
 fn reached_agent_waits_for_its_address_instead_of_taking_a_bridge_or_ipv6() {
     let Some(hosts) = Hosts::claim(3) else { return };
     let n3 = hosts.agent("n3", 3).start();
-    for (host, interface) in [(1, None), (2, Some("eth0"))] {
+    for (host, interface) in [(1, Some("eth0")), (2, None)] {
         hosts.add_ipv6(host);
-        // With this sysctl, a socket can be bound to an address that the host has lost.
-        change(&hosts, host, &format!("{ADD_DOCKER}; echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind"));
+        change(&hosts, host, ADD_DOCKER);
         let agent =
             start_reached(spec_with_automatic_address(&hosts, &format!("n{host}"), host, interface), &n3);
         hosts.remove_address(host);
-        agent.wait_logged(1, "it has no other suitable one yet");
+        agent.wait_logged(1, "This host has lost the address");
         hosts.add_address(host, hosts.ip(host));
         agent.wait_logged(1, &format!("This host has the address {} again", hosts.ip(host)));
         assert_eq!(agent.log_count(MOVED), 0, "{}", agent.log());
@@ -178,6 +181,8 @@ fn reached_agent_ignores_a_new_default_route_until_it_loses_its_address_and_then
     hosts.add_second_network();
     change(&hosts, 2, "ip addr add 10.50.0.2/24 dev eth1");
     let n2 = hosts.agent("n2", 2).start();
+    // With this sysctl, a socket can be bound to an address that the host has lost.
+    change(&hosts, 1, "echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind");
     let n1 = start_reached(spec_with_automatic_address(&hosts, "n1", 1, None), &n2);
     change(&hosts, 1, "ip route replace default dev eth1; ip addr add 10.50.0.1/24 dev eth1");
     check_throughout(Duration::from_secs(2), "the agent stays", || {
