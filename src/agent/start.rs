@@ -240,7 +240,7 @@ impl<'a> PreparedMember<'a> {
         let registry = lifecycle_poll.registry();
         let actor = LifecycleActor {
             mdns: mdns.map_err(with_context("Error starting mDNS listener"))?,
-            home: endpoints.chosen.as_ref().map(|first| Home::Unproven(first.ip)),
+            home: endpoints.chosen.clone().map(Home::new),
             address: AddressWatch::start(endpoints, registry, lifecycle::ADDRESSES, shared.now()),
             poll: lifecycle_poll,
             messages: ends.lifecycle,

@@ -6,13 +6,13 @@ use crate::agent::channels::{ToProbe, ToSync};
 use crate::agent::hooks::panic_callback;
 use crate::agent::net::address_watch::{AddressState, has_address};
 use crate::agent::net::bind::Endpoints;
-use crate::agent::net::home::{Choice, Home};
+use crate::agent::net::home::Surroundings;
 use crate::agent::net::host::Host;
 use crate::agent::net::mdns;
 use crate::agent::shared_state::SharedState;
 use crate::system::sockets::source_address;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -55,20 +55,24 @@ impl LifecycleActor {
             let why = "the configuration names it";
             return if is_present { Ok(AddressState::Settled) } else { Err(io::Error::other(why)) };
         };
-        if matches!(home, Home::Unproven(_)) && has_been_reached(&self.shared, endpoints, is_present) {
-            log::debug!(target: "agent", "A member has reached this agent at {}, so it keeps that address", current.ip);
-            *home = Home::Proven(current.clone());
-        }
         // Most notifications end here, without reading the routes.
-        if is_present && home.is_proven_at(current.ip) {
+        if is_present && home.is_proven() && home.ip() == current.ip {
             return Ok(AddressState::Settled);
         }
-        let host = Host::detect()?;
-        let interface = self.config.interface.as_deref().filter(|name| !name.is_empty());
-        let best = home.choose(&host, current.ip, Choice { wildcard: self.config.bind.ip(), interface });
-        let best = best.ok_or_else(|| io::Error::other("it has no other suitable one yet"))?;
-        let awaits_route =
-            matches!(home, Home::Unproven(_)) && !host.default_routes.contains(&best.interface);
+        let around = Surroundings {
+            host: &Host::detect()?,
+            sources: &find_sources(&self.shared),
+            wildcard: self.config.bind.ip(),
+            interface: self.config.interface.as_deref().filter(|name| !name.is_empty()),
+        };
+        if self.shared.gauges.has_been_reached.load(Ordering::Relaxed)
+            && let Some(current) = around.host.addrs.iter().find(|addr| addr.ip == current.ip)
+        {
+            home.record_ping(current, &around);
+        }
+        let why = "it has no other one that leads to other hosts; if the change is final, restart the agent";
+        let best = home.choose(current.ip, &around).ok_or_else(|| io::Error::other(why))?;
+        let awaits_route = !home.is_proven() && !around.has_default_route(best);
         if best.ip != current.ip {
             self.change_address(endpoints, endpoints.moved_to(best))?;
         }
@@ -106,22 +110,13 @@ impl LifecycleActor {
     }
 }
 
-/// Returns whether a member has reached the agent at its current address, which the host may have just lost.
-///
-/// A socket on all addresses also receives the pings for the address that the agent had before a reboot. So while the
-/// host has the current address, a ping counts only if the host sends to a member from that address.
-fn has_been_reached(shared: &SharedState, endpoints: &Endpoints, is_present: bool) -> bool {
-    if !shared.gauges.has_been_reached.load(Ordering::Relaxed) {
-        return false;
-    }
-    if !is_present || !endpoints.bind.ip().is_unspecified() {
-        return true;
-    }
-    let own = endpoints.advertise.ip();
+/// Returns the addresses from which this host sends to some of the members on other hosts.
+fn find_sources(shared: &SharedState) -> Vec<IpAddr> {
     let peers: Vec<SocketAddr> = {
         let members = &shared.table.read().members;
-        let others = members.rows().filter(|row| row.is_active() && row.addr.ip() != own);
+        let others = members.rows().filter(|row| row.name != *members.local_name());
         others.map(|row| row.addr).take(MAX_ROUTE_LOOKUPS).collect()
     };
-    peers.into_iter().any(|peer| source_address(peer) == Some(own))
+    // A member can be listed at an address that this host has as well, such as that of docker0.
+    peers.into_iter().filter_map(|peer| source_address(peer).filter(|source| *source != peer.ip())).collect()
 }

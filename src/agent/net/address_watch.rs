@@ -21,7 +21,7 @@ const ROUTE_DELAY: Duration = Duration::from_millis(500);
 /// Result of a check, which determines the time of the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AddressState {
-    /// Only a change of this host's addresses can move the agent.
+    /// No check is needed until the addresses of this host change.
     Settled,
     /// The host has the address, but a new default route can still move the agent.
     Provisional,

@@ -47,7 +47,8 @@ impl Endpoints {
         if self.bind.ip().is_unspecified() { self.advertise } else { self.bind }
     }
 
-    /// Returns the same endpoints with another [`Endpoints::host_address`]. An address from `-advertise` stays.
+    /// Returns the same endpoints with another [`Endpoints::host_address`]. An address from `-advertise` changes only if
+    /// it is the bound one.
     pub(crate) fn moved_to(&self, new: &InterfaceAddr) -> Endpoints {
         let old = self.host_address().ip();
         let replace =
@@ -172,7 +173,8 @@ pub(crate) fn rank_addresses<'a>(
     compact::sort_by_key(&mut candidates, |a| {
         let is_preferred = a.ip.is_ipv6() == wildcard.is_ipv6();
         let range = private_address_preference(a.ip).filter(|_| interface.is_none());
-        (!is_preferred, !a.up, host.route_rank(a), range, a.interface.as_str())
+        let route = host.default_routes.iter().position(|name| *name == a.interface);
+        (!is_preferred, !a.up, route.unwrap_or(usize::MAX), range, a.interface.as_str())
     });
     candidates
 }

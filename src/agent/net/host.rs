@@ -52,11 +52,6 @@ impl Host {
         let default_routes = parse_default_routes(&routes_v4, &routes_v6);
         Ok(Host { addrs, interfaces, default_routes })
     }
-
-    /// Returns the position of an address's interface among the default routes, or `usize::MAX` if it has none.
-    pub(crate) fn route_rank(&self, addr: &InterfaceAddr) -> usize {
-        self.default_routes.iter().position(|name| *name == addr.interface).unwrap_or(usize::MAX)
-    }
 }
 
 /// Returns the interfaces of the default routes in the kernel's routing tables: first IPv4, then IPv6, each by
