@@ -26,8 +26,8 @@ const PLAIN_COPY_TIME: Duration = Duration::from_secs(1);
 
 pub(super) const NO_STATUS: &str =
     "an agent of HashiCorp or of an earlier release, which cannot report a status";
-const TCP_IS_BLOCKED: &str =
-    "the output is cut, because the member cannot connect to this host; allow TCP in the firewall";
+const OUTPUT_IS_MISSING: &str = "the output has not arrived";
+const FIREWALL_HINT: &str = "check that this host's firewall allows TCP on the port of the agent";
 pub(super) const CANNOT_DRAIN: &str =
     "release 1.1.0 or an earlier one, which supports neither -drain nor -dry-run";
 
@@ -146,6 +146,8 @@ pub(super) struct Turn {
     running_at: Moment,
     /// Time until which the script's output may still arrive over TCP. The next steps do not wait for it.
     output_due: Option<Moment>,
+    /// Whether the target has reported that it cannot connect to send the output.
+    is_tcp_in_doubt: bool,
     is_withdrawn: bool,
     /// Whether the steps have been started again, because the target's agent stopped before the script started. There
     /// is at most one such retry.
@@ -173,6 +175,7 @@ impl Turn {
             has_started: None,
             running_at: Moment::ZERO,
             output_due: None,
+            is_tcp_in_doubt: false,
             is_withdrawn: false,
             is_second_attempt: false,
             seen_up: now,
@@ -211,7 +214,8 @@ impl Turn {
             self.seen_up = ctx.now;
         }
         if self.output_due.take_if(|due| !is_up || ctx.now >= *due).is_some() {
-            self.notes.push("the output has not arrived".into());
+            self.notes.push(OUTPUT_IS_MISSING.into());
+            self.notes.extend(is_up.then(|| FIREWALL_HINT.into()));
         }
         if let Step::Votes { outcome, since } = &self.step
             && ctx.target.is_some_and(|target| target.voted > Some(*since))
@@ -396,12 +400,11 @@ impl Turn {
             }
             JobState::Ended { mut outcome, delivery, time_left, successor } => {
                 self.extend_deadline(time_left, ctx);
-                self.notes.extend((delivery == OutputDelivery::Blocked).then(|| TCP_IS_BLOCKED.into()));
-                self.output_due = (delivery == OutputDelivery::Follows)
+                self.output_due = (delivery != OutputDelivery::Included)
                     .then(|| self.deadline.clamp(ctx.now, ctx.now + MAX_OUTPUT_DELAY) + OUTPUT_GRACE);
                 let output = std::mem::take(&mut outcome.output);
                 self.handle_script_end(outcome.clone(), successor, ctx);
-                return Some(JobOutcome { output, ..outcome });
+                return self.output_due.is_none().then_some(JobOutcome { output, ..outcome });
             }
             JobState::Restarted => {
                 let outcome = JobResult::Lost.with_message("the agent has restarted");
@@ -437,8 +440,18 @@ impl Turn {
     /// Returns the outcome with the script's output, if `state` contains the output and the output is still expected.
     fn handle_late_output(&mut self, state: JobState) -> Option<JobOutcome> {
         let JobState::Ended { outcome, delivery, .. } = state else { return None };
-        self.output_due.take_if(|_| delivery != OutputDelivery::Follows)?;
-        self.notes.extend((delivery == OutputDelivery::Blocked).then(|| TCP_IS_BLOCKED.into()));
+        self.output_due?;
+        match delivery {
+            OutputDelivery::Included => {}
+            OutputDelivery::Follows => return None,
+            // The first report can be about an interruption that has just ended. A second one shows that a connection
+            // has failed although datagrams get through.
+            OutputDelivery::Blocked if !std::mem::replace(&mut self.is_tcp_in_doubt, true) => return None,
+            OutputDelivery::Blocked => self.notes.extend(
+                ["the output is cut, because the member cannot connect", FIREWALL_HINT].map(Text::from),
+            ),
+        }
+        self.output_due = None;
         Some(outcome)
     }
 
@@ -536,7 +549,7 @@ impl Turn {
             return;
         }
         if self.output_due.take().is_some() {
-            self.notes.push("the output has not arrived".into());
+            self.notes.push(OUTPUT_IS_MISSING.into());
         }
         let what = match self.step {
             _ if is_start_unknown => "the script may be running, or may still start",

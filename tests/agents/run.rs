@@ -353,5 +353,5 @@ fn caller_that_lets_no_tcp_connection_in_gets_the_end_of_the_output_and_the_caus
     let caller = hosts.agent("caller", 1).join(target.gossip()).start();
     let output = run(&caller, "-node=target count");
     let text = output.expect_success();
-    assert!(text.contains("allow TCP in the firewall") && text.contains("    599\n    600\n"), "{output}");
+    assert!(text.contains("firewall allows TCP") && text.contains("    599\n    600\n"), "{output}");
 }

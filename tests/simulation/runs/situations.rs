@@ -115,8 +115,8 @@ fn maintenance_outlasts_a_successful_rollout() {
     assert_eq!(tags, "web=maintenance");
 }
 
-#[test]
-fn output_that_cannot_be_delivered_does_not_fail_a_healthy_host() {
+/// Starts a run whose scripts print more than fits into a datagram, while all TCP connections time out.
+fn start_without_tcp() -> (Trial, usize) {
     let script = |_: &mut _, _: &_| {
         let mut script = Script::succeeding(S(1));
         script.outcome.output = vec![b'x'; 10_000];
@@ -125,10 +125,26 @@ fn output_that_cannot_be_delivered_does_not_fail_a_healthy_host() {
     let mut trial = Trial::new(5, 0, |_, _| (), script);
     trial.world.network.blocks_tcp = true;
     let index = trial.start_run(CALLER, with_check(&trial, Duration::ZERO));
+    (trial, index)
+}
+
+#[test]
+fn one_failed_connection_does_not_cut_the_output() {
+    let (mut trial, index) = start_without_tcp();
+    trial.run_for(S(15));
+    trial.world.network.blocks_tcp = false;
+    let run = trial.finish(index);
+    assert!(run.has_succeeded(), "{:?}: {:?}", run.end, run.results);
+    assert!(run.results.keys().all(|name| run.outputs[name].len() == 10_000));
+}
+
+#[test]
+fn output_that_cannot_be_delivered_does_not_fail_a_healthy_host() {
+    let (mut trial, index) = start_without_tcp();
     let run = trial.finish(index);
     assert!(run.has_succeeded(), "{:?}: {:?}", run.end, run.results);
     for (name, outcome) in &run.results {
-        assert!(outcome.message.to_lossy().contains("allow TCP"), "{outcome:?}");
+        assert!(outcome.message.to_lossy().contains("firewall allows TCP"), "{outcome:?}");
         assert!((300..480).contains(&run.outputs[name].len()), "{name}");
     }
 }
