@@ -27,7 +27,7 @@ use std::time::Instant;
 const MAX_RUNS: usize = 3;
 
 /// Runs a drill, prints its result, and compares it with the table. A wrong result is not final if the machine has
-/// stalled, because a leader that does not run loses its address, as it should.
+/// stalled, because a leader that does not run loses its address, as it should. No stall excuses two holders.
 fn check(drill: &Drill) -> Result<(), String> {
     start_stall_detector();
     let name = drill.name();
@@ -38,7 +38,7 @@ fn check(drill: &Drill) -> Result<(), String> {
         runs += 1;
         note(&format!("{name:<44} {record}"));
         let Err(why) = expected::compare(drill, &record) else { return Ok(()) };
-        match stall_since(start).filter(|_| runs < MAX_RUNS) {
+        match stall_since(start).filter(|_| runs < MAX_RUNS && record.time_with_two_holders.is_zero()) {
             Some(stall) => note(&format!("{name} is repeated, because {stall}")),
             None => return Err(format!("{name}: {why}\n  to repeat it: scripts/test drill {name}")),
         }

@@ -120,12 +120,10 @@ impl Drill {
         (trouble.cause)(&site, victim);
         let mut is_lasting = !observer.await_reactions();
         if trouble.kind == Kind::HiddenInNetwork {
-            // An operator restarts the agent that has led, and then the one that has taken over from it.
-            let successor = observer.holder().filter(|host| *host != leader);
-            for host in [leader].into_iter().chain(successor) {
-                site.log(&format!("the agent of n{host} restarts"));
-                site.service(host, "restart");
-                is_lasting |= !observer.await_reactions();
+            // An operator restarts the agent that has led at the start, and then the one that has taken over from it.
+            is_lasting |= !observer.restart(leader);
+            if let Some(successor) = observer.holder().filter(|host| *host != leader) {
+                is_lasting |= !observer.restart(successor);
             }
         }
         site.log("the trouble is repaired");
@@ -191,6 +189,13 @@ impl Observer<'_> {
         let is_served = poll_until(PATIENCE, || self.client.is_served());
         self.site.log(&format!("holder: {:?}, the client is served: {is_served}", self.holder()));
         is_served
+    }
+
+    /// Restarts the agent of a server. Returns whether the client is served afterwards.
+    fn restart(&self, host: u8) -> bool {
+        self.site.log(&format!("the agent of n{host} restarts"));
+        self.site.service(host, "restart");
+        self.await_reactions()
     }
 
     /// Returns the time until the cluster is whole. The cluster also has to be whole after its further reactions.

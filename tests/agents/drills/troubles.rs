@@ -69,7 +69,10 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "reload",
         kind: Kind::Host,
-        cause: |site, host| reload(site, host, r#"{"tags": {"role": "web",}"#),
+        cause: |site, host| {
+            reload(site, host, r#"{"tags": {"role": "web",}"#);
+            wait_for_log(site, host, "Error in .*tags.json");
+        },
         repair: |site, host| reload(site, host, r#"{"tags": {"role": "web"}}"#),
     },
     Trouble {
@@ -114,6 +117,11 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble { name: "address", kind: Kind::Network, cause: apply_network_configuration, repair: |_, _| () },
 ];
 
+/// Confirms that a trouble has reached the agent, for troubles that a client is not expected to notice.
+fn wait_for_log(site: &Site, host: u8, pattern: &str) {
+    wait_until(soon(), pattern, || site.server(host).try_run(&format!("grep '{pattern}' /var/log/serf")));
+}
+
 fn reload(site: &Site, host: u8, json: &str) {
     site.configure(host, "tags.json", json);
     site.signal(host, "HUP");
@@ -126,6 +134,7 @@ fn fill_disk(site: &Site, host: u8) {
         "mount -o remount,size=256k /var/lib/serf; ! cat /dev/zero > /var/lib/serf/filler
         for number in $(seq 100); do serf event -coalesce=false deploy $number; done",
     );
+    wait_for_log(site, host, "No space left");
 }
 
 /// Upgrades a server as `serf help upgrades` says.
