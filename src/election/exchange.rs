@@ -73,11 +73,9 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Returns whether this member can ask for an address, and has had no answer to its latest ARP request.
-    pub(super) fn lacks_answer_from(&self, address: IpAddr) -> bool {
-        self.addresses.contains(&address)
-            && self.asking == Asking::Possible
-            && self.sighting.last_answered != Some(self.sighting.last_asked)
+    /// Returns whether this member can ask for the addresses, and has had no answer to its latest ARP request.
+    pub(super) fn lacks_answer(&self) -> bool {
+        self.asking == Asking::Possible && self.sighting.last_answered != Some(self.sighting.last_asked)
     }
 }
 

@@ -74,6 +74,9 @@ pub(in crate::election) fn handle_ballot(
     if election.group.peer(&ballot.from).is_none() {
         return Vec::new();
     }
+    if let BallotKind::Inquiry { address_digest, note: Some(_), .. } = ballot.kind {
+        election.watch.record_leader_digest(address_digest);
+    }
     match ballot.kind {
         BallotKind::Inquiry { sent, address_digest, note }
             if address_digest == election.candidacy.address_digest =>

@@ -7,8 +7,8 @@
 //! answers it, or until the address is vacant.
 //!
 //! **A candidate that gets no answer while another one does is *passed over*: until it gets an answer, it makes no offer
-//! to lead, and takes the last turn.** So it is not chosen as a successor or for its priority, but still leads if no
-//! other member can. The candidate keeps this state itself, because it has to outlast the leader that has noticed it.
+//! to lead, and takes the last turn.** So it is not chosen as a successor or for its priority, but still takes over
+//! if no other member can. The candidate keeps this state itself, because it has to outlast the leader that has noticed it.
 //!
 //! Each candidate asks for the addresses (`questions.rs`), and thereby also receives the questions of the other
 //! candidates. The leader requests their [`Sighting`]s, and judges each of its interfaces separately. Only answers from
@@ -153,6 +153,8 @@ pub(in crate::election) struct AddressWatch {
     pub(super) has_given_up: bool,
     /// Addresses that have not answered this member since it has learned that they answer another candidate.
     answer_only_others: Vec<IpAddr>,
+    /// Checksum of the leader's addresses. Its ARP results apply to this member only if both have the same addresses.
+    leader_digest: u32,
     /// Whether this member knows of no leader that has had a quorum recently.
     pub(super) is_vacant: bool,
     /// Senders whose answers count for this member.
@@ -237,6 +239,12 @@ impl AddressWatch {
         self.segments.iter().filter_map(|it| it.better_sighting(candidate)).map(move |it| to_message(it, now))
     }
 
+    pub(super) fn record_leader_digest(&mut self, digest: u32) {
+        if std::mem::replace(&mut self.leader_digest, digest) != digest {
+            self.answer_only_others.clear();
+        }
+    }
+
     /// Handles the sighting of another candidate that gets answers, which the leader has passed on.
     pub(super) fn handle_better_sighting(&mut self, sighting: &Sighting<u32>) {
         let is_new = !self.answer_only_others.contains(&sighting.segment);
@@ -286,10 +294,10 @@ impl AddressWatch {
         let is_answered = testable.peek().is_some() && testable.all(|own| own.is_answered);
         // There are no observations after a reload has changed the addresses.
         self.has_given_up &= !(is_answered || candidacy.observations.is_empty());
-        // Before its first ARP request, this member does not know whether it would get an answer.
-        let has_not_asked = candidacy.observations.is_empty() && candidacy.address_expires.is_some();
+        // An address stays in the list before the first ARP request for it, which can come later than a takeover.
         self.answer_only_others.retain(|address| {
-            has_not_asked || candidacy.observations.iter().any(|own| own.lacks_answer_from(*address))
+            let mut own = candidacy.observations.iter().filter(|own| own.addresses.contains(address));
+            self.leader_digest == candidacy.address_digest && own.all(|own| own.lacks_answer())
         });
         // The warning keeps its text for as long as the same host answers.
         let known = self.intruder().filter(|known| foreign.iter().any(|it| it.hardware == known.hardware));
@@ -322,7 +330,7 @@ impl AddressWatch {
         let is_lasting = |address: &&IpAddr| {
             let mut observations = candidacy.observations.iter();
             observations
-                .any(|own| own.lacks_answer_from(**address) && own.sighting.unanswered_since().is_some())
+                .any(|own| own.addresses.contains(address) && own.sighting.unanswered_since().is_some())
         };
         // The leader has warnings of its own, and a member that has given up the addresses has the role `failed`.
         if let Some(address) = self.answer_only_others.iter().find(is_lasting)
@@ -330,8 +338,8 @@ impl AddressWatch {
             && !self.has_given_up
         {
             warnings.push(format!(
-                "{address} has answered another candidate, but does not answer this host, which therefore leads only \
-                 if no other one can; check its switch port"
+                "{address} has answered another candidate, but does not answer this host, which therefore takes over \
+                 only if no other one can; check its switch port"
             ));
         }
         warnings

@@ -398,6 +398,44 @@ fn standby_with_a_broken_port_is_passed_over_until_its_repair() {
     });
 }
 
+/// With many candidates, a restarted host asks for its second address later than its priority acts.
+#[test]
+fn restarted_host_is_passed_over_before_it_has_asked_in_the_broken_network() {
+    let mut contest = Contest::new(0, lan());
+    let addresses = (0..2).map(|network| Network::single([10, 0, network, 100].into())).collect();
+    let address = Arc::new(AddressConfig { addresses, ..AddressConfig::default() });
+    for number in 0..15 {
+        contest.add_host(&format!("m{number}"), Some(election(Some(15))), |host| {
+            add_address(config(host), false);
+            config(host).address = Some(Arc::clone(&address));
+        });
+    }
+    contest.run_for(S(40));
+    let leader = contest.leader();
+    for broken in contest.all_but(&[leader]).into_iter().step_by(4) {
+        contest.world.hosts[broken].port.state = PortState::Dead;
+        contest.world.hosts[broken].port.spared_network = Some(0);
+        contest.kill(broken);
+        contest.boot(broken, true);
+        contest.reload(broken, |host| config(host).rules.priority = 9);
+        run_while(&mut contest, S(20), "the leader stays", |it| it.leaders() == [leader]);
+    }
+}
+
+#[test]
+fn host_with_other_addresses_is_not_passed_over() {
+    let mut contest = start_with_ports(|_, _| ());
+    contest.run_for(S(15));
+    contest.kill(1);
+    contest.boot(1, true);
+    contest.reload(1, |host| {
+        let addresses = [100, 101].map(|last| Network::single([10, 0, 0, last].into())).into();
+        config(host).address = Some(Arc::new(AddressConfig { addresses, ..AddressConfig::default() }));
+        config(host).rules.priority = 9;
+    });
+    run_until(&mut contest, S(15), "the priority counts", |it| it.leaders() == [1]);
+}
+
 #[test]
 fn standby_that_is_passed_over_leads_if_no_other_member_can() {
     let mut contest = start_with_ports(|_, _| ());
