@@ -2,7 +2,7 @@
 //! the main thread, because they read or write files, which can be slow.
 
 use super::executor::JobFiles;
-use super::floating::{check_listeners, find_misplaced_address};
+use super::floating::{check_listeners, check_places};
 use super::main_loop::Daemon;
 use super::start::log_warning;
 use super::tags::write_tags_file;
@@ -24,12 +24,8 @@ impl Daemon {
         // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
         for election in &new.leader {
             let mut previous = self.config.leader.iter().filter(|old| old.name == election.name);
-            if previous.any(|old| old.address != election.address)
-                && let Some(ip) = election.address.as_deref().and_then(find_misplaced_address)
-            {
-                return Err(problem!(
-                    "no interface is in the network of the floating address {ip}; correct it, or set \"interface\""
-                ));
+            if previous.any(|old| old.address != election.address) {
+                election.address.as_deref().map_or(Ok(()), check_places)?;
             }
         }
         let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning);

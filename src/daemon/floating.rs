@@ -21,7 +21,7 @@ use crate::system::with_context;
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
 pub(super) use listeners::check_listeners;
-pub(crate) use placement::find_misplaced_address;
+pub(crate) use placement::check_places;
 use placement::{LinkLocalPlaces, Placement, place_addresses};
 use routes::Routes;
 use std::io;

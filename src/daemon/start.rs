@@ -25,8 +25,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Extension of the startup timeout that the agent requests from the service manager each time it retries an address.
 const STARTUP_EXTENSION: Duration = Duration::from_secs(30);
 
-/// Checks whether an agent could start with this configuration. Conditions that can change, such as the addresses of
-/// the host, are not checked. `warn` receives warnings about the files that the configuration names.
+/// Checks whether an agent could start with this configuration. Addresses that the host can still get, for example
+/// from DHCP, are not checked. `warn` receives warnings about the files that the configuration names.
 pub(crate) fn check_config(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<()> {
     check_listeners(config)?;
     restore_tags(config, &mut warn)?;

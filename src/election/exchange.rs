@@ -96,6 +96,8 @@ pub enum Asking {
     /// The interface has no IP address to use as the sender. RFC 5227 forbids periodic ARP requests without a sender
     /// address.
     NoSource,
+    /// The interface has no IP address either, but that is intended, because the floating address names the interface.
+    Waived,
     /// The interface does not use ARP, like a tunnel.
     NoArp,
 }

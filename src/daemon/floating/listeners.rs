@@ -17,7 +17,7 @@ pub(in crate::daemon) fn check_listeners(config: &AgentConfig) -> io::Result<()>
         let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
         return Err(io::Error::other(format!(
             "{setting} is the floating address {ip} of the election '{}', which this host lacks when the agent \
-             starts; use 0.0.0.0, or set the sysctl net.{family}.ip_nonlocal_bind to 1",
+             starts; use an address of this host, or set the sysctl net.{family}.ip_nonlocal_bind to 1",
             election.name
         )));
     }

@@ -2,7 +2,7 @@
 
 use crate::election::AddressObstacle;
 use crate::election::address::AddressConfig;
-use crate::model::Network;
+use crate::model::{Network, Problem, problem};
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -62,15 +62,27 @@ pub(super) fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
 
-/// Returns a floating address for which this host has no interface: none is configured, and none is in the network of
-/// the address.
-pub(crate) fn find_misplaced_address(config: &AddressConfig) -> Option<IpAddr> {
-    let all = Netlink::open().and_then(|mut netlink| netlink.addresses()).ok()?;
-    let has_place = |address: &Network| {
-        config.named_interface(address.ip).is_some()
-            || all.iter().any(|own| !own.is_floating && is_near(own, address))
-    };
-    config.addresses.iter().find(|address| !has_place(address)).map(|address| address.ip)
+/// Returns an error if an address is probably mistyped: no interface is configured for it and none is in its network, or
+/// the interface that it names does not exist.
+pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
+    let Ok(mut netlink) = Netlink::open() else { return Ok(()) };
+    let Ok(all) = netlink.addresses() else { return Ok(()) };
+    for address @ Network { ip, .. } in &config.addresses {
+        if let Some(name) = config.own_interface(*ip).filter(|name| netlink.interface_index(name).is_none()) {
+            return Err(problem!(
+                "the interface '{name}' of the floating address {ip} does not exist; correct it"
+            ));
+        }
+        if config.named_interface(*ip).is_none()
+            && !all.iter().any(|own| !own.is_floating && is_near(own, address))
+        {
+            return Err(problem!(
+                "no interface is in the network of the floating address {ip}; correct it, or name its interface, as in \
+                 \"{address} dev eth1\""
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns an address that the setting `interface` takes away from the only interface in its network.

@@ -77,6 +77,7 @@ impl Watcher {
                 let _ = announcer.send_frame(interface, &frames::build_arp_request(target, source, hardware));
                 Asking::Possible
             }
+            (Some(_), IpAddr::V4(_), _) if config.own_interface(address.ip).is_some() => Asking::Waived,
             (Some(_), IpAddr::V4(_), _) => Asking::NoSource,
             (Some(hardware), IpAddr::V6(target), _) => {
                 solicit(self.icmpv6.as_ref().ok_or(io::ErrorKind::NotConnected)?, target, interface, hardware)

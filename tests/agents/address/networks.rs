@@ -79,7 +79,9 @@ fn address_on_the_interface_of_another_network_causes_a_warning_whose_advice_wor
         "ip addr show eth0 | grep 10.99.0.100/ && ip addr show eth1 | grep 192.0.2.100/",
     );
     wait_for_added_routes(&machine, &["192.0.2.0/24"]);
-    wait_for_success(&machine, "! serf status | grep puts && ! ip addr show eth1 | grep 10.99.0.100/");
+    wait_for_success(&machine, "! serf status | grep vip: && ! ip addr show eth1 | grep 10.99.0.100/");
+    reload(&machine, &[("vip", r#""address": ["192.0.2.100/24 dev eht1", "10.99.0.100/24"]"#)]);
+    agent.wait_logged(1, "nothing has changed: the interface 'eht1' of the floating address 192.0.2.100");
     wait_for_state(&agent, "active");
 }
 
