@@ -3,13 +3,13 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `setups`, `troubles` | the two lists whose combinations are the drills; a new entry also needs its rows in `expected.md` |
+//! | `setups`, `troubles` | the lists whose combinations are the drills; each needs a row in `expected.md` |
 //! | `drill` | the course of one drill |
 //! | `site` | the hosts, their services and their switch ports |
 //! | `client` | the client, and the outages that it sees |
 //! | `expected` | the reader of the table |
 //!
-//! The drills use only the program `serf`, so `SERF_TEST_BIN_DIR` can name the folder of any release since 1.2.0.
+//! The drills use only the program `serf`, so `SERF_TEST_BIN_DIR` can name the folder of an earlier release.
 
 mod client;
 mod drill;

@@ -98,7 +98,8 @@ fn election(site: &Site) -> Value {
     json!({"voters": 3, "address": format!("{}/24", site.lan.floating_address())})
 }
 
-/// Returns an election as users of keepalived write it, with an interface and a priority. The first host has the highest.
+/// Returns an election as users of keepalived write it, with an interface and a priority. The first host has the
+/// highest.
 fn election_with_priority(site: &Site, host: u8) -> Value {
     let mut election = election(site);
     election["interface"] = site.lan.interface().into();

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 pub(super) const SERVERS: [u8; 3] = [1, 2, 3];
 pub(super) const CLIENT: u8 = 4;
 
-/// Init script that stops the agent with the same signal as the unit for systemd. Process 1 of a host reaps no children,
-/// so the script looks for the program of the process, which a zombie no longer has.
+/// Init script that stops the agent with the same signal as the unit for systemd. Process 1 of a host reaps no
+/// children, so the script looks for the program of the process, which a zombie no longer has.
 const INIT_SCRIPT: &str = r#"#!/bin/sh
 if [ -e /run/serf.pid ] && read pid < /run/serf.pid && [ -e /proc/$pid/exe ]; then
     kill -INT $pid

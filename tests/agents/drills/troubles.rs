@@ -127,12 +127,12 @@ fn reload(site: &Site, host: u8, json: &str) {
     site.signal(host, "HUP");
 }
 
-/// Fills the disk of the agent's files, and makes the agent write more than fits into the last block of its snapshot.
+/// Fills the disk of the agent's files, and changes a tag, which the agent has to store.
 fn fill_disk(site: &Site, host: u8) {
     site.run(
         host,
         "mount -o remount,size=256k /var/lib/serf; ! cat /dev/zero > /var/lib/serf/filler
-        for number in $(seq 100); do serf event -coalesce=false deploy $number; done",
+        serf tags -set rack=7 || true",
     );
     wait_for_log(site, host, "No space left");
 }
