@@ -186,8 +186,8 @@ pub enum OutputDelivery {
     Included,
     /// The outcome lacks the output. The member sends the complete outcome over TCP.
     Follows,
-    /// The outcome contains only the end of the output, because the member cannot connect to the caller. Releases before
-    /// 1.5.0 read this as `Included`.
+    /// The outcome contains only the end of the output, because the member cannot connect to the caller. Releases
+    /// before 1.5.0 read this as `Included`.
     Blocked,
 }
 

@@ -56,7 +56,7 @@ impl LifecycleActor {
             return if is_present { Ok(AddressState::Settled) } else { Err(io::Error::other(why)) };
         };
         // Most notifications end here, without reading the routes.
-        if is_present && home.is_proven() && home.ip() == current.ip {
+        if is_present && home.is_final() && home.ip() == current.ip {
             return Ok(AddressState::Settled);
         }
         let around = Surroundings {
@@ -72,7 +72,7 @@ impl LifecycleActor {
         }
         let why = "it has no other one that leads to other hosts; if the change is final, restart the agent";
         let best = home.choose(current.ip, &around).ok_or_else(|| io::Error::other(why))?;
-        let awaits_route = !home.is_proven() && !around.has_default_route(best);
+        let awaits_route = !home.is_final() && !around.has_default_route(best);
         if best.ip != current.ip {
             self.change_address(endpoints, endpoints.moved_to(best))?;
         }

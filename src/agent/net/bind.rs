@@ -47,8 +47,8 @@ impl Endpoints {
         if self.bind.ip().is_unspecified() { self.advertise } else { self.bind }
     }
 
-    /// Returns the same endpoints with another [`Endpoints::host_address`]. An address from `-advertise` changes only if
-    /// it is the bound one.
+    /// Returns the same endpoints with another [`Endpoints::host_address`]. An address from `-advertise` changes only
+    /// if it is the bound one.
     pub(crate) fn moved_to(&self, new: &InterfaceAddr) -> Endpoints {
         let old = self.host_address().ip();
         let replace =
@@ -290,6 +290,7 @@ mod tests {
             ip: ip.parse().unwrap(),
             up: true,
             is_temporary: false,
+            is_tunnel: false,
         };
         let addrs: Vec<_> = [("lo", "127.0.0.1"), ("lo", "::1")].iter().chain(addrs).map(addr).collect();
         let mut interfaces: Vec<String> = addrs.iter().map(|a| a.interface.clone()).collect();

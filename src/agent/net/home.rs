@@ -1,12 +1,12 @@
 //! Decides when a running agent that has chosen its own address takes another one. Does no I/O.
 //!
 //! **The agent stays at its *home* address while the host has it, and returns to it when it comes back.** While it is
-//! missing, the agent takes only an address of the same family that leads to other hosts. So a new lease from DHCP moves
-//! the agent, but it never falls back to the bridge of a container network, or from IPv4 to IPv6.
+//! missing, the agent takes only an address of the same family that leads to other hosts. So a new lease from DHCP
+//! moves the agent, but it never falls back to the bridge of a container network, or from IPv4 to IPv6.
 //!
-//! The home changes only until a member has reached the agent, because a host can start the agent before its real
-//! address has arrived. An address without a default route then gives way to one with it, and an address of the other
-//! family to one of the preferred family on the same interface.
+//! A host can start the agent before its real address has arrived. So until a member has reached the agent, a home
+//! without a default route gives way to an address that has one, unless that is a VPN's. A home of the other family
+//! gives way to an address of the preferred family on the same interface.
 
 use super::bind::rank_addresses;
 use super::host::{Host, InterfaceAddr};
@@ -15,8 +15,8 @@ use std::net::IpAddr;
 #[derive(Debug)]
 pub(crate) struct Home {
     addr: InterfaceAddr,
-    /// Whether a member has reached the agent at this address.
-    is_proven: bool,
+    /// Whether no other address can become the home.
+    is_final: bool,
 }
 
 /// Facts on which the choice of an address depends.
@@ -40,7 +40,8 @@ impl Surroundings<'_> {
     }
 
     fn is_clearly_better(&self, new: &InterfaceAddr, old: &InterfaceAddr) -> bool {
-        let gains_route = new.up && self.has_default_route(new) && !self.has_default_route(old);
+        let gains_route =
+            new.up && !new.is_tunnel && self.has_default_route(new) && !self.has_default_route(old);
         if new.ip.is_ipv6() == old.ip.is_ipv6() {
             return gains_route;
         }
@@ -50,11 +51,11 @@ impl Surroundings<'_> {
 
 impl Home {
     pub(crate) fn new(addr: InterfaceAddr) -> Home {
-        Home { addr, is_proven: false }
+        Home { addr, is_final: false }
     }
 
-    pub(crate) fn is_proven(&self) -> bool {
-        self.is_proven
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_final
     }
 
     pub(crate) fn ip(&self) -> IpAddr {
@@ -64,8 +65,8 @@ impl Home {
     /// Records that a member has pinged the agent. A socket on all addresses also receives the pings for the address
     /// that the agent had before a reboot, so the ping proves only an address that leads to other hosts.
     pub(crate) fn record_ping(&mut self, current: &InterfaceAddr, around: &Surroundings) {
-        if !self.is_proven && (around.interface.is_some() || around.leads_to_other_hosts(current)) {
-            *self = Home { addr: current.clone(), is_proven: true };
+        if !self.is_final && (around.interface.is_some() || around.leads_to_other_hosts(current)) {
+            *self = Home { addr: current.clone(), is_final: true };
         }
     }
 
@@ -77,11 +78,14 @@ impl Home {
         around: &Surroundings<'a>,
     ) -> Option<&'a InterfaceAddr> {
         let candidates = rank_addresses(around.host, around.wildcard, around.interface);
-        if !self.is_proven
+        if !self.is_final
             && let Some(better) = candidates.iter().find(|it| around.is_clearly_better(it, &self.addr))
         {
             self.addr = (*better).clone();
         }
+        // The default route vanishes together with the address, and that must not make a backup link the home.
+        self.is_final |=
+            self.addr.ip.is_ipv6() == around.wildcard.is_ipv6() && around.has_default_route(&self.addr);
         let home = &self.addr;
         let may_replace = |it: &InterfaceAddr| {
             it.ip.is_ipv6() == home.ip.is_ipv6()
@@ -112,6 +116,7 @@ mod tests {
             ip: ip.parse().unwrap(),
             up: name != "dead0",
             is_temporary: false,
+            is_tunnel: name == "tun0",
         }
     }
 
@@ -128,8 +133,8 @@ mod tests {
         }
 
         fn reached_at(text: &str) -> Agent {
-            let mut agent = Agent { is_pinged: true, ..Agent::alone_at(text) };
-            agent.expect(&[text], &["eth0"], Some(text));
+            let mut agent = Agent { is_pinged: true, sources: vec![addr(text).ip], ..Agent::alone_at(text) };
+            agent.expect(&[text], &[], Some(text));
             agent
         }
 
@@ -152,7 +157,7 @@ mod tests {
 
     #[test]
     fn reached_agent_stays_beside_better_addresses() {
-        Agent::reached_at(ETH).expect(&[ETH, DOCKER, VPN], &["tun0"], Some(ETH));
+        Agent::reached_at(ETH).expect(&[ETH, DOCKER, "eth1=10.1.0.5"], &["eth1"], Some(ETH));
         Agent::reached_at(IPV6).expect(&[IPV6, ETH], &["eth0"], Some(IPV6));
     }
 
@@ -190,8 +195,17 @@ mod tests {
     #[test]
     fn unreached_agent_stays_beside_docker_a_vpn_and_a_dead_link() {
         Agent::alone_at(IPV6).expect(&[IPV6, DOCKER], &["eth0"], Some(IPV6));
-        Agent::alone_at(ETH).expect(&[ETH, VPN], &["tun0", "eth0"], Some(ETH));
+        Agent::alone_at(ETH).expect(&[ETH, VPN], &["tun0"], Some(ETH));
         Agent::alone_at(ETH).expect(&[ETH, "dead0=10.1.0.5"], &["dead0"], Some(ETH));
+    }
+
+    #[test]
+    fn unreached_agent_returns_from_a_backup_link() {
+        let backup = "wwan0=10.64.0.2";
+        let mut agent = Agent::alone_at(ETH);
+        agent.expect(&[ETH, backup], &["eth0", "wwan0"], Some(ETH));
+        agent.expect(&[backup], &["wwan0"], Some(backup));
+        agent.expect(&[ETH, backup], &["eth0", "wwan0"], Some(ETH));
     }
 
     #[test]

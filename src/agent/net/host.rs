@@ -12,6 +12,8 @@ pub(crate) struct InterfaceAddr {
     pub(crate) up: bool,
     /// Whether this is an IPv6 address that the kernel replaces regularly.
     pub(crate) is_temporary: bool,
+    /// Whether the interface is point-to-point, like those of WireGuard and OpenVPN.
+    pub(crate) is_tunnel: bool,
 }
 
 /// Network configuration of a host, as far as it matters for the choice of addresses.
@@ -39,6 +41,7 @@ impl Host {
                 ip: i.ip().to_canonical(),
                 up: i.is_oper_up(),
                 is_temporary: is_temporary(i.ip()),
+                is_tunnel: i.is_p2p(),
                 interface: i.name,
             })
             .collect();

@@ -62,8 +62,8 @@ pub(super) fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
 
-/// Returns an error if an address is probably mistyped: no interface is configured for it and none is in its network, or
-/// the interface that it names does not exist.
+/// Returns an error if an address is probably mistyped: no interface is configured for it and none is in its network,
+/// or the interface that it names does not exist.
 pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
     let Ok(mut netlink) = Netlink::open() else { return Ok(()) };
     let Ok(all) = netlink.addresses() else { return Ok(()) };

@@ -6,9 +6,10 @@
 //! address that has never answered may well work for the clients. The former leader is `failed` until the new leader
 //! answers it, or until the address is vacant.
 //!
-//! **A candidate that gets no answer while another one does is *passed over*: until it gets an answer, it makes no offer
-//! to lead, and takes the last turn.** So it is not chosen as a successor or for its priority, but still takes over
-//! if no other member can. The candidate keeps this state itself, because it has to outlast the leader that has noticed it.
+//! **A candidate that gets no answer while another one does is *passed over*: until it gets an answer, it makes no
+//! offer to lead, and takes the last turn.** So it is not chosen as a successor or for its priority, but still takes
+//! over if no other member can. The candidate keeps this state itself, because it has to outlast the leader that has
+//! noticed it.
 //!
 //! Each candidate asks for the addresses (`questions.rs`), and thereby also receives the questions of the other
 //! candidates. The leader requests their [`Sighting`]s, and judges each of its interfaces separately. Only answers from

@@ -1,8 +1,8 @@
 //! Query responses that do not fit into a datagram. They are sent over TCP.
 //!
 //! The sender of the query accepts as many responses at a time as fit into its queue, and closes the other streams. A
-//! response is therefore sent again until it is acknowledged or the query ends. If no connection can be opened at all, a
-//! shorter response, the *substitute*, is also sent in a datagram, so that the sender of the query stops waiting.
+//! response is therefore sent again until it is acknowledged or the query ends. If no connection can be opened at all,
+//! a shorter response, the *substitute*, is also sent in a datagram, so that the sender of the query stops waiting.
 
 use super::effects::{LargeResponseId, StreamEffect, StreamPurpose};
 use crate::membership::{LargeResponse, Transmit};

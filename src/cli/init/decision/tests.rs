@@ -26,7 +26,13 @@ fn keys(byte: u8) -> Keyring {
 }
 
 fn host_address(ip: &str, interface: &str) -> InterfaceAddr {
-    InterfaceAddr { ip: ip.parse().unwrap(), interface: interface.into(), up: true, is_temporary: false }
+    InterfaceAddr {
+        ip: ip.parse().unwrap(),
+        interface: interface.into(),
+        up: true,
+        is_temporary: false,
+        is_tunnel: false,
+    }
 }
 
 fn member(gossip_addr: SocketAddr) -> MemberInfo {
