@@ -109,7 +109,7 @@ pub(crate) fn is_local_address(mut addr: SocketAddr) -> bool {
 }
 
 /// Returns whether the sysctl `ip_nonlocal_bind` lets programs bind to addresses of this family that the host lacks.
-/// [`is_local_address`] is then true for all of them. Returns `None` if the system does not tell.
+/// [`is_local_address`] is then true for every such address. Returns `None` if the sysctl cannot be read.
 pub(crate) fn allows_nonlocal_bind(ip: IpAddr) -> Option<bool> {
     let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
     std::fs::read(format!("/proc/sys/net/{family}/ip_nonlocal_bind")).ok().map(|value| value != b"0\n")

@@ -62,8 +62,8 @@ pub enum BallotKind {
         /// the addresses.
         note: Option<LeaderNote>,
     },
-    /// Response to an `Inquiry`, with the ARP results for one interface of the sender. The leader also passes on such
-    /// results, with its own process id, to tell a candidate that another one gets answers.
+    /// Response to an `Inquiry`, with the ARP results for one interface of the sender. The leader also forwards the
+    /// results of a candidate that gets answers to the candidates that get none. It then uses its own process id.
     Sighting { sent: u64, sighting: Box<Sighting<u32>> },
 }
 

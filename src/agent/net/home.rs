@@ -4,9 +4,11 @@
 //! missing, the agent takes only an address of the same family that leads to other hosts. So a new lease from DHCP
 //! moves the agent, but it never falls back to the bridge of a container network, or from IPv4 to IPv6.
 //!
-//! A host can start the agent before its real address has arrived. So until a member has reached the agent, a home
-//! without a default route gives way to an address that has one, unless that is a VPN's. A home of the other family
-//! gives way to an address of the preferred family on the same interface.
+//! The home is the address with which the agent has started. But a host can start the agent before its real address has
+//! arrived, so the home can change until a member has reached the agent:
+//!
+//! * A home that has never had a default route is replaced by an address that has one, except for that of a VPN.
+//! * A home of the other family is replaced by an address of the preferred family on the same interface.
 
 use super::bind::rank_addresses;
 use super::host::{Host, InterfaceAddr};
@@ -62,8 +64,8 @@ impl Home {
         self.addr.ip
     }
 
-    /// Records that a member has pinged the agent. A socket on all addresses also receives the pings for the address
-    /// that the agent had before a reboot, so the ping proves only an address that leads to other hosts.
+    /// Records that a member has pinged the agent. Without `interface`, the socket also receives the pings for the
+    /// address that the agent had before a reboot. The ping then proves only an address that leads to other hosts.
     pub(crate) fn record_ping(&mut self, current: &InterfaceAddr, around: &Surroundings) {
         if !self.is_final && (around.interface.is_some() || around.leads_to_other_hosts(current)) {
             *self = Home { addr: current.clone(), is_final: true };

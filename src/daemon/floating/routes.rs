@@ -31,8 +31,8 @@ struct Need {
 pub(super) struct Routes(Vec<Need>);
 
 impl Routes {
-    /// Adds the route that an address needs. Removes the one that it has needed before, for example with another prefix
-    /// length, or while the interface had no address of its own.
+    /// Adds the route that an address needs, and removes its previous route if that differs. The route changes with the
+    /// prefix length, and when the interface gets or loses an address of its own.
     pub(super) fn update(
         &mut self,
         election: &Text,
@@ -53,7 +53,7 @@ impl Routes {
         Ok(())
     }
 
-    /// Removes the routes of these addresses, including those that a killed agent has left behind.
+    /// Removes the routes of these addresses, even if a killed agent has added them.
     pub(super) fn remove(
         &mut self,
         election: &Text,

@@ -40,8 +40,8 @@ pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepConte
     watch.update(candidacy, group, ctx.now);
 }
 
-/// Asks all candidates for their ARP results, if that request is due. A candidate that gets no answers also receives
-/// the results of one that does. `process` is the random id of this process.
+/// Asks all candidates for their ARP results, if that request is due. A candidate without answers also receives the
+/// results of a candidate with answers. `process` is the random id of this process.
 pub(in crate::election) fn send_if_due(
     election: &mut Election,
     process: Option<u64>,

@@ -34,8 +34,8 @@ const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);
 /// Longest time between two sightings of a candidate that does not count as a pause. It allows for one lost message.
 const MAX_REPORT_GAP: Duration = Duration::from_millis(2500);
-/// Time by which the last answer to a candidate has to be older than that to another candidate, before the leader tells
-/// it of the other one. Candidates in a working network ask at different times.
+/// Maximum time by which the last answer to a candidate may lag behind the newest answer to any candidate. Beyond it,
+/// the leader passes on the newer result. A small lag is normal, because candidates ask at different times.
 const MAX_ANSWER_LAG: Duration = Duration::from_secs(2);
 /// Time after a takeover in which a late answer can still come from the previous leader.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
@@ -231,7 +231,7 @@ impl AddressWatch {
         candidacy.observations.iter().map(|own| to_message(&own.sighting, now)).collect()
     }
 
-    /// Returns the sightings by which the leader tells a candidate that other candidates get answers, if it gets none.
+    /// Returns the sightings to pass on to a candidate: one for each segment in which its answers lag behind.
     pub(super) fn better_sightings(
         &self,
         candidate: &NodeName,

@@ -1,4 +1,4 @@
-//! What a floating address does to the interfaces, routes and listeners of its host.
+//! Effects of a floating address on the interfaces, routes and listeners of its host.
 
 use super::{wait_for_state, wait_for_success};
 use crate::harness::netns::Hosts;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// Time for which the agents are left alone after each action. Their slowest reaction is the takeover by a restarted
 /// host with a higher priority, after less than ten seconds.
 const REACTION_TIME: Duration = Duration::from_secs(12);
-/// Additional time after which an outage no longer counts as one that ends by itself.
+/// Additional time for which the operator waits during an outage. An outage that outlasts this time counts as lasting.
 const PATIENCE: Duration = Duration::from_secs(20);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(60);
 
@@ -120,7 +120,7 @@ impl Drill {
         (trouble.cause)(&site, victim);
         let mut is_lasting = !observer.await_reactions();
         if trouble.kind == Kind::HiddenInNetwork {
-            // An operator restarts the agent that has led at the start, and then the one that has taken over from it.
+            // An operator restarts the agent of the first leader, and then the agent of its successor.
             is_lasting |= !observer.restart(leader);
             if let Some(successor) = observer.holder().filter(|host| *host != leader) {
                 is_lasting |= !observer.restart(successor);
@@ -171,7 +171,7 @@ impl Observer<'_> {
         let changes = self.holders.changes();
         let ends = changes.iter().skip(1).map(|(at, _)| *at).chain([Instant::now()]);
         let periods = changes.iter().zip(ends).filter(|((_, holders), _)| holders.len() > 1);
-        // Both changes can arrive in one read, and the overlap must still count.
+        // The beginning and the end of an overlap can arrive in one read, and the overlap must still count.
         periods.map(|((start, _), end)| (end - *start).max(Duration::from_millis(1))).sum()
     }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Exposure {
     AllTroubles,
-    /// What happens to a host depends little on the setup, so most setups get only the troubles of the network.
+    /// Only the troubles of the network. The effect of a host's troubles depends little on the setup.
     NetworkTroubles,
 }
 
