@@ -18,6 +18,12 @@ use std::time::Duration;
 const EXTRA_PUSH_PULL_DELAY: (Duration, Duration) =
     (Duration::from_millis(1000), Duration::from_millis(3000));
 
+/// Delay before a failed sync is repeated. A single failure proves little, because the member may be restarting.
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Interval between further retries, for all members together. Without retries, a large cluster would take hours to
+/// notice that TCP works again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Interval between the additional push/pulls that follow the join of a HashiCorp agent. Gossip sometimes fails to
 /// inform a HashiCorp agent about a member. As these agents do not compare digests, the gap would remain until their
 /// next periodic push/pull. The native members therefore sync with each HashiCorp agent, and share this work.
@@ -231,13 +237,14 @@ impl Members {
 
     /// Counts the success or failure of a sync that this agent started. A member that responds over UDP but not over
     /// TCP stays alive, so these counts are the only sign that TCP is blocked.
-    pub fn record_sync_result(&mut self, node: &NodeName, succeeded: bool) {
+    pub(super) fn record_sync_result(&mut self, node: &NodeName, succeeded: bool) {
         if succeeded {
             self.record_contact();
         }
         self.update_probe_record(node, |probes| {
             let count = if succeeded { &mut probes.tcp_ok } else { &mut probes.tcp_failed };
             *count = count.saturating_add(1);
+            probes.sync_misses = if succeeded { 0 } else { probes.sync_misses.saturating_add(1) };
         });
     }
 
@@ -306,11 +313,12 @@ impl Members {
     }
 }
 
-/// Schedule of push/pulls: one per interval, and additional ones soon after a join.
+/// Schedule of push/pulls: one per interval, additional ones soon after a join, and retries of failed ones.
 #[derive(Debug)]
 pub struct PushPullSchedule {
     periodic: Moment,
     extra: Moment,
+    retry: Moment,
     /// HashiCorp agents that are waiting for an additional push/pull. If the list is empty, a random member is chosen.
     hashicorp: Vec<NodeName>,
 }
@@ -320,12 +328,36 @@ impl PushPullSchedule {
     /// sync simultaneously.
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
         let periodic = now + random_duration(members.config().push_pull_interval, rng);
-        PushPullSchedule { periodic, extra: Moment::NEVER, hashicorp: Vec::new() }
+        PushPullSchedule { periodic, extra: Moment::NEVER, retry: Moment::NEVER, hashicorp: Vec::new() }
     }
 
-    /// Returns the time at which [`PushPullSchedule::tick`] has to be called next.
+    /// Returns the time at which [`PushPullSchedule::tick`] and [`PushPullSchedule::next_retry`] have to be called
+    /// next.
     pub fn next_deadline(&self) -> Moment {
-        self.periodic.min(self.extra)
+        self.periodic.min(self.extra).min(self.retry)
+    }
+
+    /// Records the result of a sync that this agent started, and schedules a retry if one may be needed.
+    pub fn record_result(&mut self, members: &mut Members, node: &NodeName, succeeded: bool, now: Moment) {
+        let had_failed = members.row(node).is_some_and(|row| row.probes.sync_misses > 0);
+        members.record_sync_result(node, succeeded);
+        let delay = match (had_failed, succeeded) {
+            (false, true) => return,
+            // A repair often concerns several members, so the next one is tried soon after a success.
+            (false, false) | (true, true) => FIRST_RETRY_DELAY,
+            (true, false) => RETRY_INTERVAL,
+        };
+        self.retry = self.retry.min(now + delay);
+    }
+
+    /// Returns a sync with one of the members whose last sync has failed, if a retry is due.
+    pub fn next_retry(&mut self, members: &Members, now: Moment, rng: &mut Rng) -> Option<StreamRequest> {
+        if now < self.retry {
+            return None;
+        }
+        let peer = members.random_rows(1, rng, |row| row.is_active() && row.probes.needs_sync_retry()).pop();
+        self.retry = peer.map_or(Moment::NEVER, |_| now + RETRY_INTERVAL);
+        peer.filter(|_| members.local_status() == LocalStatus::Alive).map(Row::push_pull_request)
     }
 
     /// Schedules an additional push/pull after a successful join.
@@ -351,7 +383,7 @@ impl PushPullSchedule {
 
     /// Returns the push/pull that is due, if any.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng) -> Option<StreamRequest> {
-        if now < self.next_deadline() {
+        if now < self.periodic.min(self.extra) {
             return None;
         }
         let mut peer = None;

@@ -79,6 +79,8 @@ pub struct ProbeRecord {
     pub has_pinged: bool,
     /// Number of UDP pings in a row that were not acked.
     pub udp_misses: u8,
+    /// Number of syncs in a row that have failed.
+    pub sync_misses: u8,
     /// Number of probes that the member itself has acked over UDP.
     pub udp_ok: u32,
     /// Number of UDP pings that were not acked in time or could not be sent.
@@ -116,9 +118,14 @@ impl ProbeRecord {
         self.udp_misses > 1
     }
 
-    /// Returns whether the member responds to pings, but syncs with it fail repeatedly and have never worked.
+    /// Returns whether the member responds to pings, but the last sync with it has failed.
+    pub(super) fn needs_sync_retry(&self) -> bool {
+        self.udp_ok > 0 && self.sync_misses > 0
+    }
+
+    /// Returns whether the member responds to pings, but several syncs in a row have failed.
     pub fn lacks_tcp(&self) -> bool {
-        self.udp_ok > 0 && self.tcp_ok == 0 && self.tcp_failed > 1
+        self.udp_ok > 0 && self.sync_misses > 1
     }
 }
 

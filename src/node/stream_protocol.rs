@@ -127,9 +127,10 @@ impl StreamProtocol {
     /// Starts the syncs, reconnects and retries that are due.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Vec<StreamEffect>) {
         let push_pull = self.push_pull_schedule.tick(members, now, rng);
+        let retry = self.push_pull_schedule.next_retry(members, now, rng);
         let failed = self.reconnect.tick(members, now, rng);
         let seed = self.seeds.tick(members, now, rng);
-        for request in push_pull.into_iter().chain(failed) {
+        for request in push_pull.into_iter().chain(retry).chain(failed) {
             self.start_request(request, effects);
         }
         effects.extend(seed.map(StreamEffect::LookUp));
@@ -409,7 +410,7 @@ impl StreamProtocol {
             }
             (StreamPurpose::PushPull(node), StreamMessage::PushPull(remote_state)) => {
                 self.merge_push_pull(remote_state, HistorySource::Response, Occasion::Other, ctx);
-                ctx.table.members.record_sync_result(&node, true);
+                self.push_pull_schedule.record_result(&mut ctx.table.members, &node, true, ctx.now);
             }
             (StreamPurpose::VerifyState { node, since }, StreamMessage::PushPull(remote_state)) => {
                 let response = (peer, &remote_state.rows[..]);

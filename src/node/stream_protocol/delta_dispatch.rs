@@ -49,7 +49,7 @@ impl StreamProtocol {
         } else if let Some(ended) = self.send_next_message(session_id, action, ctx.effects)
             && let Some(remote_name) = ended.remote_name
         {
-            ctx.table.members.record_sync_result(&remote_name, true);
+            self.push_pull_schedule.record_result(&mut ctx.table.members, &remote_name, true, ctx.now);
         }
         self.enforce_memory_limit(ctx.effects);
     }

@@ -101,7 +101,7 @@ impl StreamProtocol {
         if let Some(request) = ctx.table.members.fallback_push_pull_request(node, ctx.rng) {
             self.start_request(request, ctx.effects);
         }
-        ctx.table.members.record_sync_result(node, false);
+        self.push_pull_schedule.record_result(&mut ctx.table.members, node, false, ctx.now);
         if let Some(permit) = self.allow_warning(peer, "sync", ctx.now) {
             let hint = push_pull_failure_hint(node, &ctx.table.members);
             log::error!(target: "memberlist", "Push/Pull with {node} ({peer}) failed: {error}{hint}{permit}");

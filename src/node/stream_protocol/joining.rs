@@ -41,7 +41,7 @@ impl StreamProtocol {
     pub(super) fn handle_address_joined(&mut self, id: JoinId, peer: SocketAddr, ctx: &mut StreamContext) {
         let members = &mut ctx.table.members;
         if let Some(seed) = members.active_row_at(peer).map(|row| row.name.clone()) {
-            members.record_sync_result(&seed, true);
+            self.push_pull_schedule.record_result(members, &seed, true, ctx.now);
         }
         let Some(join) = self.joins.get_mut(&id) else { return };
         if join.record_success() && !ctx.table.members.is_leaving_for_good() {

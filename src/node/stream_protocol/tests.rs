@@ -388,3 +388,30 @@ fn successful_and_failed_push_pulls_are_counted_per_member() {
     let record = peer.table.members.row("a").unwrap().probes;
     assert_eq!((record.tcp_ok, record.tcp_failed), (1, 3));
 }
+
+#[test]
+fn failed_sync_is_repeated_until_it_succeeds() {
+    let mut peer = Peer::with(&["a"]);
+    let mut rng = Rng::with_seed(1);
+    let members = &mut peer.table.members;
+    let mut schedule = PushPullSchedule::new(members, Moment::ZERO, &mut rng);
+    let at = |seconds| Moment::from_start(Duration::from_secs(seconds));
+    let node = name("a");
+    let lacks_tcp = |members: &Members| members.row("a").unwrap().probes.lacks_tcp();
+    schedule.record_result(members, &node, false, at(0));
+    assert!(schedule.next_retry(members, at(2), &mut rng).is_none(), "a member may be forged until it acks");
+
+    members.update_probe_record(&node, |probes| probes.udp_ok = 1);
+    schedule.record_result(members, &node, true, at(5));
+    assert!(schedule.next_retry(members, at(7), &mut rng).is_none());
+    schedule.record_result(members, &node, false, at(10));
+    assert!(!lacks_tcp(members));
+    let mut retries = Vec::new();
+    for second in 11..100 {
+        if schedule.next_retry(members, at(second), &mut rng).is_some() {
+            schedule.record_result(members, &node, second > 30, at(second));
+            retries.push((second, lacks_tcp(members)));
+        }
+    }
+    assert_eq!(retries, [(12, true), (22, true), (32, false)]);
+}
