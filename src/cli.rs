@@ -12,6 +12,7 @@
 //! | `connection` | connects client commands to an agent |
 //! | `service_access` | checks that the service can use its files and ports |
 //! | `payload` | reads the payload of events and queries |
+//! | `run_command` | runs and repeats the shell command of `members -run` and `status -run` |
 //! | `interrupt` | signal handling of commands that wait |
 //! | `console` | standard output and standard error, and how commands fail |
 //! | `format` | output formats, aligned columns, and escapes for text from other hosts |
@@ -55,6 +56,7 @@ mod reachability;
 mod ready;
 mod rtt;
 mod run;
+mod run_command;
 mod service_access;
 mod status;
 mod tags;

@@ -15,6 +15,7 @@ use crate::node::output::EventReply;
 use crate::node::{EventProtocol, Table};
 use crate::system::clock::Clock;
 use crate::telemetry::counters;
+use crate::wire::seal::Keyring;
 use std::ops::Deref;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, RwLockReadGuard};
@@ -93,9 +94,9 @@ impl Handle {
         self.0.discovers_members || self.0.has_other_seeds.load(Relaxed)
     }
 
-    /// Returns the checksum of this member's keys, or `None` without encryption.
-    pub(crate) fn keys_checksum(&self) -> Option<u32> {
-        self.0.sender.keys_checksum()
+    /// Returns this member's keys, or `None` without encryption.
+    pub(crate) fn keyring(&self) -> Option<Arc<Keyring>> {
+        self.0.sender.keyring()
     }
 
     pub(crate) fn gauges(&self) -> &SharedGauges {

@@ -204,3 +204,30 @@ impl<'a> Console<'a> {
         let _ = self.err.flush();
     }
 }
+
+/// Text of the last warning of one kind, or empty if its cause is gone. Commands that run for a long time print each
+/// warning only once.
+#[derive(Default)]
+pub(super) struct LastWarning(Vec<u8>);
+
+impl LastWarning {
+    pub(super) fn print_if_changed(&mut self, text: Vec<u8>, console: &mut Console<'_>) {
+        if self.0 != text && !text.is_empty() {
+            if console.format.is_json() {
+                console.report_as_json(Some(&String::from_utf8_lossy(&text)));
+            }
+            console.print_error_line(&text);
+        }
+        self.0 = text;
+    }
+
+    pub(super) fn print_failure(&mut self, why: Failure, console: &mut Console<'_>) {
+        if let Failure::Message(why) | Failure::NoAuthKey(why) = why {
+            self.print_if_changed(why.into_bytes(), console);
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+}

@@ -1,6 +1,5 @@
 //! `serf members`: lists the members of the cluster.
 
-mod command;
 mod flags;
 mod line;
 mod list_format;

@@ -82,7 +82,7 @@ fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<Socket
 
 /// Returns the host name from `uname`, which needs neither /proc nor other files. Returns `None` if no host name is
 /// set, which Linux reports as `(none)`.
-pub(super) fn host_name() -> Option<String> {
+pub(crate) fn host_name() -> Option<String> {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     Some(name).filter(|name| !name.is_empty() && name != "(none)")
 }

@@ -234,7 +234,7 @@ impl Actor for ExecutorActor {
             if !keep_running {
                 return self.stop(&mut polled);
             }
-            busy = self.running.poll(&mut self.scripts, self.clock.now());
+            busy = self.running.poll(&mut self.scripts, self.sender.status(), self.clock.now());
             busy |= self.advance_scripts();
             self.publish_results();
             if let Some(request) = finish_request {
@@ -395,6 +395,7 @@ impl ExecutorActor {
     fn start_execution(&mut self, launch: &Launch) {
         let now = self.clock.now();
         let Err(e) = self.try_start_execution(launch, now) else { return };
+        self.sender.status().record_run(&launch.id, &launch.command, false);
         if let ScriptId::Job(_, number) = launch.id {
             counters::HANDLERS_FAILED.inc();
             // The limit applies per script, because a script that fails to start usually fails for all events.
@@ -463,7 +464,7 @@ impl ExecutorActor {
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)
         {
-            busy = self.running.poll(&mut self.scripts, self.clock.now());
+            busy = self.running.poll(&mut self.scripts, self.sender.status(), self.clock.now());
             busy |= self.advance_scripts();
         }
     }
@@ -487,7 +488,7 @@ impl ExecutorActor {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
             }
-            busy = self.running.poll(&mut self.scripts, self.clock.now());
+            busy = self.running.poll(&mut self.scripts, self.sender.status(), self.clock.now());
         }
     }
 }

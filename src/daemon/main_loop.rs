@@ -258,6 +258,7 @@ impl Daemon {
         if let Err(why) = &result {
             log::error!(target: "agent", "Failed to reload configuration, nothing has changed: {why}");
         }
+        self.services.report_reload(result.is_ok());
         self.notifier.report_reload(result.is_ok());
         self.notifier.notify_ready();
     }

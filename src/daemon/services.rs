@@ -24,6 +24,7 @@ use crate::telemetry::Logger;
 use crate::telemetry::metrics::PROCESS_START;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) struct Services {
@@ -36,6 +37,7 @@ pub(super) struct Services {
     pub(super) executor: Service<ExecutorSender>,
     /// File with the history for `serf jobs`. `None` without a snapshot.
     history: Option<HistoryFile>,
+    has_failed_reload: Arc<AtomicBool>,
 }
 
 impl Services {
@@ -61,6 +63,7 @@ impl Services {
             metrics::spawn(config, handle.clone()).map_err(with_context("Failed to start metrics"))?;
         let has_seeds = config.has_seeds() || member.will_rejoin();
         let stats_source = StatsSource::new(config, flags, has_seeds, scripts.clone());
+        let has_failed_reload = Arc::clone(&stats_source.has_failed_reload);
         let http_thread = super::http::spawn(
             config,
             handle.clone(),
@@ -95,7 +98,7 @@ impl Services {
         }
         let executor = start_executor(config, member, scripts, main.clone())?;
         let optional = [metrics, http_thread, dns];
-        Ok(Services { optional, http, readiness, rpc, executor, history })
+        Ok(Services { optional, http, readiness, rpc, executor, history, has_failed_reload })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -139,6 +142,14 @@ impl Services {
     /// Updates the event handlers and the checksum of the settings in the reply to `stats`.
     pub(super) fn report_settings(&self, config: &AgentConfig, checksum: Option<SettingsChecksum>) {
         self.rpc.sender.send(RpcMessage::Settings { handlers: scripts_by_filter(config), checksum });
+    }
+
+    /// Records the result of a reload for `serf status`. A successful reload may have repaired the event handlers.
+    pub(super) fn report_reload(&self, has_succeeded: bool) {
+        self.has_failed_reload.store(!has_succeeded, Ordering::Relaxed);
+        if has_succeeded {
+            self.executor.sender.status().forget_broken_handlers();
+        }
     }
 
     /// Sets whether `/healthz` reports that the agent is serving.

@@ -13,7 +13,10 @@ use crate::rpc::record::Startup;
 use crate::rpc::server::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics, unwritten};
+use crate::wire::seal::Keyring;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -30,6 +33,8 @@ pub(crate) struct StatsSource {
     /// Entries of the group `startup`.
     startup: Vec<(&'static str, String)>,
     pub(super) checks: ScriptStatus,
+    /// Whether the last reload has failed. All clones share the flag.
+    pub(super) has_failed_reload: Arc<AtomicBool>,
     /// Whether gossip is encrypted.
     encrypted: bool,
     /// The setting `encrypt_verify_outgoing`.
@@ -61,6 +66,7 @@ impl StatsSource {
             settings_checksum: None,
             startup: Startup::describe(config, flags),
             checks,
+            has_failed_reload: Arc::default(),
             encrypted: config.keys != KeySource::None,
             verifies_outgoing: config.encrypt_verify_outgoing,
             requires_key: config.requires_key(),
@@ -81,7 +87,7 @@ impl StatsSource {
         }
         let hides_scripts = may_command == Some(false);
         let shown = |text: &str| if hides_scripts { "(hidden; see rpc_users)" } else { text }.to_string();
-        let keys_checksum = handle.keys_checksum();
+        let keyring = handle.keyring();
         let members = &*handle.members();
         let mut out = StatsWriter::default();
         out.add_text("name", members.local_name().as_bytes());
@@ -94,13 +100,14 @@ impl StatsSource {
         out.end_group("event_handlers");
         // A checksum would let a user who may only read test guesses of `rpc_auth` or of a key.
         if may_command != Some(false) {
-            self.write_checksums(keys_checksum, &mut out);
+            self.write_checksums(keyring.as_deref().map(Keyring::checksum), &mut out);
             self.startup.iter().for_each(|(key, value)| out.add_text(key, value));
             out.end_group("startup");
         }
         if let Some(at) = self.checks.last_drop() {
             out.add_formatted("last_drop", format_duration(Duration::from_secs(now.since(at).as_secs())));
         }
+        out.add_formatted("keyring_size", keyring.map_or(0, |keyring| keyring.len()));
         write_native_stats(members, handle, &mut out);
         write_counters(&mut out);
         for row in members.rows().filter(|row| row.probes.has_failures()) {
@@ -119,6 +126,11 @@ impl StatsSource {
         out.end_group_unless_empty("unreached");
         unwritten::list().into_iter().for_each(|content| out.add_formatted(content, true));
         out.end_group_unless_empty("unwritten");
+        for handler in self.checks.broken_handlers() {
+            let filters: Vec<String> = handler.filter_names().collect();
+            out.add_text(filters.join(","), shown(&handler.script.to_lossy()));
+        }
+        out.end_group_unless_empty("broken_handlers");
         for (name, text) in &self.checks.check_descriptions() {
             out.add_text(name, shown(&text.to_lossy()));
         }
@@ -165,6 +177,7 @@ impl StatsSource {
         out.add_formatted("contact", members.contact().as_str());
         out.add_formatted("expects_peers", handle.expects_members());
         out.add_formatted("has_cluster", handle.has_cluster());
+        out.add_formatted("has_failed_reload", self.has_failed_reload.load(Relaxed));
         out.add_formatted("has_joined", members.has_joined);
         out.add_formatted("has_lost_list", members.completeness(handle.now()) != Completeness::Complete);
         out.add_formatted("has_rpc_users", has_rpc_users);
@@ -225,6 +238,11 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
     write("leader", &|status| Some(status.to_string().into()));
     write("leader_warnings", &|status| {
         (!status.warnings.is_empty()).then(|| status.warnings.join(". ").into())
+    });
+    // An election that is configured with one voter is not meant to survive a failure.
+    write("leader_voters", &|status| {
+        (status.configured_voters != Some(1))
+            .then(|| format!("{}/{}", status.reachable, status.voters).into())
     });
     // `serf leader` reads the remaining groups.
     write("leader_names", &|status| Some(status.leader.as_ref().map(Text::from).unwrap_or_default()));
@@ -307,6 +325,7 @@ mod tests {
         assert_eq!(info.settings_checksum, Some(SettingsChecksum(7)));
         assert_eq!(info.startup().unwrap().config_paths, "/etc/serf");
         assert_eq!(info.has_seeds, Some(true));
+        assert_eq!((info.has_failed_reload, info.keyring_size), (Some(false), Some(0)));
         assert_eq!(info.has_joined, Some(false));
         assert_eq!(info.has_cluster, Some(false));
         assert_eq!(info.members.map(|count| [count.all, count.failed, count.left]), Some([1, 0, 0]));
@@ -319,6 +338,7 @@ mod tests {
         let election = info.election(&vip).unwrap();
         assert_eq!(election.leader, ReportedLeader::Nobody);
         assert_eq!(election.confirmation, Confirmation::Never);
+        assert_eq!(info.voters(&vip).map(|it| (it.responding, it.all)), Some((1, 3)));
     }
 
     #[test]

@@ -537,6 +537,7 @@ impl Election {
             reason,
             reachable,
             voters,
+            configured_voters: self.candidacy.rules.voters,
             leader: self.leader(now).cloned(),
             confirmed: self.confirmed,
             warnings: self.warnings.clone(),

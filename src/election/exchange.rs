@@ -224,6 +224,8 @@ pub struct ElectionStatus {
     pub reachable: usize,
     /// Size of the group.
     pub voters: usize,
+    /// The setting `voters`.
+    pub configured_voters: Option<usize>,
     /// Member whose votes are known to be valid. It can be this member.
     pub leader: Option<NodeName>,
     /// Latest time at which a leader is known to have had a quorum.

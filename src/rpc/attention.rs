@@ -3,18 +3,19 @@
 //! The only sources are the list of members and the statistics of one agent. What HashiCorp's agent or an earlier release
 //! does not report is left out.
 
+mod concern;
 mod highlights;
 mod summary;
 #[cfg(test)]
 mod tests;
 
-use super::record::{AgentInfo, MemberInfo};
+use super::record::{AgentInfo, VoterCounts};
 use crate::membership::Contact;
 use crate::model::{CheckState, ResultTag, Role, TagKind, Text, compact};
+pub(crate) use concern::{Concern, ConcernKind};
 #[cfg(test)]
 pub(crate) use highlights::MAX_CLASSIFIED_BYTES;
 pub(crate) use highlights::{Highlight, is_running};
-use serde::Serialize;
 use std::time::Duration;
 pub(crate) use summary::ClusterSummary;
 use summary::{MAX_NAMES, MemberGroup};
@@ -32,44 +33,15 @@ const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 4] = [
     (ConcernKind::Maintenance, ResultTag::Maintenance, "is in maintenance"),
 ];
 
-/// Subject of a [`Concern`]. The variants are ordered by urgency, so that a cause comes before its effects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum ConcernKind {
-    Isolated,
-    ContestedName,
-    Leader,
-    FailedMember,
-    CriticalCheck,
-    Election,
-    WarningCheck,
-    Drain,
-    Maintenance,
-    Unreached,
-    UnwrittenFile,
-    DroppedEvents,
-    NoKey,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Concern {
-    pub(crate) kind: ConcernKind,
-    /// Sentence without its full stop.
-    pub(crate) message: String,
-    /// Next step for the operator.
-    pub(crate) advice: String,
-    /// Tag of the affected members, as `name=value`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) tag: Option<String>,
-}
-
-/// Returns all concerns, the most urgent first.
-pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo) -> Vec<Concern> {
+/// Returns all concerns, the most urgent first. `expect` is the minimum number of running members.
+pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo, expect: usize) -> Vec<Concern> {
     let mut concerns = Concerns::default();
-    concerns.add_failed_members(cluster);
+    concerns.add_failed_members(cluster, agent);
+    concerns.add_missing_members(cluster, expect);
     concerns.add_checks(cluster);
     concerns.add_elections(cluster, agent);
     concerns.add_connections(cluster, agent);
+    concerns.add_mistakes(agent);
     concerns.add_losses(agent);
     compact::sort_by_key(&mut concerns.0, |concern| concern.kind);
     concerns.0
@@ -90,35 +62,50 @@ struct Concerns(Vec<Concern>);
 
 impl Concerns {
     fn add(&mut self, kind: ConcernKind, message: impl Into<String>, advice: impl Into<String>) {
-        self.0.push(Concern { kind, message: message.into(), advice: advice.into(), tag: None });
+        self.0.push(Concern::new(kind, message, advice));
     }
 
-    fn add_failed_members(&mut self, cluster: &ClusterSummary) {
-        if cluster.num_failed > MAX_NAMES {
-            let message = format!("{} members have failed", cluster.num_failed);
-            return self.add(ConcernKind::FailedMember, message, "See: serf members -status=failed");
+    fn add_failed_members(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
+        let failed = &cluster.failed;
+        let keys = failed.keys("failed");
+        if failed.count > MAX_NAMES {
+            let message = format!("{} members have failed", failed.count);
+            let concern =
+                Concern::new(ConcernKind::FailedMember, message, "See: serf members -status=failed");
+            return self.0.push(concern.with_keys(keys));
         }
-        for MemberInfo { name, status_age, .. } in &cluster.failed {
-            let when =
-                status_age.map_or("has failed".into(), |age| format!("failed {} ago", describe_age(age)));
+        for ((name, age), key) in failed.names.iter().zip(&cluster.failure_ages).zip(keys) {
+            let when = age.map_or("has failed".into(), |age| format!("failed {} ago", describe_age(age)));
             // Without `--`, a name could be taken for a flag.
             let separator = if name.starts_with("-") { "-- " } else { "" };
-            let advice =
-                format!("If it will not return: sudo serf force-leave -prune {separator}{}", quote(name));
-            self.add(ConcernKind::FailedMember, format!("{name} {when}"), advice);
+            let advice = if may_be_cut_off(cluster, agent) {
+                "If it runs, this host is cut off or has another key. See: serf help missing".into()
+            } else {
+                format!("If it will not return: sudo serf force-leave -prune {separator}{}", quote(name))
+            };
+            let concern = Concern::new(ConcernKind::FailedMember, format!("{name} {when}"), advice);
+            self.0.push(concern.with_keys(vec![key]));
         }
     }
 
-    /// Adds a concern if any running member has this value of a tag. `state` is its description before the names.
+    fn add_missing_members(&mut self, cluster: &ClusterSummary, expect: usize) {
+        if cluster.num_running < expect {
+            let verb = if cluster.num_running == 1 { "is" } else { "are" };
+            let message = format!("Only {} of {expect} expected members {verb} alive", cluster.num_running);
+            self.add(ConcernKind::TooFewMembers, message, "See: serf help missing");
+        }
+    }
+
+    /// Adds a concern about the members with this value of a tag, unless there are none. `state` is the description of
+    /// the value before the names.
     fn add_tag(
         &mut self,
         kind: ConcernKind,
-        cluster: &ClusterSummary,
+        members: &MemberGroup,
         tag: &Text,
         value: ResultTag,
         state: &str,
     ) {
-        let members = cluster.members_with(tag, value);
         let filter = format!("{tag}={}", value.as_str());
         let undo = format!("run there: sudo serf tags -delete={}", quote(tag));
         let advice = match members.count {
@@ -128,18 +115,14 @@ impl Concerns {
             1 | 2 => "For the reason, run there: sudo serf info".into(),
             _ => format!("See: serf members -tag {}", quote(&filter.as_str().into())),
         };
-        self.0.push(Concern {
-            kind,
-            message: format!("{tag} {state} on {members}"),
-            advice,
-            tag: Some(filter),
-        });
+        let concern = Concern::new(kind, format!("{tag} {state} on {members}"), advice);
+        self.0.push(Concern { keys: members.keys(&filter), tag: Some(filter), ..concern });
     }
 
     fn add_checks(&mut self, cluster: &ClusterSummary) {
         for tag in cluster.tags.names(TagKind::Check) {
             for (kind, value, state) in CHECK_CONCERNS {
-                self.add_tag(kind, cluster, tag, value, state);
+                self.add_tag(kind, &cluster.members_with(tag, value), tag, value, state);
             }
         }
     }
@@ -153,20 +136,48 @@ impl Concerns {
                 let advice =
                     "If this lasts, check that \"voters\" counts all voters. See: serf help elections";
                 self.add(ConcernKind::Leader, format!("{name} has {} leaders", leaders.count), advice);
+            } else if let Some(voters) = agent.voters(&name) {
+                self.add_reserve(cluster, &name, voters);
             }
-            self.add_tag(ConcernKind::Election, cluster, &name, Role::Failed.into(), "cannot be led");
-            self.add_tag(ConcernKind::Election, cluster, &name, Role::Isolated.into(), "reaches no majority");
-            self.add_tag(
-                ConcernKind::Maintenance,
-                cluster,
-                &name,
-                ResultTag::Maintenance,
-                "is in maintenance",
-            );
+            if let Some(members) = cluster.unable_to_lead.get(&name) {
+                self.add_tag(ConcernKind::Election, members, &name, Role::Failed.into(), "cannot be led");
+            }
+            for (kind, value, state) in [
+                (ConcernKind::Election, Role::Isolated.into(), "reaches no majority"),
+                (ConcernKind::Maintenance, ResultTag::Maintenance, "is in maintenance"),
+            ] {
+                self.add_tag(kind, &cluster.members_with(&name, value), &name, value, state);
+            }
         }
         for (name, warnings) in agent.group("leader_warnings") {
             self.add(ConcernKind::Election, format!("{name}: {warnings}"), "See: serf help elections");
         }
+    }
+
+    /// Adds a concern if the loss of one more voter can leave an election without a leader. A candidate that is in
+    /// maintenance or cannot lead counts as present, because it has a concern of its own.
+    fn add_reserve(&mut self, cluster: &ClusterSummary, election: &Text, voters: VoterCounts) {
+        let VoterCounts { responding, all } = voters;
+        let majority = all / 2 + 1;
+        let num_candidates =
+            cluster.num_with(election) - cluster.members_with(election, Role::Witness.into()).count;
+        let reason = if responding <= majority {
+            format!("{responding} of {all} voters respond")
+        } else if num_candidates == 1 {
+            "only the leader is a candidate".into()
+        } else {
+            return;
+        };
+        let advice = match all {
+            _ if responding < all => "Bring the missing voters back, or replace them",
+            1 => "Add voters, or set \"voters\": 1",
+            2 => "Add a witness",
+            _ => "Add a candidate",
+        };
+        let summary = format!("{election} cannot lose another voter");
+        let advice = format!("{advice}. See: serf help elections");
+        let concern = Concern::new(ConcernKind::NoSpareVoter, format!("{summary}: {reason}"), advice);
+        self.0.push(concern.with_keys(vec![summary]));
     }
 
     fn add_connections(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
@@ -189,11 +200,28 @@ impl Concerns {
             if members.count > 0 {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
                 let advice = format!("Open the gossip port for {protocol} in both directions");
-                self.add(ConcernKind::Unreached, message, advice);
+                self.0.push(
+                    Concern::new(ConcernKind::Unreached, message, advice).with_keys(members.keys(protocol)),
+                );
             }
         }
         if cluster.is_in_network && agent.requires_key == Some(false) {
             self.add(ConcernKind::NoKey, "Other hosts can join without a key", "See: serf help security");
+        }
+    }
+
+    fn add_mistakes(&mut self, agent: &AgentInfo) {
+        let advice = "Correct the error that the agent has logged, and reload the agent";
+        if agent.has_failed_reload == Some(true) {
+            let message = "The last reload of this agent has failed, so it may not start again";
+            self.add(ConcernKind::FailedReload, message, advice);
+        }
+        for (filter, _) in agent.group("broken_handlers") {
+            // The agent writes a colon also after a filter without a name.
+            let filter = filter.to_lossy().replace(":,", ",");
+            let message =
+                format!("The handler for {} could not start its program", filter.trim_end_matches(':'));
+            self.add(ConcernKind::BrokenHandler, message, advice);
         }
     }
 
@@ -203,8 +231,22 @@ impl Concerns {
             self.add(ConcernKind::UnwrittenFile, format!("This agent cannot store the {content}"), advice);
         }
         if let Some(age) = agent.last_drop.filter(|age| *age < DROP_NOTICE_TIME) {
-            let message = format!("An event handler missed events {} ago", describe_age(age.as_secs()));
-            self.add(ConcernKind::DroppedEvents, message, "The log of the agent names them");
+            let summary = "An event handler missed events";
+            let message = format!("{summary} {} ago", describe_age(age.as_secs()));
+            let concern =
+                Concern::new(ConcernKind::DroppedEvents, message, "The log of the agent names them");
+            self.0.push(concern.with_keys(vec![summary.into()]));
+        }
+    }
+}
+
+/// Returns whether the failed members may be healthy, because the fault may be that of the agent's own host. If the
+/// agent is alone, the only evidence against that is a single peer whose host responds, and which the agent has met.
+fn may_be_cut_off(cluster: &ClusterSummary, agent: &AgentInfo) -> bool {
+    match agent.contact {
+        Some(Contact::Isolated | Contact::LostOnlyPeer) => true,
+        Some(Contact::Connected) | None => {
+            cluster.num_running <= 1 && (cluster.failed.count > 1 || agent.has_joined == Some(false))
         }
     }
 }

@@ -22,7 +22,7 @@ mod runs;
 mod session;
 mod startup;
 
-pub(crate) use agent_info::{AgentInfo, Confirmation, ReportedLeader};
+pub(crate) use agent_info::{AgentInfo, Confirmation, ReportedLeader, VoterCounts};
 pub use coordinates::*;
 pub(crate) use jobs::{JobsCall, JobsReply};
 pub use keys::*;

@@ -7,8 +7,6 @@ use crate::harness::{CommandOutput, RunningCommand, Scratch, run, run_command, s
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::thread;
 use std::time::Duration;
 
 /// Runs a bash script on a virtual host, where all ports are free, with `serf` in the search path.
@@ -156,20 +154,16 @@ fn the_configuration_for_two_hosts_makes_an_encrypted_cluster() {
     }
 }
 
-/// Runs a notification script of the manual like an event handler of the packaged service, which cannot gain
-/// privileges.
-fn notify(script: &str, server: &TcpListener) {
+/// Starts an alert script of the manual. It soon reports that there is no agent.
+fn start_alerts(part: &str, server: &TcpListener, scratch: &Scratch) -> RunningCommand {
     let address = server.local_addr().unwrap().to_string();
-    let script = script
+    let script = example("recipes", "serf status -watch", part)
+        .replace("serf status -watch", &format!("exec {} status -watch -for=0s", serf().display()))
         .replace("smtp://mail.example.com", &format!("smtp://{address}"))
         .replace("https://chat.example.com", &format!("http://{address}"));
     assert!(script.contains(&address), "{script}");
-    let mut command = Command::new("setpriv");
-    command.args(["--no-new-privs", "sh", "-c", &script]).env("SERF_EVENT", "member-failed");
-    command.env("no_proxy", "*").stdin(Stdio::piped());
-    let mut child = command.spawn().unwrap();
-    child.stdin.take().unwrap().write_all(b"web-2\t10.0.0.2\tweb\trole=web\n").unwrap();
-    assert!(child.wait().unwrap().success());
+    let environment = format!("export no_proxy='*' SERF_RPC_ADDR=unix:{}/none", scratch.path().display());
+    RunningCommand::watch(Path::new("sh"), &["-c", &format!("{environment}\n{script}")])
 }
 
 /// Accepts one mail, and returns its text.
@@ -214,25 +208,25 @@ fn receive_post(mut client: TcpStream) -> String {
 
 #[test]
 fn notifications_arrive_by_mail_and_in_a_chat() {
-    if [tool("curl"), tool("jq"), tool("setpriv")].contains(&None) {
+    if [tool("curl"), tool("jq")].contains(&None) {
         return;
     }
-    let member = "web-2\t10.0.0.2\tweb\trole=web\n";
-    let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let accept = |receive: fn(TcpStream) -> String| {
-        let server = server.try_clone().unwrap();
-        thread::spawn(move || receive(server.accept().unwrap().0))
+    let scratch = Scratch::new("alerts");
+    let receive = |part, read: fn(TcpStream) -> String| {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        server.set_nonblocking(true).unwrap();
+        let _alerts = start_alerts(part, &server, &scratch);
+        read(wait_until(soon(), "the script connects", || server.accept().map_err(|e| e.to_string())).0)
     };
-    let mail = accept(receive_mail);
-    notify(&example("events", "#!/bin/sh", "smtp://"), &server);
-    assert_eq!(
-        mail.join().unwrap(),
-        format!("To: ops@example.com\nSubject: serf: member-failed\n\n{member}")
+    let concern = "\nNeeds attention:\n  The agent does not respond";
+    let mail = receive("smtp://", receive_mail);
+    assert!(
+        mail.starts_with("From: serf@example.com\nTo: ops@example.com\nSubject: serf status\n\n"),
+        "{mail}"
     );
-    let post = accept(receive_post);
-    notify(&example("events", "#!/bin/sh", "https://"), &server);
-    let expected = serde_json::json!({"text": format!("member-failed: {member}")});
-    assert_eq!(serde_json::from_str::<serde_json::Value>(&post.join().unwrap()).unwrap(), expected);
+    assert!(mail.contains(concern), "{mail}");
+    let post: serde_json::Value = serde_json::from_str(&receive("https://chat", receive_post)).unwrap();
+    assert!(post["text"].as_str().unwrap().contains(concern), "{post}");
 }
 
 #[test]

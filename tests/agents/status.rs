@@ -1,7 +1,16 @@
 //! `serf status` with real agents. The rules have unit tests (`src/rpc/attention/tests.rs`).
 
+use crate::harness::netns::Hosts;
+use crate::harness::peers::tool;
 use crate::harness::rpc::client;
-use crate::harness::{Agent, Network, soon, wait_until, within};
+use crate::harness::virtual_host::{Machine, boot, examples};
+use crate::harness::{
+    Agent, Network, RunningCommand, Scratch, check_throughout, run, serf, soon, wait_until, within,
+};
+use std::fs;
+use std::time::Duration;
+
+const ALL_CLEAR: &str = "Nothing needs attention";
 
 /// Waits until the output contains a text, and returns the exit status and the output.
 #[track_caller]
@@ -46,4 +55,191 @@ fn status_names_a_missing_cluster_and_events_that_a_handler_has_missed() {
         let text = lone.ctl(&["status"]).stdout;
         if text.contains("An event handler missed events") { Ok(()) } else { Err(text) }
     });
+}
+
+#[test]
+fn stopped_witness_is_named_and_leaves_no_spare_voter_even_after_a_prune() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-voters");
+    let [n1, _n2, mut n3] = [1, 2, 3].map(|host| {
+        let settings = format!(r#"{{"leader": {{"job": {{"voters": 3, "witness": {}}}}}}}"#, host == 3);
+        let spec = net.agent(&format!("n{host}"), host).settings(&scratch, &settings);
+        if host == 1 { spec } else { spec.join(net.gossip(1)) }.start()
+    });
+    wait_for_status(&n1, "job is led by");
+    wait_for_status(&n1, ALL_CLEAR);
+    n3.ctl(&["leave"]).expect_success();
+    n3.wait_exit(soon());
+    let concern = "job cannot lose another voter: 2 of 3 voters respond";
+    wait_for_status(&n1, "Have left: n3\n");
+    assert_eq!(wait_for_status(&n1, concern).0, Some(1));
+    n1.ctl(&["force-leave", "-prune", "n3"]).expect_success();
+    wait_for_status(&n1, "encrypted.\nElections:");
+    assert_eq!(wait_for_status(&n1, concern).0, Some(1));
+}
+
+#[test]
+fn member_that_has_left_is_a_concern_only_with_expect() {
+    let net = Network::claim();
+    let n1 = net.agent("n1", 1).start();
+    let n2 = net.agent("n2", 2).join(net.gossip(1)).start();
+    wait_for_status(&n1, "one of 2");
+    n1.ctl(&["status", "-expect=2"]).expect_success();
+    n2.ctl(&["leave"]).expect_success();
+    assert_eq!(wait_for_status(&n1, "Have left: n2\n").0, Some(0));
+    let output = n1.ctl(&["status", "-expect=2"]);
+    assert!(
+        output.code() == Some(1) && output.stdout.contains("Only 1 of 2 expected members is"),
+        "{output}"
+    );
+    for (flag, error) in
+        [("-expect=0", "greater than 0"), ("-for=1s", "needs -watch"), ("-run=cat", "needs -watch")]
+    {
+        assert!(n1.ctl(&["status", flag]).expect_failure().contains(error), "{flag}");
+    }
+}
+
+#[test]
+fn failed_reload_is_a_concern_until_a_reload_succeeds() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-reload");
+    let config = scratch.file("serf.json", "{}");
+    let http = format!("{}:7374", net.gossip(1).ip());
+    let mut agent =
+        net.agent("n1", 1).flag(format!("-config-file={config}")).flag(format!("-http-addr={http}")).start();
+    fs::write(&config, "{").unwrap();
+    agent.send_signal("HUP");
+    assert_eq!(wait_for_status(&agent, "The last reload of this agent has failed").0, Some(1));
+    if let Some(curl) = tool("curl") {
+        let page = run(&curl, ["-s", "--noproxy", "*", &format!("http://{http}/status")]);
+        assert!(page.expect_success().contains(r#""kind":"failed-reload""#), "{page}");
+    }
+    fs::write(&config, "{}").unwrap();
+    agent.send_signal("HUP");
+    wait_for_status(&agent, ALL_CLEAR);
+}
+
+#[test]
+fn missing_program_of_a_handler_is_a_concern_until_it_runs_or_the_agent_reloads() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-handler");
+    let program = scratch.path().join("program");
+    let handler = format!("-event-handler=user:go,query:go={}", program.display());
+    let mut agent = net.agent("n1", 1).flag(handler).start();
+    let concern = "The handler for user:go,query:go could not start its program";
+    agent.ctl(&["event", "go"]).expect_success();
+    assert_eq!(wait_for_status(&agent, concern).0, Some(1));
+    agent.send_signal("HUP");
+    wait_for_status(&agent, ALL_CLEAR);
+
+    agent.ctl(&["run", "go"]).expect_failure();
+    wait_for_status(&agent, concern);
+    std::os::unix::fs::symlink("/bin/false", &program).unwrap();
+    agent.ctl(&["run", "go"]).expect_failure();
+    wait_for_status(&agent, ALL_CLEAR);
+}
+
+#[test]
+fn second_key_is_a_line_of_the_summary() {
+    let net = Network::claim();
+    let [first, second] = [(); 2].map(|()| run(&serf(), ["keygen"]).expect_success().trim().to_string());
+    let agent = net.agent("n1", 1).flag(format!("-encrypt={first}")).start();
+    assert!(!wait_for_status(&agent, ALL_CLEAR).1.contains("Keys"));
+    agent.ctl(&["keys", &format!("-install={second}")]).expect_success();
+    assert_eq!(wait_for_status(&agent, "Keys:      2 are installed").0, Some(0));
+}
+
+#[test]
+fn tcp_that_stops_working_is_a_concern_until_a_sync_succeeds() {
+    let (Some(hosts), Some(_)) = (Hosts::claim(2), tool("nft")) else { return };
+    let [first, second]: [Machine; 2] = boot(&hosts);
+    let _agents = [first.agent(&hosts, 1, &["-profile=local"]), second.agent(&hosts, 2, &["-profile=local"])];
+    wait_until(soon(), "the agents have synced", || first.try_run(&format!("serf join {}", hosts.ip(2))));
+    second.run(
+        "nft 'add table inet f; add chain inet f in { type filter hook input priority 0; }
+        add rule inet f in tcp dport 7946 drop'",
+    );
+    let concern = "serf status | grep 'does not reach n2 directly over TCP'";
+    wait_until(within(60), "the firewall is reported", || first.try_run(concern));
+    second.run("nft delete table inet f");
+    wait_until(within(60), "the concern has ended", || first.try_run(&format!("! {concern}")));
+}
+
+#[test]
+fn recipe_asks_all_hosts_for_their_status() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let [first, second]: [Machine; 2] = boot(&hosts);
+    let [config, command] = examples("recipes", "Ask all hosts for their status").try_into().unwrap();
+    let key = format!("-encrypt={}", first.run("serf keygen").trim());
+    let flags = [key.as_str(), "-config-dir=/etc/serf"];
+    [&first, &second].iter().for_each(|machine| machine.write("etc/serf/status.json", &config));
+    let _n1 = first.agent(&hosts, 1, &flags);
+    let _n2 = second.agent(&hosts, 2, &flags);
+    wait_until(soon(), "both hosts are well", || {
+        first.try_run(&format!("{} | grep '2 of 2'", command.trim()))
+    });
+    first.run(&command);
+    second.write("etc/serf/broken.json", "{");
+    second.run("kill -HUP $(pidof serf)");
+    wait_until(soon(), "the trouble of n2 shows on n1", || match first.try_run(&command) {
+        Err(output) if output.contains("n2: failed") && output.contains("last reload") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+#[test]
+fn watch_prints_one_line_for_each_change_and_outlasts_the_agent() {
+    let net = Network::claim();
+    let spec = net.agent("n1", 1).tag("web", "passing");
+    let mut agent = spec.start();
+    let arguments = ["status", "-watch", "-for=0s", "-format=json", &format!("-rpc-addr={}", agent.rpc())];
+    let watch = RunningCommand::watch(&serf(), &arguments);
+    let wait_for_kinds = |expected: &str| {
+        wait_until(soon(), expected, || {
+            let kind = |(_, line): &(_, String)| {
+                let report: serde_json::Value = serde_json::from_str(line).unwrap();
+                assert_eq!(report["name"], "n1");
+                report["attention"][0]["kind"].as_str().unwrap_or("-").to_string()
+            };
+            let kinds = watch.timed_lines().iter().map(kind).collect::<Vec<_>>().join(" ");
+            if kinds == expected { Ok(()) } else { Err(kinds) }
+        })
+    };
+    wait_for_kinds("-");
+    agent.ctl(&["tags", "-set=web=critical"]).expect_success();
+    wait_for_kinds("- critical-check");
+    agent.kill();
+    wait_for_kinds("- critical-check no-agent");
+    let _agent = spec.start();
+    wait_for_kinds("- critical-check no-agent -");
+}
+
+#[test]
+fn watch_runs_its_command_only_for_changes_and_repeats_it_after_a_failure() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-watch");
+    let agent = net.agent("n1", 1).tag("web", "passing").start();
+    let run = format!("-run=mkdir {}/tried 2> /dev/null && exit 1; tail -n 1", scratch.path().display());
+    let watch = RunningCommand::watch(
+        &serf(),
+        &["status", "-watch", "-for=0s", &run, &format!("-rpc-addr={}", agent.rpc())],
+    );
+    let has_printed = |expected: &str| if watch.text() == expected { Ok(()) } else { Err(watch.text()) };
+    let is_untried = || if scratch.path().join("tried").exists() { Err("it has run".into()) } else { Ok(()) };
+    check_throughout(Duration::from_secs(2), "a healthy cluster sends nothing", is_untried);
+    agent.ctl(&["tags", "-set=web=critical"]).expect_success();
+    let alarm = "  web is critical on n1. For the reason, run there: sudo serf info\n";
+    wait_until(soon(), "the second attempt has the report", || has_printed(alarm));
+    agent.ctl(&["tags", "-set=web=passing"]).expect_success();
+    wait_until(soon(), "the all-clear follows", || has_printed(&format!("{alarm}{ALL_CLEAR}.\n")));
+}
+
+#[test]
+fn search_of_the_manual_finds_the_recipe_for_alerts() {
+    for word in ["alert", "alerts", "notify"] {
+        assert!(
+            run(&serf(), ["help", word]).expect_success().contains("serf status -watch -expect"),
+            "{word}"
+        );
+    }
 }

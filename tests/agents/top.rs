@@ -112,6 +112,15 @@ fn top_shows_changes_of_the_cluster() {
 }
 
 #[test]
+fn top_shows_the_concerns_of_the_agent() {
+    let Some(terminal) = Terminal::open() else { return };
+    let net = Network::claim();
+    let agent = net.agent("n1", 1).flag("-event-handler=member-join=/no/such/program").start();
+    terminal.type_line(&format!("{} top -rpc-addr={}", serf().display(), agent.rpc()));
+    terminal.wait_for_texts(&["The handler for member-join could not start its program"]);
+}
+
+#[test]
 fn top_restores_the_terminal() {
     let Some(terminal) = Terminal::open() else { return };
     let net = Network::claim();

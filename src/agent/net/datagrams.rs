@@ -10,6 +10,7 @@ use crate::system::clock::Clock;
 use crate::telemetry::{RateLimit, counters};
 use crate::wire::datagram::MAX_DATAGRAM;
 use crate::wire::envelope::Envelope;
+use crate::wire::seal::{Keyring, SharedKeyring};
 use crate::wire::{Dialect, EncodedMessage, MessageSelection, WireError, for_each_encoded_message};
 use log::Level;
 use mio::net::UdpSocket;
@@ -44,9 +45,9 @@ impl DatagramSender {
         DatagramSender { socket: RwLock::default(), config, envelope, warning_limit, clock }
     }
 
-    /// Returns the checksum of the keys with which datagrams are sent and received, if there are any.
-    pub(crate) fn keys_checksum(&self) -> Option<u32> {
-        self.envelope.keyring.as_ref().map(|keyring| keyring.load().checksum())
+    /// Returns the keys with which datagrams are sent and received, if there are any.
+    pub(crate) fn keyring(&self) -> Option<Arc<Keyring>> {
+        self.envelope.keyring.as_ref().map(SharedKeyring::load)
     }
 
     /// Replaces the socket for all threads that send datagrams.

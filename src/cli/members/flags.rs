@@ -1,12 +1,10 @@
 //! Help and flags of `serf members`.
 
 use crate::cli::connection::{RPC_ADDR, RPC_AUTH};
+use crate::cli::run_command;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use crate::model::Text;
 use std::time::Duration;
-
-/// Maximum time that the command of `-run` may run, unless `-run-timeout` is set.
-pub(super) const DEFAULT_RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(in crate::cli) const COMMAND: CommandSpec = CommandSpec {
     name: "members",
@@ -141,7 +139,7 @@ pub(super) const RUN_TIMEOUT: Flag<Duration> = option(
     "Stop the command of -run if it takes longer than this time. The command then counts as failed. \
      0 means no limit.",
 )
-.default(DefaultValue::Duration(DEFAULT_RUN_TIMEOUT))
+.default(DefaultValue::Duration(run_command::DEFAULT_TIMEOUT))
 .into_flag();
 
 pub(super) const SEPARATOR: Flag<Text> = option(

@@ -4,19 +4,19 @@
 //! The agent reports the first change after a quiet time at once, and combines further changes within about a second.
 //! The file is updated at the same pace.
 
-use super::command::RunCommand;
 use super::flags;
 use super::list_format::ListFormat;
 use super::watch::{CHANGE_WINDOW, discard_events_for, open_event_stream};
 use crate::cli::connection::{client_config, connect};
-use crate::cli::console::{Console, Failure};
+use crate::cli::console::{Console, Failure, LastWarning};
 use crate::cli::interrupt;
+use crate::cli::run_command::{self, RunCommand};
 use crate::config::Flags;
 use crate::membership::Contact;
 use crate::model::{Problem, Text, problem};
 use crate::rpc::record::{AgentInfo, MembersFilteredCall};
 use crate::rpc::{Client, ClientError};
-use crate::system::{atomic_file, children};
+use crate::system::atomic_file;
 use rustix::fs::{FlockOperation, flock};
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -57,23 +57,6 @@ pub(super) struct Output<'a> {
     kept_warning: LastWarning,
 }
 
-/// Text of the last warning of one kind, or empty if its cause is gone.
-#[derive(Default)]
-struct LastWarning(Vec<u8>);
-
-impl LastWarning {
-    fn print_if_changed(&mut self, text: Vec<u8>, console: &mut Console<'_>) {
-        if self.0 != text && !text.is_empty() {
-            console.print_error_line(&text);
-        }
-        self.0 = text;
-    }
-
-    fn clear(&mut self) {
-        self.0.clear();
-    }
-}
-
 /// Result of an attempt to update the file.
 enum Update {
     Same,
@@ -90,10 +73,9 @@ impl<'a> Output<'a> {
         filter: &'a MembersFilteredCall,
     ) -> Output<'a> {
         let path = Path::new(path.as_os_str());
-        let command = RunCommand::new(flags, Some(path).filter(|path| !is_pipe_or_device(path)));
-        if command.is_some() {
-            children::reset_inherited_files_and_signals(|_| false);
-        }
+        let file = Some(path).filter(|path| !is_pipe_or_device(path));
+        let timeout = flags.duration_value(&flags::RUN_TIMEOUT).unwrap_or(run_command::DEFAULT_TIMEOUT);
+        let command = flags.text_value(&flags::RUN).map(|text| RunCommand::new(text, timeout, file));
         Output {
             flags,
             filter,
@@ -119,7 +101,7 @@ impl<'a> Output<'a> {
         .map_err(|e| Failure::with_context("Error waiting for an interrupt", e))?;
         if !watches {
             let update = self.write_if_changed(&mut connect(self.flags)?, None, console)?;
-            self.run_pending_command()?;
+            self.command.as_mut().map(RunCommand::run_if_pending).transpose()?;
             return if let Update::Kept(why) = update { Err(Failure::Message(why)) } else { Ok(()) };
         }
         self.wait_for_agent(console);
@@ -129,7 +111,7 @@ impl<'a> Output<'a> {
             if !has_worked || matches!(why, Failure::ReaderGone) {
                 return Err(why);
             }
-            self.warn_once(why, console);
+            self.error_warning.print_failure(why, console);
             sleep(RETRY);
         }
     }
@@ -137,11 +119,11 @@ impl<'a> Output<'a> {
     /// Waits until the agent accepts connections, because during boot the agent may start later than this command.
     /// Returns on any other error, which the caller reports.
     fn wait_for_agent(&mut self, console: &mut Console<'_>) {
-        use ClientError::{Closed, Connect, Io, Resolve, TimedOut};
-        while let Err(why @ (Resolve { .. } | Connect { .. } | Closed | TimedOut(_) | Io(_))) =
-            Client::connect(&client_config(self.flags))
+        while let Some(why) =
+            Client::connect(&client_config(self.flags)).err().filter(ClientError::is_absence)
         {
-            self.warn_once(Failure::Message(format!("Waiting for the agent: {why}")), console);
+            self.error_warning
+                .print_if_changed(format!("Waiting for the agent: {why}").into_bytes(), console);
             sleep(RETRY);
         }
     }
@@ -166,10 +148,9 @@ impl<'a> Output<'a> {
                 Update::Kept(why) => self.kept_warning.print_if_changed(why.into_bytes(), console),
                 Update::Same | Update::New => self.kept_warning.clear(),
             }
-            match self.run_pending_command() {
-                Ok(true) => self.error_warning.clear(),
-                Ok(false) => {}
-                Err(why) => self.warn_once(why, console),
+            match &mut self.command {
+                Some(command) => command.run_and_warn(&mut self.error_warning, console),
+                None => self.error_warning.clear(),
             }
             let retry = self.command.as_ref().and_then(RunCommand::time_until_next_attempt);
             *has_worked = true;
@@ -219,7 +200,7 @@ impl<'a> Output<'a> {
             }
         }
         if let Some(command) = &mut self.command {
-            command.mark_pending();
+            command.mark_pending(Vec::new());
         }
         if is_stream {
             append_to_stream(self.path, &text, console)?;
@@ -230,18 +211,6 @@ impl<'a> Output<'a> {
             atomic_file::replace_keeping_permissions(self.path, &text).map_err(failed)?;
         }
         Ok(Update::New)
-    }
-
-    /// Runs the command of `-run` if it is pending. Returns false if the command is still pending.
-    fn run_pending_command(&mut self) -> Result<bool, Failure> {
-        self.command.as_mut().map_or(Ok(true), RunCommand::run_if_pending)
-    }
-
-    /// Prints an error, unless it is the same as the last one.
-    fn warn_once(&mut self, why: Failure, console: &mut Console<'_>) {
-        if let Failure::Message(why) | Failure::NoAuthKey(why) = why {
-            self.error_warning.print_if_changed(why.into_bytes(), console);
-        }
     }
 }
 

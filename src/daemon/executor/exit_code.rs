@@ -18,6 +18,11 @@ const DENIALS: [&str; 6] = [
     "Interactive authentication required",
 ];
 
+/// Returns whether this exit status of a shell means that it could not start a program.
+pub(super) fn is_start_failure(code: u8) -> bool {
+    [EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND].contains(&code.into())
+}
+
 /// Returns a hint at the likely causes of a failure, or an empty text. This function looks at no file, because its
 /// thread has to be able to run the `stop` script of an election while a disk hangs.
 pub(super) fn choose_hint(status: ExitStatus, output: &[u8]) -> &'static str {

@@ -1,11 +1,13 @@
 //! All child processes of `serf-handlers`: the running executions, and the processes that finished ones leave behind.
 
 use super::execution::{Children, Execution, ExecutionProgress};
+use super::exit_code::is_start_failure;
 use super::invocation::Invocation;
 use super::kind::AtExit;
 use super::orphans::{self, SigchldSignals, register_sigchld};
 use super::pipes::PIPES;
 use super::start_error::setup_error;
+use super::status::ScriptStatus;
 use crate::model::{JobId, Moment};
 use crate::tasks::{Launch, ScriptId, Scripts, StartError};
 use mio::{Registry, Token};
@@ -82,9 +84,9 @@ impl RunningScripts {
         self.running.iter().map(|entry| entry.execution.deadline()).fold(Moment::NEVER, Moment::min)
     }
 
-    /// Polls all executions, and reports their starts and ends to `scripts`. Returns whether an execution has more work
-    /// to do immediately.
-    pub(super) fn poll(&mut self, scripts: &mut Scripts, now: Moment) -> bool {
+    /// Polls all executions, and reports their starts and ends to `scripts` and `status`. Returns whether an execution
+    /// has more work to do immediately.
+    pub(super) fn poll(&mut self, scripts: &mut Scripts, status: &ScriptStatus, now: Moment) -> bool {
         let has_sigchld = self.sigchld.as_mut().is_some_and(|signals| signals.pending().count() > 0);
         let children = if has_sigchld { Children::MayHaveEnded } else { Children::Unchanged };
         let mut is_busy = false;
@@ -101,7 +103,10 @@ impl RunningScripts {
         };
         let finished: Vec<Entry> = self.running.extract_if(.., has_finished).collect();
         for mut entry in finished {
-            scripts.finish_execution(&entry.id, entry.execution.finish(now), now);
+            let end = entry.execution.finish(now);
+            let has_started = !end.outcome.exit_status.is_some_and(is_start_failure);
+            status.record_run(&entry.id, &entry.execution.script, has_started);
+            scripts.finish_execution(&entry.id, end, now);
             self.guards.extend(entry.execution.dismiss_guard());
             if entry.execution.may_be_hanging() {
                 self.hanging.push(entry);

@@ -2,8 +2,8 @@
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
 use crate::model::{Lock, Moment, ResultTag, Text};
-use crate::tasks::{DrainMap, ScriptConfig};
-use std::collections::BTreeMap;
+use crate::tasks::{DrainMap, EventScript, ScriptConfig, ScriptId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Shared handle to the configuration and the results of the scripts. Each thread has a clone.
@@ -18,6 +18,8 @@ struct Inner {
     check_descriptions: BTreeMap<Text, Text>,
     /// Time at which an event handler last missed an event.
     last_drop: Option<Moment>,
+    /// Commands of the event handlers whose last run could not start the program.
+    broken_commands: BTreeSet<Text>,
 }
 
 impl Default for Inner {
@@ -28,6 +30,7 @@ impl Default for Inner {
             results: Some(ScriptResults::default()),
             check_descriptions: BTreeMap::new(),
             last_drop: None,
+            broken_commands: BTreeSet::new(),
         }
     }
 }
@@ -93,5 +96,33 @@ impl ScriptStatus {
 
     pub(crate) fn last_drop(&self) -> Option<Moment> {
         self.0.lock().last_drop
+    }
+
+    /// Records whether a run of a script has started its program. Checks and elections show a failure in their tags.
+    pub(super) fn record_run(&self, id: &ScriptId, command: &Text, has_started: bool) {
+        if let ScriptId::Handler(_) | ScriptId::Job(..) = id {
+            let broken = &mut self.0.lock().broken_commands;
+            if has_started {
+                broken.remove(command);
+            } else {
+                broken.insert(command.clone());
+            }
+        }
+    }
+
+    /// Returns the event handlers whose last run could not start the program.
+    pub(crate) fn broken_handlers(&self) -> Vec<EventScript> {
+        let inner = self.0.lock();
+        inner
+            .config
+            .handlers
+            .iter()
+            .filter(|it| inner.broken_commands.contains(&it.script))
+            .cloned()
+            .collect()
+    }
+
+    pub(crate) fn forget_broken_handlers(&self) {
+        self.0.lock().broken_commands.clear();
     }
 }

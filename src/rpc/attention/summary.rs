@@ -2,7 +2,7 @@
 
 use super::highlights::{ClassifiedTags, ForEachMember, is_running};
 use crate::model::compact::CollectMap;
-use crate::model::{ResultTag, Status, TagKind, Text};
+use crate::model::{ResultTag, Role, Status, TagKind, Text};
 use crate::rpc::record::{AgentInfo, MemberInfo, ReportedLeader};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,6 +23,13 @@ impl MemberGroup {
         self.count += 1;
         self.names.extend((self.count <= MAX_NAMES).then(|| name.clone()));
     }
+
+    /// Returns the [keys](super::Concern::keys) for a trouble of these members. The number stands for the members
+    /// beyond [`MAX_NAMES`].
+    pub(super) fn keys(&self, trouble: &str) -> Vec<String> {
+        let count = (self.count > MAX_NAMES).then(|| format!("{trouble}, {}", self.count));
+        self.names.iter().map(|name| format!("{trouble}: {name}")).chain(count).collect()
+    }
 }
 
 impl fmt::Display for MemberGroup {
@@ -39,11 +46,14 @@ impl fmt::Display for MemberGroup {
 pub(crate) struct ClusterSummary {
     pub(crate) tags: ClassifiedTags,
     pub(crate) num_running: usize,
-    pub(crate) num_failed: usize,
-    /// The first [`MAX_NAMES`] failed members.
-    pub(super) failed: Vec<MemberInfo>,
+    pub(crate) failed: MemberGroup,
+    /// Seconds since the failure of each member that `failed` names, if the agent reports them.
+    pub(super) failure_ages: Vec<Option<u64>>,
     /// Running members with each value of a check or an election, by the name of the tag and the value.
     results: BTreeMap<(Text, &'static str), MemberGroup>,
+    /// Running members with the role `failed` in each election, except for members that are out of service on purpose.
+    /// A check that is in maintenance or drained also causes that role.
+    pub(super) unable_to_lead: BTreeMap<Text, MemberGroup>,
     /// Whether other hosts can reach any running member, whose address is then not a loopback address.
     pub(super) is_in_network: bool,
 }
@@ -60,14 +70,21 @@ impl ClusterSummary {
 
     fn add(&mut self, member: &MemberInfo) {
         if member.status == Status::Failed.as_str() {
-            self.num_failed += 1;
-            self.failed.extend((self.num_failed <= MAX_NAMES).then(|| member.clone()));
+            self.failed.add(&member.name);
+            self.failure_ages.extend((self.failed.count <= MAX_NAMES).then_some(member.status_age));
         } else if is_running(member) {
             self.num_running += 1;
             self.is_in_network |= !member.gossip_addr().ip().is_loopback();
-            for (tag, value) in member.tags.iter().filter(|(tag, _)| self.tags.kind(tag) != TagKind::Plain) {
-                if let Some(result) = ResultTag::parse(value) {
-                    self.results.entry((tag.clone(), result.as_str())).or_default().add(&member.name);
+            let results = member.tags.iter().filter(|(tag, _)| self.tags.kind(tag) != TagKind::Plain);
+            let results = results.filter_map(|(tag, value)| Some((tag, ResultTag::parse(value)?)));
+            let is_out_of_service = results.clone().any(|(tag, result)| {
+                matches!(result, ResultTag::Maintenance | ResultTag::Drained)
+                    && self.tags.kind(tag) == TagKind::Check
+            });
+            for (tag, result) in results {
+                self.results.entry((tag.clone(), result.as_str())).or_default().add(&member.name);
+                if result == Role::Failed.into() && !is_out_of_service {
+                    self.unable_to_lead.entry(tag.clone()).or_default().add(&member.name);
                 }
             }
         }

@@ -1,8 +1,9 @@
 use super::*;
+use crate::rpc::record::MemberInfo;
 
 fn concerns(members: &[MemberInfo], entries: &str) -> Vec<Concern> {
     let agent = AgentInfo::from_entries(entries);
-    find_concerns(&ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent), &agent)
+    find_concerns(&ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent), &agent, 0)
 }
 
 /// Returns a member for each word, which is the value of its tag `x`. It is alive unless a status follows.
@@ -73,6 +74,12 @@ fn statistics_of_the_agent_add_its_own_concerns() {
         ("serf.has_seeds=true serf.has_joined=false serf.expects_peers=false", ""),
         ("serf.is_name_contested=true", "Another agent claims the name of this one"),
         ("unreached.m1=UDP", "This agent does not reach m1 directly over UDP"),
+        (
+            "serf.has_failed_reload=true",
+            "The last reload of this agent has failed, so it may not start again",
+        ),
+        ("broken_handlers.user:,query:a=x", "The handler for user,query:a could not start its program"),
+        ("broken_handlers.*:=x", "The handler for * could not start its program"),
         ("unwritten.tags=true", "This agent cannot store the tags"),
         ("native.last_drop=9m", "An event handler missed events 9 minutes ago"),
         ("native.last_drop=10m", ""),
@@ -88,4 +95,73 @@ fn statistics_of_the_agent_add_its_own_concerns() {
 fn name_in_the_advice_stays_one_word() {
     let failed = MemberInfo { name: "-a'; reboot".into(), status: "failed".into(), ..MemberInfo::default() };
     assert!(concerns(&[failed], "")[0].advice.ends_with(r"-prune -- '-a'\''; reboot'"));
+}
+
+#[test]
+fn election_without_a_spare_voter_or_candidate_is_a_concern() {
+    for (values, voters, expected) in [
+        ("active standby witness", "3/3", ""),
+        ("active standby", "2/3", "x cannot lose another voter: 2 of 3 voters respond"),
+        ("active standby", "2/2", "x cannot lose another voter: 2 of 2 voters respond"),
+        ("active standby standby", "3/4", "x cannot lose another voter: 3 of 4 voters respond"),
+        ("active standby standby witness", "4/5", ""),
+        (
+            "active witness witness witness",
+            "4/5",
+            "x cannot lose another voter: only the leader is a candidate",
+        ),
+        ("active maintenance witness", "3/3", "x is in maintenance on m1"),
+        ("active failed witness", "3/3", "x cannot be led on m1"),
+        ("isolated", "1/3", "x has no leader, x reaches no majority on m0"),
+    ] {
+        assert_eq!(messages(values, &format!("leader.x=any leader_voters.x={voters}")), expected, "{values}");
+    }
+}
+
+#[test]
+fn maintenance_of_a_check_also_explains_the_role_of_its_host() {
+    for (check, expected) in [("maintenance", 1), ("drained", 1), ("critical", 2), ("passing", 1)] {
+        let mut members = members("active standby failed");
+        members[0].tags.insert("web".into(), "passing".into());
+        members[2].tags.insert("web".into(), check.into());
+        assert_eq!(concerns(&members, "").len(), expected, "{check}");
+    }
+}
+
+#[test]
+fn agent_that_may_be_cut_off_advises_no_prune() {
+    for (values, entries, advises_prune) in [
+        ("a a a:failed a:failed", "serf.contact=connected", true),
+        ("a a a:failed", "serf.contact=isolated", false),
+        ("a a:failed", "serf.contact=connected", true),
+        ("a a:failed", "serf.contact=lost-only-peer", false),
+        ("a a:failed", "serf.contact=connected serf.has_joined=false", false),
+        ("a a:failed a:failed", "serf.contact=connected", false),
+    ] {
+        let found = concerns(&members(values), entries);
+        assert_eq!(found.iter().any(|it| it.advice.contains("prune")), advises_prune, "{values} {entries}");
+    }
+}
+
+#[test]
+fn keys_of_a_trouble_change_neither_with_its_age_nor_with_other_members() {
+    let keys = |values, age: u64| {
+        let mut members = members(values);
+        members.iter_mut().for_each(|member| member.status_age = Some(age));
+        let found = concerns(&members, &format!("native.last_drop={age}s"));
+        found.into_iter().flat_map(|concern| concern.keys).collect::<Vec<_>>()
+    };
+    let before = keys("critical passing:failed passing passing passing passing", 5);
+    assert_eq!(before.len(), 3);
+    assert_eq!(keys("critical passing:failed passing passing passing passing", 500), before);
+    let after = keys("critical passing:failed critical passing:failed passing:failed passing:failed", 5);
+    assert!(after.len() > before.len() && before.iter().all(|key| after.contains(key)), "{after:?}");
+}
+
+#[test]
+fn kinds_of_concerns_are_compatible() {
+    // The error for an unknown kind quotes the names of all kinds, so no kind can be forgotten here.
+    let error = serde_json::from_str::<ConcernKind>(r#""""#).unwrap_err().to_string();
+    let kinds = error.split('`').skip(3).step_by(2).map(str::to_string);
+    crate::consistency_tests::promise::assert_surface_unchanged("concerns", kinds);
 }

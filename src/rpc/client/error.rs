@@ -63,6 +63,13 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Returns whether the error can mean that the agent has not started yet, is restarting, or hangs.
+    #[cfg(feature = "programs")]
+    pub(crate) fn is_absence(&self) -> bool {
+        use ClientError::{Closed, Connect, Io, Resolve, TimedOut};
+        matches!(self, Resolve { .. } | Connect { .. } | Closed | TimedOut(_) | Io(_))
+    }
+
     /// Returns why the agent has refused to look at the request, or `None` for any other error.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self {

@@ -28,6 +28,10 @@ pub(crate) struct AgentInfo {
     pub(crate) is_name_contested: Option<bool>,
     /// Time since an event handler last missed an event. Reported since 1.4.0.
     pub(crate) last_drop: Option<Duration>,
+    /// Whether the agent has refused its last reload. Not reported up to 1.4.0.
+    pub(crate) has_failed_reload: Option<bool>,
+    /// Number of keys that the agent accepts. Not reported up to 1.4.0.
+    pub(crate) keyring_size: Option<u64>,
     /// Whether the setting `rpc_users` is in effect. Reported since 1.2.0.
     pub(crate) has_rpc_users: Option<bool>,
     /// Whether the agent looks for members, from its settings or its snapshot. Reported since 1.2.0.
@@ -82,6 +86,13 @@ pub(crate) struct ElectionInfo<'a> {
     pub(crate) is_leader: bool,
 }
 
+/// Numbers of voters in an election. Both include the agent itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct VoterCounts {
+    pub(crate) responding: usize,
+    pub(crate) all: usize,
+}
+
 /// Member that the votes confirm as the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReportedLeader<'a> {
@@ -131,6 +142,8 @@ impl From<Stats> for AgentInfo {
             requires_key: flag("requires_key").or(flag("encrypted")),
             is_name_contested: flag("is_name_contested"),
             last_drop: text("native", "last_drop").and_then(|age| parse_duration(&age.to_lossy()).ok()),
+            has_failed_reload: flag("has_failed_reload"),
+            keyring_size: number("native", "keyring_size"),
             has_rpc_users: flag("has_rpc_users"),
             has_seeds: flag("has_seeds"),
             expects_peers: flag("expects_peers"),
@@ -199,6 +212,13 @@ impl AgentInfo {
             confirmation,
             is_leader: self.name.as_ref() == Some(leader),
         })
+    }
+
+    /// Returns the voters of an election of the agent, unless it is configured with only one. Not reported up to 1.4.0.
+    pub(crate) fn voters(&self, election: &Text) -> Option<VoterCounts> {
+        let text = find_entry(&self.stats, "leader_voters", election.as_bytes())?.to_lossy();
+        let (responding, all) = text.split_once('/')?;
+        Some(VoterCounts { responding: responding.parse().ok()?, all: all.parse().ok()? })
     }
 
     /// Returns the entries of a group whose keys are names, such as those of members or elections.

@@ -1,14 +1,12 @@
-//! `-run`: runs a command after the file given with `-output` has changed.
+//! `-run`: runs a shell command after a change, and repeats it until it has succeeded.
 //!
-//! After the file has changed, the command is pending until it has succeeded. A marker file beside the output file
-//! records this state. If this process is interrupted, the next `serf members` process with the same file therefore
-//! runs the command.
+//! If the change is that of a file, a marker file beside it records that the command is pending. If this process is
+//! interrupted, the next `serf members` process with the same file therefore runs the command.
 
-use super::flags;
-use crate::cli::console::Failure;
-use crate::cli::interrupt;
-use crate::config::Flags;
+use super::console::{Console, Failure, LastWarning};
+use super::interrupt;
 use crate::model::{Lock, Moment, Problem, Text, format_duration, problem};
+use crate::system::children;
 use crate::system::clock::Clock;
 use crate::system::shell::{
     Output, ProcessGroup, Progress, ShellProcess, TERM_GRACE, explain_shell_error, shell_command,
@@ -17,13 +15,15 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+/// Maximum time that the command may run, unless a flag sets another one.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a failed command runs again. It doubles with each failure, up to [`MAX_RETRY`].
 const RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(60);
@@ -35,33 +35,36 @@ pub(super) struct RunCommand<'a> {
     text: &'a Text,
     /// Maximum time that the command may run; zero for no limit.
     timeout: Duration,
-    /// Marker file that exists while the command still has to run. `None` if the output is a pipe or device.
+    /// Marker file that exists while the command still has to run. `None` if the change is not that of a file.
     marker_file: Option<PathBuf>,
     /// Earliest time at which the command runs. `None` if the command is not pending.
     next_attempt: Option<Instant>,
     retry: Duration,
+    /// Standard input of the command.
+    input: Vec<u8>,
     running: SharedProcess,
 }
 
 impl<'a> RunCommand<'a> {
-    /// Returns the command that the flags set, if any. The command is pending from the start if an earlier process has
-    /// left a marker file.
-    pub(super) fn new(flags: &'a Flags, file: Option<&Path>) -> Option<RunCommand<'a>> {
-        let text = flags.text_value(&flags::RUN)?;
+    /// Prepares the command and this process, which must have no other thread yet. The command is pending from the
+    /// start if an earlier process has left a marker beside `file`.
+    pub(super) fn new(text: &'a Text, timeout: Duration, file: Option<&Path>) -> RunCommand<'a> {
+        children::reset_inherited_files_and_signals(|_| false);
         let marker_file = file.map(|file| {
             let mut name = OsString::from(".");
             name.push(file.file_name().unwrap_or_default());
             name.push(".serf-run");
             file.with_file_name(name)
         });
-        Some(RunCommand {
+        RunCommand {
             text,
-            timeout: flags.duration_value(&flags::RUN_TIMEOUT).unwrap_or(flags::DEFAULT_RUN_TIMEOUT),
+            timeout,
             next_attempt: marker_file.as_deref().is_some_and(Path::exists).then(Instant::now),
             marker_file,
             retry: RETRY,
+            input: Vec::new(),
             running: SharedProcess { process: Arc::default(), clock: Clock::start() },
-        })
+        }
     }
 
     /// Installs a handler for SIGINT and SIGTERM that terminates the running command, and then this process. In
@@ -83,9 +86,10 @@ impl<'a> RunCommand<'a> {
         })
     }
 
-    /// Marks the command as pending. Call this function before you change the file, so that the command is not lost if
-    /// this process crashes in between.
-    pub(super) fn mark_pending(&mut self) {
+    /// Marks the command as pending, and replaces its input. Call this function before you change the file, so that the
+    /// command is not lost if this process crashes in between.
+    pub(super) fn mark_pending(&mut self, input: Vec<u8>) {
+        self.input = input;
         self.next_attempt = Some(Instant::now());
         self.retry = RETRY;
         self.write_marker_file();
@@ -103,7 +107,7 @@ impl<'a> RunCommand<'a> {
         if Instant::now() < next_attempt {
             return Ok(false);
         }
-        if let Err(why) = self.running.run_to_completion(self.text, self.timeout) {
+        if let Err(why) = self.running.run_to_completion(self.text, &self.input, self.timeout) {
             self.next_attempt = Some(Instant::now() + self.retry);
             self.retry = (self.retry * 2).min(MAX_RETRY);
             // Write the marker file again, because another process may have removed it.
@@ -113,6 +117,15 @@ impl<'a> RunCommand<'a> {
         self.next_attempt = None;
         let _ = self.marker_file.as_ref().map(fs::remove_file);
         Ok(true)
+    }
+
+    /// Like [`RunCommand::run_if_pending`], but prints a failure instead of returning it.
+    pub(super) fn run_and_warn(&mut self, warning: &mut LastWarning, console: &mut Console<'_>) {
+        match self.run_if_pending() {
+            Ok(true) => warning.clear(),
+            Ok(false) => {}
+            Err(why) => warning.print_failure(why, console),
+        }
     }
 
     fn write_marker_file(&self) {
@@ -133,7 +146,7 @@ struct SharedProcess {
 
 impl SharedProcess {
     /// Runs a shell command and waits for its exit. Terminates the command after the timeout.
-    fn run_to_completion(&self, text: &Text, timeout: Duration) -> Result<(), Problem> {
+    fn run_to_completion(&self, text: &Text, input: &[u8], timeout: Duration) -> Result<(), Problem> {
         {
             let mut process = self.process.lock();
             if process.as_mut().is_some_and(|previous| !previous.try_reap()) {
@@ -142,7 +155,8 @@ impl SharedProcess {
             let deadline = if timeout.is_zero() { Moment::NEVER } else { self.clock.now() + timeout };
             // On a terminal, the command stays in the foreground process group, so that it can ask for a password.
             let group = if io::stdin().is_terminal() { ProcessGroup::Inherited } else { ProcessGroup::Own };
-            let spawned = ShellProcess::spawn(shell_command(text).stdin(Stdio::null()), group, deadline);
+            let stdin = feed_input(input).map_err(Problem::new)?;
+            let spawned = ShellProcess::spawn(shell_command(text).stdin(stdin), group, deadline);
             *process = Some(spawned.map_err(explain_shell_error).map_err(Problem::new)?);
         }
         let poll = || {
@@ -159,6 +173,17 @@ impl SharedProcess {
             None => Err("the process no longer exists".into()),
         }
     }
+}
+
+/// Returns a standard input with this content. A thread writes it, because the command may never read it.
+fn feed_input(input: &[u8]) -> io::Result<Stdio> {
+    if input.is_empty() {
+        return Ok(Stdio::null());
+    }
+    let (reader, mut writer) = io::pipe()?;
+    let input = input.to_vec();
+    thread::Builder::new().name("serf-input".into()).spawn(move || writer.write_all(&input))?;
+    Ok(reader.into())
 }
 
 /// Polls a process until it has exited or cannot be killed. Returns whether the process timed out.

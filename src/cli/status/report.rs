@@ -1,0 +1,210 @@
+//! The report of `serf status`, as text and as JSON.
+
+use crate::cli::console::{Console, Failure};
+use crate::cli::format::OutputReader;
+use crate::model::compact::{self, CollectMap};
+use crate::model::{ResultTag, Status, TagKind, Text};
+use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, find_concerns, shorten};
+use crate::rpc::record::{AgentInfo, MemberInfo};
+use crate::rpc::{Client, ClientError};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// Maximum number of checks, and of elections, in the text.
+const MAX_LISTED: usize = 2;
+/// Maximum number of left members in the text.
+const MAX_LISTED_LEFT: usize = 5;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    pub(super) name: Text,
+    /// `None` if the agent does not respond.
+    #[serde(flatten)]
+    overview: Option<Overview>,
+    pub(super) attention: Vec<Concern>,
+}
+
+#[derive(Serialize)]
+struct Overview {
+    /// Number of members that have not left.
+    members: usize,
+    alive: usize,
+    /// Names of the members that have left, the latest first.
+    left: Vec<Text>,
+    encrypted: bool,
+    /// Number of the agent's keys, if the agent reports it.
+    keys: Option<u64>,
+    checks: BTreeMap<Text, CheckCount>,
+    /// Leader of each election, unless it has none or several.
+    elections: BTreeMap<Text, Option<Text>>,
+}
+
+#[derive(Serialize)]
+struct CheckCount {
+    passing: usize,
+    /// Number of alive members that have the check.
+    members: usize,
+}
+
+impl Report {
+    /// Requests the report from the agent. `expect` is the minimum number of alive members.
+    pub(super) fn fetch(client: &mut Client, expect: usize) -> Result<Report, ClientError> {
+        Ok(Report::new(&client.members()?, &client.agent_info()?, expect))
+    }
+
+    fn new(members: &[MemberInfo], agent: &AgentInfo, expect: usize) -> Report {
+        let cluster = ClusterSummary::new(&|visit| members.iter().for_each(visit), agent);
+        Report {
+            name: agent.name.clone().unwrap_or_default(),
+            overview: Some(Overview::new(members, &cluster, agent)),
+            attention: find_concerns(&cluster, agent, expect),
+        }
+    }
+
+    /// Returns the report about an agent that cannot be asked.
+    pub(super) fn without_agent(name: Text, why: &ClientError) -> Report {
+        let summary = "The agent does not respond";
+        let concern =
+            Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), "See: systemctl status serf");
+        Report { name, overview: None, attention: vec![concern.with_keys(vec![summary.into()])] }
+    }
+
+    /// Returns the length of the agent's list of members.
+    pub(super) fn num_listed(&self) -> usize {
+        self.overview.as_ref().map_or(0, |overview| overview.members + overview.left.len())
+    }
+
+    pub(super) fn print(&self, console: &mut Console<'_>) -> Result<(), Failure> {
+        console.print_json(self)?;
+        console.print_json_line(self)?;
+        console.print_line(self.to_text(console.reader))
+    }
+
+    pub(super) fn to_text(&self, reader: OutputReader) -> Vec<u8> {
+        self.lines().iter().map(|line| reader.escape(line)).collect::<Vec<_>>().join(&b'\n')
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let mut lines = match &self.overview {
+            Some(overview) => overview.lines(&self.name),
+            None => vec![format!("{} has no information about the cluster.", self.name)],
+        };
+        lines.extend((!self.attention.is_empty()).then(String::new));
+        lines.push(
+            if self.attention.is_empty() { "Nothing needs attention." } else { "Needs attention:" }.into(),
+        );
+        lines.extend(shorten(&self.attention).iter().map(|it| format!("  {}. {}", it.message, it.advice)));
+        lines
+    }
+}
+
+impl Overview {
+    fn new(members: &[MemberInfo], cluster: &ClusterSummary, agent: &AgentInfo) -> Overview {
+        let count = |tag| CheckCount {
+            passing: cluster.members_with(tag, ResultTag::PASSING).count,
+            members: cluster.num_with(tag),
+        };
+        let mut left: Vec<_> = members.iter().filter(|it| it.status == Status::Left.as_str()).collect();
+        compact::sort_by_key(&mut left, |member| member.status_age);
+        let leaders = cluster.leaders(agent).into_iter();
+        Overview {
+            members: cluster.num_running + cluster.failed.count,
+            alive: cluster.num_running,
+            left: left.into_iter().map(|member| member.name.clone()).collect(),
+            encrypted: agent.is_encrypted == Some(true),
+            keys: agent.keyring_size,
+            checks: cluster.tags.names(TagKind::Check).map(|tag| (tag.clone(), count(tag))).collect_map(),
+            elections: leaders
+                .map(|(name, mut it)| (name, it.names.pop().filter(|_| it.count == 1)))
+                .collect_map(),
+        }
+    }
+
+    fn lines(&self, name: &Text) -> Vec<String> {
+        let Overview { members, alive, .. } = self;
+        let place = match members {
+            ..=1 => "the only member".to_string(),
+            _ if alive == members => format!("one of {members} members, all alive"),
+            _ => format!("one of {members} members, {alive} alive"),
+        };
+        let negation = if self.encrypted { "" } else { "not " };
+        let mut lines = vec![format!("{name} is {place}. The cluster is {negation}encrypted.")];
+        lines.extend(list_items(
+            "Have left:",
+            self.left.iter().map(Text::to_string).collect(),
+            MAX_LISTED_LEFT,
+        ));
+        let checks = self.checks.iter().map(|(name, CheckCount { passing, members })| {
+            format!(
+                "{name} passes on {passing} of {members} {}",
+                if *members == 1 { "member" } else { "members" }
+            )
+        });
+        lines.extend(list_items("Checks:   ", checks.collect(), MAX_LISTED));
+        let elections = self.elections.iter().map(|(name, leader)| match leader {
+            Some(leader) => format!("{name} is led by {leader}"),
+            None => format!("{name} has no single leader"),
+        });
+        lines.extend(list_items("Elections:", elections.collect(), MAX_LISTED));
+        if let Some(keys @ 2..) = self.keys {
+            lines.push(format!(
+                "Keys:      {keys} are installed, as during a key change. See: serf help security"
+            ));
+        }
+        lines
+    }
+}
+
+/// Returns a line with the first items, or `None` if there are none.
+fn list_items(label: &str, mut items: Vec<String>, limit: usize) -> Option<String> {
+    let others = items.len().saturating_sub(limit);
+    items.truncate(limit);
+    items.extend((others > 0).then(|| format!("and {others} more")));
+    (!items.is_empty()).then(|| format!("{label} {}", items.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_cluster_with_many_faults_fits_on_a_screen() {
+        let member = |number: usize| MemberInfo {
+            name: format!("m{number}").into(),
+            status: if number.is_multiple_of(7) { "failed" } else { "alive" }.into(),
+            tags: [(format!("check-{}", number % 50).into(), "critical".into())].into(),
+            ..MemberInfo::default()
+        };
+        let members: Vec<_> = (0..10_000).map(member).collect();
+        let lines = Report::new(&members, &AgentInfo::from_entries("agent.name=m1"), 0).lines();
+        assert!(lines.len() < 24, "{lines:#?}");
+        assert_eq!(lines[4], "  1429 members have failed. See: serf members -status=failed");
+        assert_eq!(lines.last().unwrap(), "  And 41 more. See: serf status -format=json");
+    }
+
+    #[test]
+    fn healthy_cluster_takes_six_lines_and_names_the_members_that_left_last() {
+        let member = |number: u64| MemberInfo {
+            name: format!("m{number}").into(),
+            status: if number < 2 { "alive" } else { "left" }.into(),
+            status_age: Some(100 - number),
+            tags: [("web".into(), "passing".into())].into(),
+            ..MemberInfo::default()
+        };
+        let members: Vec<_> = (0..9).map(member).collect();
+        let agent = AgentInfo::from_entries(
+            "agent.name=m1 serf.encrypted=true native.keyring_size=2 leader.vip=active leader_names.vip=m1",
+        );
+        assert_eq!(
+            Report::new(&members, &agent, 2).lines(),
+            [
+                "m1 is one of 2 members, all alive. The cluster is encrypted.",
+                "Have left: m8, m7, m6, m5, m4, and 2 more",
+                "Checks:    web passes on 2 of 2 members",
+                "Elections: vip is led by m1",
+                "Keys:      2 are installed, as during a key change. See: serf help security",
+                "Nothing needs attention.",
+            ]
+        );
+    }
+}

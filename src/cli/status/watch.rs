@@ -1,0 +1,95 @@
+//! `-watch`: prints each new report, or passes it to the command of `-run`.
+//!
+//! The agent is polled, because many concerns cause no event.
+
+use super::changes::ChangeFilter;
+use super::report::Report;
+use super::{DEFAULT_FOR, FOR, RUN};
+use crate::cli::connection::client_config;
+use crate::cli::console::{Console, Failure, LastWarning};
+use crate::cli::format::{OutputReader, to_json_line};
+use crate::cli::interrupt;
+use crate::cli::run_command::{self, RunCommand};
+use crate::config::{Flags, host_name};
+use crate::model::Text;
+use crate::rpc::{Client, ClientConfig, ClientError};
+use crate::system::clock::Clock;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// Time between two requests. It is multiplied by `1 + members / 1000`, because a long list is costly for the agent.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the process is interrupted.
+pub(super) fn run(flags: &Flags, expect: usize, console: &mut Console<'_>) -> Result<(), Failure> {
+    console.use_json_lines();
+    let mut command =
+        flags.text_value(&RUN).map(|it| RunCommand::new(it, run_command::DEFAULT_TIMEOUT, None));
+    match &command {
+        Some(command) => command.terminate_on_signal(true),
+        None => interrupt::exit_on_interrupt(0, None),
+    }
+    .map_err(|e| Failure::with_context("Error waiting for an interrupt", e))?;
+
+    let name = host_name().unwrap_or_default().into();
+    let mut source = ReportSource { config: client_config(flags), client: None, name, expect };
+    let mut report = match source.fetch() {
+        Ok(report) => report,
+        // At boot, the agent may start later than this command. Other errors, such as a wrong auth key, would last.
+        Err(why) if why.is_absence() => Report::without_agent(source.name.clone(), &why),
+        Err(why) => return Err(Failure::from_request("Error querying agent", why)),
+    };
+    let min_duration = flags.duration_value(&FOR).unwrap_or(DEFAULT_FOR);
+    let mut filter = ChangeFilter::new(min_duration, if command.is_some() { &[] } else { &report.attention });
+    if command.is_none() {
+        report.print(console)?;
+    }
+    let clock = Clock::start();
+    let mut warning = LastWarning::default();
+    loop {
+        let is_new = filter.update(&report.attention, clock.now());
+        if let Some(command) = &mut command {
+            if is_new {
+                command.mark_pending(format_input(&report, console));
+            }
+            command.run_and_warn(&mut warning, console);
+        } else if is_new {
+            console.print_line("")?;
+            report.print(console)?;
+        }
+        sleep(
+            POLL_INTERVAL.saturating_mul(u32::try_from(1 + report.num_listed() / 1000).unwrap_or(u32::MAX)),
+        );
+        report = source.fetch().unwrap_or_else(|why| Report::without_agent(source.name.clone(), &why));
+    }
+}
+
+/// Returns the report for the command of `-run`. The text is escaped, because a person will read the message.
+fn format_input(report: &Report, console: &Console<'_>) -> Vec<u8> {
+    let mut input = if console.format.is_json() {
+        to_json_line(report).unwrap_or_default().into_bytes()
+    } else {
+        report.to_text(OutputReader::Person)
+    };
+    input.push(b'\n');
+    input
+}
+
+/// Connection to the agent, which is opened again after an error.
+struct ReportSource {
+    config: ClientConfig,
+    client: Option<Client>,
+    /// Name that the agent has last reported, or else the name of the host.
+    name: Text,
+    expect: usize,
+}
+
+impl ReportSource {
+    fn fetch(&mut self) -> Result<Report, ClientError> {
+        let mut client = self.client.take().map_or_else(|| Client::connect(&self.config), Ok)?;
+        let report = Report::fetch(&mut client, self.expect)?;
+        self.client = Some(client);
+        self.name.clone_from(&report.name);
+        Ok(report)
+    }
+}
