@@ -1,5 +1,5 @@
 //! Drills: everyday troubles of hosts and networks in common setups, judged by what a client of the floating address
-//! sees. `drills/expected.md` explains the results, and has those that are expected.
+//! sees, and by what `serf status` reports. `drills/expected.md` explains the results, and has those that are expected.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -7,11 +7,14 @@
 //! | `drill` | the course of one drill |
 //! | `site` | the hosts, their services and their switch ports |
 //! | `client` | the client, and the outages that it sees |
+//! | `concerns` | what `serf status` reports |
 //! | `expected` | the reader of the table |
+//! | `release/alerts` | the messages that the recipe for alerts sends about some of the troubles |
 //!
 //! The drills use only the program `serf`, so `SERF_TEST_BIN_DIR` can name the folder of an earlier release.
 
 mod client;
+mod concerns;
 mod drill;
 mod expected;
 mod setups;
@@ -20,8 +23,14 @@ mod troubles;
 
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::notes::note;
+use crate::harness::{serf, soon, wait_until};
+use concerns::{Concerns, MAX_NOTICE_TIME};
 use drill::Drill;
-use std::time::Instant;
+use setups::follow_readme;
+use site::{Lan, SERVERS, Site};
+use std::path::Path;
+use std::time::{Duration, Instant};
+use troubles::find_trouble;
 
 /// Maximum number of runs of a drill on a machine that stalls.
 const MAX_RUNS: usize = 3;
@@ -71,7 +80,34 @@ fn firewall_cuts_off_the_leader_beside_a_witness() {
     assert_drill("witness/firewall/leader");
 }
 
+/// Control for the assertions about `serf status`.
+#[test]
+fn concern_that_is_missing_or_stays_is_noticed() {
+    let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills/control");
+    let Some(site) = Site::build(Lan::First, &serf(), logs) else { return };
+    follow_readme(&site);
+    let before = wait_until(soon(), "all is well", || {
+        SERVERS.into_iter().try_for_each(|host| site.server(host).try_run("serf status").map(drop))?;
+        Concerns::read(&site)
+    });
+    let reload = find_trouble("reload");
+    assert!(before.await_new(&site, 1, reload.signs, Duration::ZERO).is_err(), "there is no trouble yet");
+    (reload.cause)(&site, 1);
+    before.await_new(&site, 1, reload.signs, MAX_NOTICE_TIME).unwrap();
+    assert!(
+        before.await_new(&site, 1, find_trouble("tcp").signs, Duration::ZERO).is_err(),
+        "it is another trouble"
+    );
+    assert!(before.await_same(&site, Duration::ZERO).is_err(), "the trouble has not been repaired");
+    let during = Concerns::read(&site).unwrap();
+    assert!(during.await_new(&site, 1, reload.signs, Duration::ZERO).is_err(), "the concern is not new");
+    (reload.repair)(&site, 1);
+    before.await_same(&site, MAX_NOTICE_TIME).unwrap();
+}
+
 mod release {
+    mod alerts;
+
     use super::{Drill, check};
     use std::sync::Mutex;
     use std::thread;

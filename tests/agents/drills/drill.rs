@@ -1,8 +1,9 @@
 //! The course of a drill: start a setup, cause a trouble, wait, repair it, and see whether the cluster recovers.
 
 use super::client::Client;
+use super::concerns::{Concerns, MAX_NOTICE_TIME};
 use super::setups::{Exposure, SETUPS, Setup};
-use super::site::{CLIENT, SERVERS, Site};
+use super::site::{CLIENT, Lan, SERVERS, Site};
 use super::troubles::{Kind, TROUBLES, Trouble};
 use crate::harness::netns::AddressHolders;
 use crate::harness::peers::{earlier_release, tool};
@@ -53,6 +54,8 @@ pub(super) struct Record {
     pub(super) time_with_two_holders: Duration,
     /// Time from the repair until the cluster was whole, or what was still wrong after [`MAX_RECOVERY_TIME`].
     pub(super) recovery: Result<Duration, String>,
+    /// What `serf status` has got wrong, if anything.
+    pub(super) status: Result<(), String>,
     pub(super) logs: PathBuf,
 }
 
@@ -115,20 +118,31 @@ impl Drill {
             Victim::Standby => SERVERS.into_iter().find(|host| *host != leader)?,
         };
 
+        let before = wait_until(soon(), "all agents report their concerns", || Concerns::read(&site));
+        let check_status = || match trouble.signs {
+            [] => Ok(()),
+            // A known limit: no server can see this trouble.
+            _ if site.lan == Lan::Filtered && trouble.name == "vlan" => before.check_admits_blindness(),
+            signs => before.await_new(&site, victim, signs, MAX_NOTICE_TIME),
+        };
+
         let start = Instant::now();
         site.log(&format!("n{leader} leads; n{victim} gets the trouble '{}'", trouble.name));
         (trouble.cause)(&site, victim);
         let mut is_lasting = !observer.await_reactions();
+        let mut status = check_status();
         if trouble.kind == Kind::HiddenInNetwork {
             // An operator restarts the agent of the first leader, and then the agent of its successor.
             is_lasting |= !observer.restart(leader);
             if let Some(successor) = observer.holder().filter(|host| *host != leader) {
                 is_lasting |= !observer.restart(successor);
             }
+            status = status.and_then(|()| check_status());
         }
         site.log("the trouble is repaired");
         (trouble.repair)(&site, victim);
         let recovery = observer.await_recovery();
+        let status = status.and_then(|()| before.await_same(&site, MAX_RECOVERY_TIME));
 
         let outage_time = observer.client.outage_since(start);
         let outage = match outage_time {
@@ -138,7 +152,14 @@ impl Drill {
         };
         let time_with_two_holders = observer.time_with_two_holders();
         let recovery = recovery.and_then(|time| observer.stop_holder().map(|()| time));
-        Some(Record { outage, outage_time, time_with_two_holders, recovery, logs: site.logs().into() })
+        Some(Record {
+            outage,
+            outage_time,
+            time_with_two_holders,
+            recovery,
+            status,
+            logs: site.logs().into(),
+        })
     }
 }
 

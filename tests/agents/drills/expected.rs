@@ -35,7 +35,8 @@ fn read_rows() -> Vec<Row> {
     lines.skip(2).map(parse).collect()
 }
 
-/// Returns an error unless the cluster has recovered, has never had two holders, and has had the expected outage.
+/// Returns an error unless the cluster has recovered, has never had two holders, has had the expected outage, and
+/// has reported its trouble.
 pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
     let is_for_drill = |row: &Row| (row.setup, row.trouble) == (drill.setup.name, drill.trouble.name);
     let row = read_rows().into_iter().find(is_for_drill).ok_or("expected.md has no row for this drill")?;
@@ -46,7 +47,10 @@ pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
     let fault = match &record.recovery {
         Err(why) => format!("the cluster has not recovered: {why}"),
         Ok(_) if record.time_with_two_holders > Duration::ZERO => "two hosts have had the address".into(),
-        Ok(_) if allowed.contains(&record.outage) => return Ok(()),
+        Ok(_) if allowed.contains(&record.outage) => match &record.status {
+            Ok(()) => return Ok(()),
+            Err(why) => format!("serf status is wrong: {why}"),
+        },
         Ok(_) => format!("the outage is {:?}, but the table allows {allowed:?}", record.outage),
     };
     Err(format!("{fault}\n  logs: {}", record.logs.display()))

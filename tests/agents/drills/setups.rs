@@ -50,7 +50,7 @@ pub(super) const START_WEB_SERVER: &str = "echo 0 > /proc/sys/net/ipv4/icmp_echo
 pub(super) const STOP_WEB_SERVER: &str = "echo 1 > /proc/sys/net/ipv4/icmp_echo_ignore_all
     kill $(cat /run/nginx.pid); rm /run/nginx";
 
-fn follow_readme(site: &Site) {
+pub(super) fn follow_readme(site: &Site) {
     let mut paragraphs = include_str!("../../../README.md").split("\n\n");
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
     // The check would otherwise run only every ten seconds.

@@ -17,6 +17,9 @@ pub(super) enum Kind {
 pub(super) struct Trouble {
     pub(super) name: &'static str,
     pub(super) kind: Kind,
+    /// Texts of which a new concern of `serf status` has to contain one. `HOST` stands for the victim. The list is
+    /// empty if the trouble leaves the cluster able to lose another host, or is over at once.
+    pub(super) signs: &'static [&'static str],
     pub(super) cause: fn(&Site, u8),
     pub(super) repair: fn(&Site, u8),
 }
@@ -25,6 +28,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "power",
         kind: Kind::Host,
+        signs: &["HOST failed"],
         cause: |site, host| {
             site.set_port(host, "down");
             site.signal(host, "KILL");
@@ -38,12 +42,14 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "stop",
         kind: Kind::Host,
+        signs: &["vip cannot lose another voter: 2 of 3"],
         cause: |site, host| site.service(host, "stop"),
         repair: |site, host| site.service(host, "start"),
     },
     Trouble {
         name: "kill",
         kind: Kind::Host,
+        signs: &["HOST failed"],
         cause: |site, host| site.signal(host, "KILL"),
         repair: |site, host| site.service(host, "start"),
     },
@@ -51,6 +57,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "pause",
         kind: Kind::Host,
+        signs: &["HOST failed"],
         cause: |site, host| {
             site.signal(host, "STOP");
             site.disconnect(host);
@@ -63,12 +70,14 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "check",
         kind: Kind::Host,
+        signs: &["web has a warning on HOST"],
         cause: |site, host| drop(site.run(host, STOP_WEB_SERVER)),
         repair: |site, host| drop(site.run(host, START_WEB_SERVER)),
     },
     Trouble {
         name: "reload",
         kind: Kind::Host,
+        signs: &["reload of this agent has failed"],
         cause: |site, host| {
             reload(site, host, r#"{"tags": {"role": "web",}"#);
             wait_for_log(site, host, "Error in .*tags.json");
@@ -78,12 +87,14 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "disk",
         kind: Kind::Host,
+        signs: &["cannot store the"],
         cause: fill_disk,
         repair: |site, host| drop(site.run(host, "rm /var/lib/serf/filler")),
     },
     Trouble {
         name: "upgrade",
         kind: Kind::Upgrade,
+        signs: &[],
         cause: upgrade,
         repair: |site, first| {
             SERVERS.into_iter().filter(|host| *host != first).for_each(|host| upgrade(site, host))
@@ -92,30 +103,50 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "cable",
         kind: Kind::Network,
+        signs: &["HOST failed", "cannot be led on HOST"],
         cause: |site, host| site.set_port(host, "down"),
         repair: |site, host| site.set_port(host, "up"),
     },
-    Trouble { name: "vlan", kind: Kind::HiddenInNetwork, cause: Site::disconnect, repair: Site::connect },
+    Trouble {
+        name: "vlan",
+        kind: Kind::HiddenInNetwork,
+        signs: &["HOST failed", "cannot be led on HOST", "'HOST' gets no answer"],
+        cause: Site::disconnect,
+        repair: Site::connect,
+    },
     Trouble {
         name: "udp",
         kind: Kind::HiddenInNetwork,
+        signs: &["HOST directly over UDP"],
         cause: |site, host| block(site, host, "udp"),
         repair: unblock,
     },
     Trouble {
         name: "tcp",
         kind: Kind::HiddenInNetwork,
+        signs: &["HOST directly over TCP"],
         cause: |site, host| block(site, host, "tcp"),
         repair: unblock,
     },
     Trouble {
         name: "firewall",
         kind: Kind::HiddenInNetwork,
+        signs: &["HOST failed", "HOST directly over"],
         cause: |site, host| block(site, host, "udp, tcp"),
         repair: unblock,
     },
-    Trouble { name: "address", kind: Kind::Network, cause: apply_network_configuration, repair: |_, _| () },
+    Trouble {
+        name: "address",
+        kind: Kind::Network,
+        signs: &[],
+        cause: apply_network_configuration,
+        repair: |_, _| (),
+    },
 ];
+
+pub(super) fn find_trouble(name: &str) -> &'static Trouble {
+    TROUBLES.iter().find(|trouble| trouble.name == name).expect("the trouble exists")
+}
 
 /// Confirms that a trouble has reached the agent, for troubles that a client is not expected to notice.
 fn wait_for_log(site: &Site, host: u8, pattern: &str) {

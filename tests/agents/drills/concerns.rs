@@ -1,0 +1,84 @@
+//! What `serf status` tells the operator during a drill.
+
+use super::site::{SERVERS, Site};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// Maximum time until a trouble or its repair shows. Blocked TCP takes longest, because a host notices it only when it
+/// picks the victim for a sync, which has a chance of one half in 30 seconds.
+pub(super) const MAX_NOTICE_TIME: Duration = Duration::from_secs(300);
+
+/// Messages of the concerns of all servers together. A warning about the setup moves with the leader, so it does not
+/// matter which server reports a concern.
+pub(super) struct Concerns(BTreeSet<String>);
+
+impl Concerns {
+    /// Asks all servers. Returns an error if one of them does not respond.
+    pub(super) fn read(site: &Site) -> Result<Concerns, String> {
+        let mut all = BTreeSet::new();
+        for host in SERVERS {
+            all.extend(read_messages(site, host)?);
+        }
+        Ok(Concerns(all))
+    }
+
+    /// Waits until a running server reports a concern that is not among these, and that contains one of the `signs`.
+    /// In a sign, `HOST` stands for the name of the victim.
+    pub(super) fn await_new(
+        &self,
+        site: &Site,
+        victim: u8,
+        signs: &[&str],
+        limit: Duration,
+    ) -> Result<(), String> {
+        let signs: Vec<_> = signs.iter().map(|sign| sign.replace("HOST", &format!("n{victim}"))).collect();
+        // The victim is asked last, because its agent may hang.
+        let hosts = SERVERS.into_iter().filter(|host| *host != victim).chain([victim]);
+        repeat_until_ok(limit, || {
+            let mut others = Vec::new();
+            for host in hosts.clone() {
+                for message in read_messages(site, host).unwrap_or_default().difference(&self.0) {
+                    if signs.iter().any(|sign| message.contains(sign)) {
+                        site.log(&format!("n{host} reports: {message}"));
+                        return Ok(());
+                    }
+                    others.push(message.clone());
+                }
+            }
+            Err(format!("no new concern contains one of {signs:?}; the new ones are {others:?}"))
+        })
+    }
+
+    /// Waits until the servers report exactly these concerns.
+    pub(super) fn await_same(&self, site: &Site, limit: Duration) -> Result<(), String> {
+        repeat_until_ok(limit, || match Concerns::read(site)?.0 {
+            now if now == self.0 => Ok(()),
+            now => Err(format!("the concerns were {:?}, but after the repair they are {now:?}", self.0)),
+        })
+    }
+
+    /// Returns an error unless the operator is told that the servers cannot see a broken switch port.
+    pub(super) fn check_admits_blindness(&self) -> Result<(), String> {
+        let is_told = self.0.iter().any(|message| message.contains("the candidates cannot verify"));
+        if is_told { Ok(()) } else { Err(format!("the setup has no warning about ARP: {:?}", self.0)) }
+    }
+}
+
+fn read_messages(site: &Site, host: u8) -> Result<BTreeSet<String>, String> {
+    let output = site.server(host).try_run("serf status -format=json || true")?;
+    let report: Value = serde_json::from_str(&output).map_err(|_| format!("n{host} gives no report"))?;
+    let concerns = report["attention"].as_array().expect("a report has concerns");
+    Ok(concerns.iter().map(|concern| concern["message"].as_str().expect("it is a text").into()).collect())
+}
+
+fn repeat_until_ok(limit: Duration, check: impl Fn() -> Result<(), String>) -> Result<(), String> {
+    let start = Instant::now();
+    loop {
+        match check() {
+            Err(_) if start.elapsed() < limit => sleep(Duration::from_secs(1)),
+            result => return result,
+        }
+    }
+}
