@@ -23,11 +23,11 @@ mod troubles;
 
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::notes::note;
-use crate::harness::{serf, soon, wait_until};
+use crate::harness::serf;
 use concerns::{Concerns, MAX_NOTICE_TIME};
 use drill::Drill;
 use setups::follow_readme;
-use site::{Lan, SERVERS, Site};
+use site::{Lan, Site};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use troubles::find_trouble;
@@ -86,10 +86,7 @@ fn concern_that_is_missing_or_stays_is_noticed() {
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills/control");
     let Some(site) = Site::build(Lan::First, &serf(), logs) else { return };
     follow_readme(&site);
-    let before = wait_until(soon(), "all is well", || {
-        SERVERS.into_iter().try_for_each(|host| site.server(host).try_run("serf status").map(drop))?;
-        Concerns::read(&site)
-    });
+    let before = Concerns::await_healthy(&site);
     let reload = find_trouble("reload");
     assert!(before.await_new(&site, 1, reload.signs, Duration::ZERO).is_err(), "there is no trouble yet");
     (reload.cause)(&site, 1);

@@ -1,6 +1,7 @@
 //! What `serf status` tells the operator during a drill.
 
-use super::site::{SERVERS, Site};
+use super::site::{Lan, SERVERS, Site};
+use crate::harness::{soon, wait_until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -22,6 +23,18 @@ impl Concerns {
             all.extend(read_messages(site, host)?);
         }
         Ok(Concerns(all))
+    }
+
+    /// Waits until the servers have no concern. Where ARP is filtered, they have to warn of that instead.
+    pub(super) fn await_healthy(site: &Site) -> Concerns {
+        let expected: &[&str] =
+            if site.lan == Lan::Filtered { &["the candidates cannot verify"] } else { &[] };
+        wait_until(soon(), &format!("the concerns are {expected:?}"), || {
+            let Concerns(found) = Concerns::read(site)?;
+            let is_expected = found.len() == expected.len()
+                && found.iter().zip(expected).all(|(text, part)| text.contains(part));
+            if is_expected { Ok(Concerns(found)) } else { Err(format!("{found:?}")) }
+        })
     }
 
     /// Waits until a running server reports a concern that is not among these, and that contains one of the `signs`.
@@ -57,12 +70,6 @@ impl Concerns {
             now if now == self.0 => Ok(()),
             now => Err(format!("the concerns were {:?}, but after the repair they are {now:?}", self.0)),
         })
-    }
-
-    /// Returns an error unless the operator is told that the servers cannot see a broken switch port.
-    pub(super) fn check_admits_blindness(&self) -> Result<(), String> {
-        let is_told = self.0.iter().any(|message| message.contains("the candidates cannot verify"));
-        if is_told { Ok(()) } else { Err(format!("the setup has no warning about ARP: {:?}", self.0)) }
     }
 }
 

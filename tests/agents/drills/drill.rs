@@ -118,11 +118,11 @@ impl Drill {
             Victim::Standby => SERVERS.into_iter().find(|host| *host != leader)?,
         };
 
-        let before = wait_until(soon(), "all agents report their concerns", || Concerns::read(&site));
+        let before = Concerns::await_healthy(&site);
         let check_status = || match trouble.signs {
             [] => Ok(()),
-            // A known limit: no server can see this trouble.
-            _ if site.lan == Lan::Filtered && trouble.name == "vlan" => before.check_admits_blindness(),
+            // A known limit: no server can see this trouble, and `before` has the warning about that.
+            _ if site.lan == Lan::Filtered && trouble.name == "vlan" => Ok(()),
             signs => before.await_new(&site, victim, signs, MAX_NOTICE_TIME),
         };
 

@@ -39,8 +39,7 @@ impl Alerts {
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills/alerts").join(name);
         let site = Site::build(Lan::First, &serf(), logs)?;
         follow_readme(&site);
-        wait_until(soon(), "all agents respond", || Concerns::read(&site));
-        wait_until(soon(), "all is well", || site.server(1).try_run("serf status | grep 'led by'"));
+        Concerns::await_healthy(&site);
         let [enter, arguments @ ..] = &site.hosts.command_prefix(CLIENT);
         let arguments = arguments.iter().map(String::as_str).chain(["python3", "-c", RECEIVER]);
         let receiver = RunningCommand::watch(Path::new(enter), &arguments.collect::<Vec<_>>());
