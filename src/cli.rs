@@ -234,6 +234,10 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
         }
         Err(Failure::Output(error)) => console.report_error(&format!("Error writing output: {error}")),
         Err(Failure::Status(status)) => return ExitCode::from(status),
+        Err(Failure::MessageWithStatus(text, status)) => {
+            console.report_error(&text);
+            return ExitCode::from(status);
+        }
         Err(Failure::Printed) => console.report_as_json(None),
         Err(Failure::Message(text)) => console.report_error(&text),
         Err(Failure::NoAuthKey(text)) => console.report_error_with_hint(&text, connection::AUTH_KEY_HINT),

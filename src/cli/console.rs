@@ -28,6 +28,8 @@ pub(super) enum Failure {
     Status(u8),
     /// The command failed for this reason.
     Message(String),
+    /// The command failed for this reason, and exits with this status instead of 1.
+    MessageWithStatus(String, u8),
     /// The agent requires an auth key, and the command has sent none. A hint follows this message.
     NoAuthKey(String),
     /// The arguments are wrong. The usage line follows this message.

@@ -108,9 +108,15 @@ impl Host {
 
     /// Asserts that a call fails with a message that contains `reason`, and that no program prints anything.
     #[track_caller]
-    fn expect_refusal(&self, call: &str, reason: &str) {
+    fn expect_error(&self, call: &str, status: u8, reason: &str) {
         let outcome = self.outcome(call);
-        assert!(outcome.starts_with("1||") && outcome.contains(reason), "{call}: {outcome}");
+        assert!(outcome.starts_with(&format!("{status}||")) && outcome.contains(reason), "{call}: {outcome}");
+    }
+
+    /// Asserts that a call cannot start its program.
+    #[track_caller]
+    fn expect_refusal(&self, call: &str, reason: &str) {
+        self.expect_error(call, 126, reason);
     }
 }
 
@@ -137,7 +143,7 @@ fn streams_and_status_pass_through() {
         assert_eq!(host.outcome(&format!("echo v1 | {}", call("echo"))), "3|0\nv1|error");
         assert_eq!(host.outcome(&format!("echo v1 | {} 2>&1", call("echo"))), "3|0\nerror\nv1|");
         host.run(&format!("{} < /run/large | cmp - /run/large", call("copy")));
-        host.expect_refusal(&format!("echo v1 | {} > /dev/full", call("copy")), "Error writing output");
+        host.expect_error(&format!("echo v1 | {} > /dev/full", call("copy")), 1, "Error writing output");
         assert!(host.outcome(&format!("{}; echo $?", call("killed"))).starts_with("0|137|"));
         assert_eq!(host.outcome(&call("pasted")), "0|pasted|");
     }
@@ -149,10 +155,11 @@ fn streams_and_status_pass_through() {
 fn program_never_takes_an_error_for_the_end_of_its_input() {
     let Some(host) = tool("python3").and_then(|_| Host::boot()) else { return };
     host.install("save", "touch /run/started; cat > /run/part && mv /run/part /run/saved");
-    host.expect_refusal("serf as-root save < /etc", "has not run. Error reading standard input");
+    host.expect_error("serf as-root save < /etc", 1, "has not run. Error reading standard input");
     // The first page of a process is not mapped, so only a read of at least one byte fails.
-    host.expect_refusal(
+    host.expect_error(
         "exec 3< /proc/$$/mem; serf as-root save <&3; exit $?",
+        1,
         "has been ended. Error reading",
     );
     host.run("[ ! -e /run/saved ]; rm -f /run/started");

@@ -33,6 +33,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Number that a shell adds to a signal to get an exit status.
 const SIGNAL_STATUS_BASE: u8 = 128;
 
+/// Exit status if the program cannot be started, as in a shell. `serf status` reports a handler that ends with it.
+const NOT_STARTED_STATUS: u8 = 126;
+
 /// Runs the program with this name as root. The name is validated only by the runner process, so that an invalid name
 /// is logged too.
 pub(super) fn call(name: &Text) -> Result<(), Failure> {
@@ -42,8 +45,10 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
         )
     })?;
     let signals = StopSignals::catch().context("Error handling signals")?;
-    let StartedCall { socket, pipes } =
-        start_call(name, &signals).inspect_err(|_| signals.die_if_arrived())?;
+    let StartedCall { socket, pipes } = start_call(name, &signals).map_err(|why| {
+        signals.die_if_arrived();
+        Failure::MessageWithStatus(why.to_string(), NOT_STARTED_STATUS)
+    })?;
     let Outcome { ending, input_error, output_error } = attend_program(&socket, pipes, signals)
         .map_err(|why| problem!("'{name}' has started, but its result is unknown: {why}"))?;
     if let Some(why) = input_error {

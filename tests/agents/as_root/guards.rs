@@ -33,7 +33,7 @@ fn only_root_and_the_user_of_the_agent_may_call() {
     host.expect_refusal(&call_as("other", "id"), "Only root and the agent's user");
     host.run("grep 'Refused a call of other' /run/calls");
     for flag in ["-listen", "-serve"] {
-        host.expect_refusal(&call_as("serf", flag), "as root");
+        host.expect_error(&call_as("serf", flag), 1, "as root");
     }
 }
 
@@ -51,11 +51,11 @@ fn only_files_that_root_alone_controls_can_run() {
     host.run("echo '#! /run/owned/good -e' | install /dev/stdin /etc/serf/root/interpreted");
     for user in ["root", "serf"] {
         assert_eq!(host.outcome(&call_as(user, "safe")), "0|ran|");
+        host.expect_error(&call_as(user, "good argument"), 1, "nothing else");
         for (name, reason) in [
             ("../outside", "Invalid name"),
             ("/etc/serf/outside", "Invalid name"),
             ("''", "Invalid name"),
-            ("good argument", "nothing else"),
             ("missing", "missing does not exist"),
             ("group", "chmod go-w /etc/serf/root/group"),
             ("foreign", "foreign does not belong to root"),
