@@ -79,7 +79,8 @@ impl Concerns {
             // Without `--`, a name could be taken for a flag.
             let separator = if name.starts_with("-") { "-- " } else { "" };
             let advice = if may_be_cut_off(cluster, agent) {
-                "If it runs, this host is cut off or has another key. See: serf help missing".into()
+                "Check that its agent runs, and that the two hosts reach each other. See: serf help missing"
+                    .into()
             } else {
                 format!("If it will not return: sudo serf force-leave -prune {separator}{}", quote(name))
             };
@@ -116,7 +117,12 @@ impl Concerns {
             _ => format!("See: serf members -tag {}", quote(&filter.as_str().into())),
         };
         let concern = Concern::new(kind, format!("{tag} {state} on {members}"), advice);
-        self.0.push(Concern { keys: members.keys(&filter), tag: Some(filter), ..concern });
+        let mut keys = members.keys(&filter);
+        // A check that alternates between its two bad results is still a lasting trouble.
+        if matches!(value, ResultTag::Check(_)) {
+            keys.extend(members.keys(&format!("{tag} does not pass")));
+        }
+        self.0.push(Concern { keys, tag: Some(filter), ..concern });
     }
 
     fn add_checks(&mut self, cluster: &ClusterSummary) {
@@ -200,8 +206,9 @@ impl Concerns {
             if members.count > 0 {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
                 let advice = format!("Open the gossip port for {protocol} in both directions");
+                // The members behind one firewall are found one by one, so they share a key.
                 self.0.push(
-                    Concern::new(ConcernKind::Unreached, message, advice).with_keys(members.keys(protocol)),
+                    Concern::new(ConcernKind::Unreached, message, advice).with_keys(vec![protocol.into()]),
                 );
             }
         }
@@ -220,7 +227,7 @@ impl Concerns {
             // The agent writes a colon also after a filter without a name.
             let filter = filter.to_lossy().replace(":,", ",");
             let message =
-                format!("The handler for {} could not start its program", filter.trim_end_matches(':'));
+                format!("The handler for {} could not find or start a program", filter.trim_end_matches(':'));
             self.add(ConcernKind::BrokenHandler, message, advice);
         }
     }
@@ -240,15 +247,10 @@ impl Concerns {
     }
 }
 
-/// Returns whether the failed members may be healthy, because the fault may be that of the agent's own host. If the
-/// agent is alone, the only evidence against that is a single peer whose host responds, and which the agent has met.
+/// Returns whether the failed members may be healthy, because the agent may be on the smaller side of a split network,
+/// or have another key.
 fn may_be_cut_off(cluster: &ClusterSummary, agent: &AgentInfo) -> bool {
-    match agent.contact {
-        Some(Contact::Isolated | Contact::LostOnlyPeer) => true,
-        Some(Contact::Connected) | None => {
-            cluster.num_running <= 1 && (cluster.failed.count > 1 || agent.has_joined == Some(false))
-        }
-    }
+    cluster.failed.count >= cluster.num_running || agent.contact == Some(Contact::Isolated)
 }
 
 fn describe_age(seconds: u64) -> String {

@@ -220,10 +220,7 @@ fn notifications_arrive_by_mail_and_in_a_chat() {
     };
     let concern = "\nNeeds attention:\n  The agent does not respond";
     let mail = receive("smtp://", receive_mail);
-    assert!(
-        mail.starts_with("From: serf@example.com\nTo: ops@example.com\nSubject: serf status\n\n"),
-        "{mail}"
-    );
+    assert!(mail.starts_with("From: serf@example.com\nTo: ops@example.com\nSubject: serf on "), "{mail}");
     assert!(mail.contains(concern), "{mail}");
     let post: serde_json::Value = serde_json::from_str(&receive("https://chat", receive_post)).unwrap();
     assert!(post["text"].as_str().unwrap().contains(concern), "{post}");

@@ -26,19 +26,20 @@ fn status_follows_a_failure_until_its_advice_has_been_followed() {
     let net = Network::claim();
     let n1 = net.agent("n1", 1).flag("-check=web=true").start();
     let mut n2 = net.agent("n2", 2).tag("web", "passing").join(net.gossip(1)).start();
-    let healthy = "n1 is one of 2 members, all alive. The cluster is not encrypted.\n\
-                   Checks:    web passes on 2 of 2 members\nNothing needs attention.\n";
-    assert_eq!(wait_for_status(&n1, "2 of 2"), (Some(0), healthy.into()));
+    let _n3 = net.agent("n3", 3).tag("web", "passing").join(net.gossip(1)).start();
+    let healthy = "n1 is one of 3 members, all alive. The cluster is not encrypted.\n\
+                   Checks:    web passes on 3 of 3 members\nNothing needs attention.\n";
+    assert_eq!(wait_for_status(&n1, "3 of 3"), (Some(0), healthy.into()));
 
     n2.ctl(&["tags", "-set=web=critical"]).expect_success();
     assert_eq!(wait_for_status(&n1, "web is critical on n2").0, Some(1));
     n2.kill();
     let (_, text) = wait_for_status(&n1, "n2 failed");
     let json: serde_json::Value = serde_json::from_str(&n1.ctl(&["status", "-format=json"]).stdout).unwrap();
-    assert_eq!((&json["alive"], &json["attention"][0]["kind"]), (&1.into(), &"failed-member".into()));
+    assert_eq!((&json["alive"], &json["attention"][0]["kind"]), (&2.into(), &"failed-member".into()));
     let advice: Vec<_> = text.split_once("return: sudo serf ").unwrap().1.split_whitespace().collect();
     n1.ctl(&advice).expect_success();
-    assert_eq!(wait_for_status(&n1, "n1 is the only member").0, Some(0));
+    assert_eq!(wait_for_status(&n1, "n1 is one of 2 members, all alive").0, Some(0));
 }
 
 #[test]
@@ -126,7 +127,7 @@ fn missing_program_of_a_handler_is_a_concern_until_it_runs_or_the_agent_reloads(
     let program = scratch.path().join("program");
     let handler = format!("-event-handler=user:go,query:go={}", program.display());
     let mut agent = net.agent("n1", 1).flag(handler).start();
-    let concern = "The handler for user:go,query:go could not start its program";
+    let concern = "The handler for user:go,query:go could not find or start a program";
     agent.ctl(&["event", "go"]).expect_success();
     assert_eq!(wait_for_status(&agent, concern).0, Some(1));
     agent.send_signal("HUP");
@@ -170,6 +171,7 @@ fn recipe_asks_all_hosts_for_their_status() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let [first, second]: [Machine; 2] = boot(&hosts);
     let [config, command] = examples("recipes", "Ask all hosts for their status").try_into().unwrap();
+    let config = config.replace("-expect=3", "-expect=2");
     let key = format!("-encrypt={}", first.run("serf keygen").trim());
     let flags = [key.as_str(), "-config-dir=/etc/serf"];
     [&first, &second].iter().for_each(|machine| machine.write("etc/serf/status.json", &config));

@@ -117,7 +117,7 @@ fn top_shows_the_concerns_of_the_agent() {
     let net = Network::claim();
     let agent = net.agent("n1", 1).flag("-event-handler=member-join=/no/such/program").start();
     terminal.type_line(&format!("{} top -rpc-addr={}", serf().display(), agent.rpc()));
-    terminal.wait_for_texts(&["The handler for member-join could not start its program"]);
+    terminal.wait_for_texts(&["The handler for member-join could not find or start a program"]);
 }
 
 #[test]

@@ -63,9 +63,12 @@ impl Report {
 
     /// Returns the report about an agent that cannot be asked.
     pub(super) fn without_agent(name: Text, why: &ClientError) -> Report {
-        let summary = "The agent does not respond";
-        let concern =
-            Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), "See: systemctl status serf");
+        let (summary, advice) = if why.is_absence() {
+            ("The agent does not respond", "See: systemctl status serf")
+        } else {
+            ("The agent gives no report", "Correct -rpc-addr or the auth key, and restart this command")
+        };
+        let concern = Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), advice);
         Report { name, overview: None, attention: vec![concern.with_keys(vec![summary.into()])] }
     }
 
@@ -180,6 +183,13 @@ mod tests {
         assert!(lines.len() < 24, "{lines:#?}");
         assert_eq!(lines[4], "  1429 members have failed. See: serf members -status=failed");
         assert_eq!(lines.last().unwrap(), "  And 41 more. See: serf status -format=json");
+    }
+
+    #[test]
+    fn refusal_after_an_absence_of_the_agent_is_a_new_trouble() {
+        let keys = |why| Report::without_agent("a".into(), &why).attention.remove(0).keys;
+        assert_eq!(keys(ClientError::Closed), keys(ClientError::TimedOut(std::time::Duration::ZERO)));
+        assert_ne!(keys(ClientError::Closed), keys(ClientError::Server("Authentication required".into())));
     }
 
     #[test]

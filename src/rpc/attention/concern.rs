@@ -37,9 +37,9 @@ pub(crate) struct Concern {
     /// Tag of the affected members, as `name=value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tag: Option<String>,
-    /// Keys by which `serf status -watch` recognises the troubles of this concern in a later report. Unlike the message,
-    /// a key contains no age. Each member has a key of its own, so that a flapping member cannot hide a lasting trouble
-    /// of another one.
+    /// Keys by which `serf status -watch` recognises the troubles of this concern in a later report. Unlike the
+    /// message, a key contains no age. Most concerns have a key for each member, so that a flapping member cannot hide
+    /// a lasting trouble of another one.
     #[serde(skip)]
     pub(crate) keys: Vec<String>,
 }

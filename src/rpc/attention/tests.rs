@@ -78,8 +78,8 @@ fn statistics_of_the_agent_add_its_own_concerns() {
             "serf.has_failed_reload=true",
             "The last reload of this agent has failed, so it may not start again",
         ),
-        ("broken_handlers.user:,query:a=x", "The handler for user,query:a could not start its program"),
-        ("broken_handlers.*:=x", "The handler for * could not start its program"),
+        ("broken_handlers.user:,query:a=x", "The handler for user,query:a could not find or start a program"),
+        ("broken_handlers.*:=x", "The handler for * could not find or start a program"),
         ("unwritten.tags=true", "This agent cannot store the tags"),
         ("native.last_drop=9m", "An event handler missed events 9 minutes ago"),
         ("native.last_drop=10m", ""),
@@ -94,7 +94,8 @@ fn statistics_of_the_agent_add_its_own_concerns() {
 #[test]
 fn name_in_the_advice_stays_one_word() {
     let failed = MemberInfo { name: "-a'; reboot".into(), status: "failed".into(), ..MemberInfo::default() };
-    assert!(concerns(&[failed], "")[0].advice.ends_with(r"-prune -- '-a'\''; reboot'"));
+    let members = [members("a a"), vec![failed]].concat();
+    assert!(concerns(&members, "")[0].advice.ends_with(r"-prune -- '-a'\''; reboot'"));
 }
 
 #[test]
@@ -131,12 +132,11 @@ fn maintenance_of_a_check_also_explains_the_role_of_its_host() {
 #[test]
 fn agent_that_may_be_cut_off_advises_no_prune() {
     for (values, entries, advises_prune) in [
-        ("a a a:failed a:failed", "serf.contact=connected", true),
+        ("a a a a:failed a:failed", "serf.contact=connected", true),
+        ("a a a:failed", "serf.contact=connected", true),
         ("a a a:failed", "serf.contact=isolated", false),
-        ("a a:failed", "serf.contact=connected", true),
-        ("a a:failed", "serf.contact=lost-only-peer", false),
-        ("a a:failed", "serf.contact=connected serf.has_joined=false", false),
-        ("a a:failed a:failed", "serf.contact=connected", false),
+        ("a a:failed", "serf.contact=connected", false),
+        ("a a a:failed a:failed a:failed", "serf.contact=connected", false),
     ] {
         let found = concerns(&members(values), entries);
         assert_eq!(found.iter().any(|it| it.advice.contains("prune")), advises_prune, "{values} {entries}");
@@ -152,7 +152,8 @@ fn keys_of_a_trouble_change_neither_with_its_age_nor_with_other_members() {
         found.into_iter().flat_map(|concern| concern.keys).collect::<Vec<_>>()
     };
     let before = keys("critical passing:failed passing passing passing passing", 5);
-    assert_eq!(before.len(), 3);
+    assert_eq!(before.len(), 4);
+    assert!(keys("warning", 5).contains(&before[2]), "the check still does not pass: {before:?}");
     assert_eq!(keys("critical passing:failed passing passing passing passing", 500), before);
     let after = keys("critical passing:failed critical passing:failed passing:failed passing:failed", 5);
     assert!(after.len() > before.len() && before.iter().all(|key| after.contains(key)), "{after:?}");
@@ -164,4 +165,11 @@ fn kinds_of_concerns_are_compatible() {
     let error = serde_json::from_str::<ConcernKind>(r#""""#).unwrap_err().to_string();
     let kinds = error.split('`').skip(3).step_by(2).map(str::to_string);
     crate::consistency_tests::promise::assert_surface_unchanged("concerns", kinds);
+}
+
+#[test]
+fn further_member_behind_a_firewall_is_no_new_trouble() {
+    let keys = |entries| concerns(&members("a a a"), entries).remove(0).keys;
+    assert_eq!(keys("unreached.m1=TCP"), keys("unreached.m1=TCP unreached.m2=TCP"));
+    assert_ne!(keys("unreached.m1=TCP"), keys("unreached.m1=UDP"));
 }
