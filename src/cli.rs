@@ -22,7 +22,7 @@
 //!
 //! Results go to standard output, and so does the text of `help` and `-h`, so that a pager can show it. Errors go to
 //! standard error. With `-format=json`, both streams contain JSON. The exit status is 0 for success, 1 for an error,
-//! and 127 if the command does not exist.
+//! and 127 if the command does not exist. `as-root` also has other statuses.
 //!
 //! Architecture invariant: `config/` parses flags and `rpc/` sends requests. The commands only connect the two and
 //! print the results.

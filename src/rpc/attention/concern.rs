@@ -1,4 +1,4 @@
-//! One thing that needs the attention of an operator.
+//! Concerns, each of which describes a trouble that needs the attention of an operator.
 
 use serde::Serialize;
 

@@ -1,4 +1,4 @@
-//! What `serf status` tells the operator during a drill.
+//! Concerns that `serf status` reports during a drill.
 
 use super::site::{Lan, SERVERS, Site};
 use crate::harness::{soon, wait_until};

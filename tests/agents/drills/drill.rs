@@ -54,7 +54,7 @@ pub(super) struct Record {
     pub(super) time_with_two_holders: Duration,
     /// Time from the repair until the cluster was whole, or what was still wrong after [`MAX_RECOVERY_TIME`].
     pub(super) recovery: Result<Duration, String>,
-    /// What `serf status` has got wrong, if anything.
+    /// Result of the assertions about `serf status`.
     pub(super) status: Result<(), String>,
     pub(super) logs: PathBuf,
 }
