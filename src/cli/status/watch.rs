@@ -3,8 +3,8 @@
 //! The agent is polled, because many concerns cause no event.
 
 use super::changes::ChangeFilter;
+use super::flags::{DEFAULT_FOR, FOR, RUN};
 use super::report::Report;
-use super::{DEFAULT_FOR, FOR, RUN};
 use crate::cli::connection::client_config;
 use crate::cli::console::{Console, Failure, LastWarning};
 use crate::cli::format::{OutputReader, to_json_line};

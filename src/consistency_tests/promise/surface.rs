@@ -7,6 +7,7 @@ use crate::config::options::{DefaultValue, Limits, OptionSpec, SettingKind, sett
 use crate::consistency_tests::read_production_sources;
 use crate::manual::TOPICS;
 use crate::rpc::Command;
+use crate::rpc::attention::ConcernKind;
 use crate::telemetry::{metrics, older_names};
 use serde_json::{Deserializer, Value};
 use std::collections::BTreeSet;
@@ -79,6 +80,13 @@ fn rpc_requests_and_records_are_compatible() {
             .flat_map(|command| command.describe_encoding())
             .chain(crate::rpc::record::describe_streamed_records()),
     );
+}
+
+#[test]
+fn kinds_of_concerns_are_compatible() {
+    // The error for an unknown kind quotes the names of all kinds, so no kind can be forgotten here.
+    let error = serde_json::from_str::<ConcernKind>(r#""""#).unwrap_err().to_string();
+    assert_surface_unchanged("concerns", error.split('`').skip(3).step_by(2).map(str::to_string));
 }
 
 #[test]

@@ -160,14 +160,6 @@ fn keys_of_a_trouble_change_neither_with_its_age_nor_with_other_members() {
 }
 
 #[test]
-fn kinds_of_concerns_are_compatible() {
-    // The error for an unknown kind quotes the names of all kinds, so no kind can be forgotten here.
-    let error = serde_json::from_str::<ConcernKind>(r#""""#).unwrap_err().to_string();
-    let kinds = error.split('`').skip(3).step_by(2).map(str::to_string);
-    crate::consistency_tests::promise::assert_surface_unchanged("concerns", kinds);
-}
-
-#[test]
 fn further_member_behind_a_firewall_is_no_new_trouble() {
     let keys = |entries| concerns(&members("a a a"), entries).remove(0).keys;
     assert_eq!(keys("unreached.m1=TCP"), keys("unreached.m1=TCP unreached.m2=TCP"));
