@@ -97,6 +97,7 @@ fn examples_of_the_manual_match_the_output() {
     });
     let (leave, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|e| e.words[0] == "leave");
     let (leader, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|e| e.words[0] == "leader");
+    let (status, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|e| e.words[0] == "status");
     for example in &others {
         let words: Vec<String> =
             example.words.iter().map(|word| word.replace("10.0.0.2", &web2.gossip().to_string())).collect();
@@ -113,6 +114,9 @@ fn examples_of_the_manual_match_the_output() {
         wait_until(soon(), "the output matches the manual", || compare(example, &stream.text()));
     }
     compare(&leave[0], web2.ctl_with(&serf(), &leave[0].words).expect_success()).unwrap();
+    wait_until(soon(), "the status names the member that has left", || {
+        compare(&status[0], &web1.ctl_with(&serf(), &status[0].words).stdout)
+    });
     // An agent of its own has the tag of an acting member, which the examples for the others do not contain.
     let acting = net.agent("db-1", 3).tag("vip", "active").start();
     compare(&leader[0], acting.ctl_with(&serf(), &leader[0].words).expect_success()).unwrap();
