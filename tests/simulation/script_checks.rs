@@ -179,6 +179,9 @@ impl World {
                 && !process.listener.may_have_had(event)
                 && table.row(&process.name).is_some()
         });
+        // A copy can lose its stamp on the way. Its first delivery must not count as the sending of another event.
+        let unstamped = UserEvent { stamp: None, ..event.clone() }.key();
+        self.record.event_receivers.entry(unstamped).or_insert_with(|| receivers.clone());
         self.record.event_receivers.insert(key, receivers);
     }
 

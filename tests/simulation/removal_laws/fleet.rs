@@ -158,7 +158,10 @@ impl Fleet {
             Stop::Crash | Stop::Terminate => members.local_row().status_ltime,
             Stop::Leave => members.lamport_time(),
         };
-        self.judge.note_retirement(host, last_intent);
+        // An agent that has lost its clock counts from the start again, so an earlier life can have the later intent.
+        let nodes = self.world.processes.iter().filter_map(|process| process.node.as_ref());
+        let known = nodes.filter_map(|node| Some(node.members().row(name(host))?.status_ltime));
+        self.judge.note_retirement(host, known.fold(last_intent, Ord::max));
         self.stop_agent(host, stop);
     }
 
