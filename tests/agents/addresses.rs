@@ -94,7 +94,7 @@ fn an_agent_at_a_loopback_address_does_not_join_other_hosts() {
     wait_until(soon(), "they meet", || check_exact_members(&[&n1], &[("n1", "alive"), ("beside", "alive")]));
 }
 
-/// One agent is bound to every address, one to that of an interface, and one to an address that was configured.
+/// The three agents are bound to all addresses, to the address of an interface, and to a configured address.
 #[test]
 fn agent_adopts_and_advertises_a_new_address() {
     let Some(hosts) = Hosts::claim(3) else { return };

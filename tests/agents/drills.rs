@@ -1,5 +1,5 @@
 //! Drills: everyday troubles of hosts and networks in common setups, judged by what a client of the floating address
-//! sees, and by what `serf status` reports. `drills/expected.md` explains the results, and has those that are expected.
+//! sees, and by what `serf status` reports. `drills/expected.md` lists and explains the expected results.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -105,9 +105,8 @@ pub(super) fn find_stray_address(
     })
 }
 
-/// Finds the interface for each address: the configured interface, or else the one with the smallest network that
-/// contains the address. If several interfaces qualify, one whose link is up is preferred, and then the one that the
-/// kernel routes through.
+/// Finds the interface for each address: the configured interface, or else the interface with the smallest network that
+/// contains the address. Among several such interfaces, a link that is up decides first, and the kernel's route second.
 pub(super) fn place_addresses(
     config: &AddressConfig,
     all: &[InterfaceAddress],

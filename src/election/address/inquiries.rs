@@ -19,7 +19,7 @@ pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepConte
     let leader = election.leader(ctx.now).filter(|_| election.candidacy.address_expires.is_some()).cloned();
     let confirmed = election.confirmed.unwrap_or(Moment::ZERO);
     election.watch.is_vacant = ctx.now >= confirmed + election.vote_hold_time(ctx.lease) + VACANCY_TIME;
-    // Each new term begins without a verdict.
+    // The verdict of an earlier term is cleared when this member leads again.
     election.watch.has_given_up &=
         election.stage != ContestStage::Leader || election.round_since <= confirmed;
     let Election { watch, candidacy, group, .. } = election;

@@ -168,7 +168,7 @@ fn fill_disk(site: &Site, host: u8) {
     wait_for_log(site, host, "No space left");
 }
 
-/// Upgrades a server as `serf help upgrades` says.
+/// Upgrades a server by the steps in `serf help upgrades`.
 fn upgrade(site: &Site, host: u8) {
     site.install(host, &serf());
     site.service(host, "restart");
