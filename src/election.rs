@@ -16,6 +16,8 @@
 //!    majority. The release is repeated. Voters ignore the release of an earlier round.
 //! 7. **Turns.** When their own votes become free, candidates begin one after the other, in the order of their names.
 //!
+//! A *pair* gives up this guarantee, so that one of two hosts can lead alone.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `contest` | when this member becomes the leader, stays the leader and steps down; its role |
@@ -23,6 +25,7 @@
 //! | `group` | the other voters and their responses |
 //! | `reach` | whether this member's messages get through to a majority |
 //! | `holds` | for how long the votes are held, how often they are renewed, and why that is safe |
+//! | `pair` | when one of two hosts leads alone, and which of two leaders gives way |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
 //! | `address` | floating addresses |
@@ -42,12 +45,13 @@ mod exchange;
 mod group;
 mod holds;
 mod older_agents;
+mod pair;
 mod reach;
 mod reason;
 mod step;
 mod voter;
 
-use crate::membership::{Effects, Members, Row};
+use crate::membership::{Effects, Members, Row, StreamRequest};
 use crate::model::{Lock, Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
@@ -59,10 +63,11 @@ use contest::{Election, Release};
 pub use exchange::ADDRESS_EXPIRY_DELAY;
 pub use exchange::{
     Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, Stray,
-    TermLimit, VotingRules,
+    TermLimit, Voters, VotingRules,
 };
 use fastrand::Rng;
 use older_agents::Pings;
+use pair::Ambition;
 pub use reason::{AddressObstacle, Reason};
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -75,7 +80,8 @@ use voter::Voter;
 /// a vote for longer than this duration plus [`MAX_STOP_TIME`].
 const MAX_LEASE: Duration = Duration::from_secs(30);
 
-/// Minimum interval between two vote requests to a failed member that does not respond.
+/// Minimum interval between two vote requests to a failed member that does not respond. It does not apply to a pair,
+/// whose failed host may be a second leader.
 const FAILED_VOTER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time between a release and its first repetition. The interval then doubles.
@@ -143,9 +149,10 @@ impl Elections {
                     {
                         *expires = new;
                     }
-                    // New ARP results do not trigger a step. The leader's regular requests cause the next step soon
-                    // enough.
+                    // New ARP results do not trigger a step. The regular requests of a leader or a candidate cause the
+                    // next step soon enough.
                     known.candidacy.observations.clone_from(&new.observations);
+                    known.candidacy.trial = new.trial;
                     if known.candidacy == new {
                         continue;
                     }
@@ -211,8 +218,14 @@ impl Elections {
                 }
                 let own_hold =
                     election.as_ref().map_or(Duration::ZERO, |election| election.vote_hold_time(self.lease));
-                let is_granted = self.voter.try_grant_vote(&ballot, hold, own_hold, now);
+                let abstains = election.as_ref().is_some_and(|election| pair::abstains(&election.candidacy));
+                let is_granted = self.voter.try_grant_vote(&ballot, hold, own_hold, now) && !abstains;
                 let offer = election.and_then(|election| {
+                    if let Some(pair) = election.pair.as_mut().filter(|_| hold_ms > 0) {
+                        let ambition =
+                            if confirmed_ms.is_some() { Ambition::Leader } else { Ambition::Contender };
+                        pair.record_request(&ballot.from, ambition, now);
+                    }
                     match confirmed_ms.map(|age| Duration::from_millis(age.into())) {
                         Some(age) => {
                             let confirmed = Moment::from_start(now.since_start().saturating_sub(age));
@@ -321,6 +334,9 @@ impl Elections {
             inquiries::update_watch(election, &ctx);
             inquiries::send_if_due(election, self.process, &ctx, effects);
             agreement::update_warnings(election, &ctx);
+            if election.pair.as_mut().is_some_and(|pair| pair.begin_search(&election.group, &ctx)) {
+                effects.streams.push(StreamRequest::Search);
+            }
             let is_releasing =
                 |release: &Release| release.ends_term && !ctx.has_passed(release.since + LAST_RELEASE_TIME);
             let is_kept = !election.is_removed
@@ -426,7 +442,9 @@ impl Elections {
             // Failed members are asked as well, because they may be reachable again long before the table lists them as
             // alive.
             let is_silent = peer.has_failed && peer.record.responded < peer.record.asked;
-            let must_wait = is_silent && peer.record.asked.is_some_and(|at| now < at + FAILED_VOTER_INTERVAL);
+            let must_wait = is_silent
+                && election.pair.is_none()
+                && peer.record.asked.is_some_and(|at| now < at + FAILED_VOTER_INTERVAL);
             let Some(row) = members.row(&peer.name).filter(|_| !must_wait) else { continue };
             peer.record.asked = Some(now);
             if peer.can_vote && row.versions.supports_native_dialect() {
@@ -457,6 +475,9 @@ fn handle_release(
         .is_none_or(|vote| vote.holder != ballot.from || vote.released.is_some());
     if let Some(election) = election.filter(|_| is_free) {
         election.record_resignation(&ballot.from);
+        if let Some(pair) = &mut election.pair {
+            pair.handle_release(precedence, &mut election.group, now);
+        }
     }
 }
 

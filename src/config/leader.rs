@@ -8,7 +8,7 @@ use super::cross_checks::tags_error;
 use super::json::{BOOLEAN, TEXT};
 use super::raw::{RawConfig, Value};
 use crate::election::address::{AddressConfig, MAX_ADDRESSES};
-use crate::election::{DEFAULT_SPARE_TIME, MAX_STOP_TIME, VotingRules};
+use crate::election::{DEFAULT_SPARE_TIME, MAX_STOP_TIME, Voters, VotingRules};
 use crate::model::compact::CollectMap;
 use crate::model::{Network, Problem, ResultTag, Role, Tags, Text, is_unicast, problem};
 use crate::tasks::{Check, ElectionConfig};
@@ -83,11 +83,31 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
     Ok(Some(AddressConfig { addresses, interface, own_interfaces }))
 }
 
+fn parse_voters(values: &ObjectValues<'_>, is_witness: bool, has_address: bool) -> Result<Voters, Problem> {
+    let is_pair = values.parse_value("pair", BOOLEAN, |json| json.parse().ok())?.unwrap_or(false);
+    match values.optional_u32("voters")? {
+        Some(0) => {
+            Err("voters: 0 (expected the number of members that take part, including witnesses)".into())
+        }
+        Some(_) if is_pair => Err("pair and voters exclude each other; remove one of them".into()),
+        Some(count) => Ok(Voters::Count(count as usize)),
+        None if !is_pair => Ok(Voters::Unset),
+        None if is_witness => {
+            Err("a pair has no witness; with a witness, replace pair with \"voters\": 3 on all hosts".into())
+        }
+        None if !has_address => {
+            Err("pair needs an address; for other elections on two hosts, add a witness".into())
+        }
+        None => Ok(Voters::Pair),
+    }
+}
+
 fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<ElectionConfig, Problem> {
     let keys = [
         "start",
         "stop",
         "voters",
+        "pair",
         "address",
         "interface",
         "check",
@@ -118,15 +138,12 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     let spare_time = if needs_no_time && !has_stop_time { DEFAULT_SPARE_TIME } else { Duration::ZERO };
     let default_timeout = stop_time.max(second * 5);
     let rules = VotingRules {
-        voters: values.optional_u32("voters")?.map(|voters| voters as usize),
+        voters: parse_voters(&values, is_witness, address.is_some())?,
         priority: values.optional_u32("priority")?.unwrap_or(0),
         stop_time,
         spare_time,
         timeout: values.duration_or_default("timeout", default_timeout, Duration::from_millis(1))?,
     };
-    if rules.voters == Some(0) {
-        return Err("voters: 0 (expected the number of members that take part, including witnesses)".into());
-    }
     if rules.stop_time > MAX_STOP_TIME {
         return Err(problem!("stop_time is too long (expected {MAX_STOP_TIME:?} or less)"));
     }
@@ -198,12 +215,18 @@ pub(super) fn read_elections(
             );
         }
     }
-    let lacks_voters = |election: &&ElectionConfig| election.rules.voters.is_none() && !election.is_witness;
-    for ElectionConfig { name, .. } in elections.iter().filter(lacks_voters) {
-        raw.warn(format!(
-            "election '{name}' can have two leaders if the network is divided; set \"voters\" to the number of members \
-             that take part"
-        ));
+    for ElectionConfig { name, rules, is_witness, .. } in &elections {
+        match rules.voters {
+            Voters::Unset if !is_witness => raw.warn(format!(
+                "election '{name}' can have two leaders if the network is divided; set \"voters\" to the number of \
+                 members that take part"
+            )),
+            Voters::Count(2) => raw.warn(format!(
+                "election '{name}' has two voters, and cannot replace a leader that fails or stops; add a witness, or \
+                 for a floating address replace \"voters\" with \"pair\": true"
+            )),
+            Voters::Unset | Voters::Count(_) | Voters::Pair => {}
+        }
     }
     Ok(elections)
 }
@@ -241,7 +264,7 @@ mod tests {
             check: None,
             is_witness: false,
             rules: VotingRules {
-                voters: None,
+                voters: Voters::Unset,
                 priority: 0,
                 stop_time: Duration::from_secs(1),
                 spare_time: Duration::ZERO,
@@ -253,8 +276,12 @@ mod tests {
         assert!(warnings[0].contains("'vip' can have two leaders"), "{warnings:?}");
         let all =
             r#"{"start": "a", "stop": "b", "voters": 3, "check": "web", "priority": 7, "stop_time": "4s"}"#;
-        let rules =
-            VotingRules { voters: Some(3), priority: 7, stop_time: Duration::from_secs(4), ..expected.rules };
+        let rules = VotingRules {
+            voters: Voters::Count(3),
+            priority: 7,
+            stop_time: Duration::from_secs(4),
+            ..expected.rules
+        };
         assert_eq!(
             read("vip", all),
             Ok((vec![ElectionConfig { check: Some("web".into()), rules, ..expected }], vec![]))
@@ -281,7 +308,19 @@ mod tests {
         assert_eq!(interfaces, [None, Some("eth1"), Some("eth2")]);
         let fast = read("vip", r#"{"address": "10.0.0.100", "stop_time": "0s"}"#).unwrap().0;
         assert_eq!(fast[0].rules.spare_time, Duration::ZERO);
+        let (pair, warnings) = read("vip", r#"{"pair": true, "address": "fd00::100/64"}"#).unwrap();
+        assert_eq!((pair[0].rules.voters, warnings), (Voters::Pair, vec![]));
+        let (two, warnings) = read("vip", r#"{"pair": false, "voters": 2}"#).unwrap();
+        assert_eq!(two[0].rules.voters, Voters::Count(2));
+        assert!(
+            warnings[0].contains("add a witness") && warnings[0].contains(r#""pair": true"#),
+            "{warnings:?}"
+        );
         for (name, json, expected) in [
+            ("vip", r#"{"pair": true}"#, "pair needs an address"),
+            ("vip", r#"{"pair": 2, "address": "10.0.0.1"}"#, "pair: 2 (expected true or false"),
+            ("vip", r#"{"pair": true, "address": "10.0.0.1", "voters": 2}"#, "pair and voters exclude"),
+            ("vip", r#"{"pair": true, "address": "10.0.0.1", "witness": true}"#, "a pair has no witness"),
             ("vip", r#"{"address": "10.0.0.100/33"}"#, "address: '10.0.0.100/33' (expected an address"),
             ("vip", r#"{"address": "10.0.0.100/24 dev"}"#, r#"or "10.0.0.100/24 dev eth1""#),
             ("vip", r#"{"address": "10.0.0.100/24 dev eth0 label eth0:1"}"#, "(expected an address"),

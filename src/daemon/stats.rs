@@ -5,7 +5,7 @@ use super::executor::ScriptStatus;
 use super::gauges;
 use crate::agent::Handle;
 use crate::config::{AgentConfig, EventScript, Flags, KeySource, SettingsChecksum};
-use crate::election::ElectionStatus;
+use crate::election::{ElectionStatus, Voters};
 use crate::membership::{Completeness, Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Moment, ResultTag, Text, format_duration};
@@ -241,8 +241,11 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
     });
     // An election that is configured with one voter is not meant to survive a failure.
     write("leader_voters", &|status| {
-        (status.configured_voters != Some(1))
+        (!matches!(status.configured_voters, Voters::Count(1) | Voters::Pair))
             .then(|| format!("{}/{}", status.reachable, status.voters).into())
+    });
+    write("leader_pair_hosts", &|status| {
+        (status.configured_voters == Voters::Pair).then(|| status.reachable.to_string().into())
     });
     // `serf leader` reads the remaining groups.
     write("leader_names", &|status| Some(status.leader.as_ref().map(Text::from).unwrap_or_default()));
@@ -292,7 +295,7 @@ mod tests {
         member.handle().elections().lock().set_candidacies(vec![Candidacy {
             name: vip.clone(),
             rules: VotingRules {
-                voters: Some(3),
+                voters: Voters::Count(3),
                 priority: 0,
                 stop_time: timeout,
                 spare_time: Duration::ZERO,
@@ -308,6 +311,7 @@ mod tests {
             finished_term: 0,
             retest_from: Moment::ZERO,
             observations: Vec::new(),
+            trial: Default::default(),
         }]);
         counters::DATAGRAMS_SHED.inc();
         let mut source =

@@ -443,7 +443,7 @@ fn voter_names_the_leader_that_its_votes_confirm() {
     let confirmed = None;
     let warnings = Vec::new();
     agent.elections = vec![ElectionStatus {
-        configured_voters: None,
+        configured_voters: crate::election::Voters::Unset,
         name: "Job".into(),
         leader: None,
         role,

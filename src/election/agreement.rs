@@ -4,9 +4,10 @@
 //! theirs. So the leader compares its settings with those of all voters, and each voter with those of the leader.
 
 use super::contest::Election;
+use super::exchange::Voters;
 use super::step::StepContext;
 use crate::model::format_duration;
-use crate::wire::ballot::{SharedSettings, to_millis};
+use crate::wire::ballot::{SharedSettings, VOTERS_OF_PAIR, to_millis};
 use std::time::Duration;
 
 /// Interval at which a member that leads, or may lead soon, sends its settings to the voters.
@@ -18,7 +19,11 @@ const SETTINGS_LIFETIME: Duration = Duration::from_secs(16);
 pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettings {
     let candidacy = &election.candidacy;
     SharedSettings {
-        voters: candidacy.rules.voters.map_or(0, |voters| voters as u32),
+        voters: match candidacy.rules.voters {
+            Voters::Unset => 0,
+            Voters::Count(count) => count as u32,
+            Voters::Pair => VOTERS_OF_PAIR,
+        },
         lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
         // `spare_time` is not included, because different values are safe, and release 1.2.0 would warn about the
         // difference.
@@ -33,11 +38,15 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     let own = own_settings(election, ctx.lease);
     let mut warnings = Vec::new();
     let size = election.group_size(|_| true);
-    if own.voters > 0 && size > own.voters as usize {
-        warnings.push(format!(
-            "{size} members vote, but \"voters\" is {}, which can lead to two leaders; raise it on all of them",
-            own.voters
-        ));
+    match election.candidacy.rules.voters {
+        Voters::Count(voters) if size > voters => warnings.push(format!(
+            "{size} members vote, but \"voters\" is {voters}, which can lead to two leaders; raise it on all of them"
+        )),
+        Voters::Pair if size > 2 => warnings.push(format!(
+            "{size} members vote, but a pair has two hosts; remove the election from the others, or replace \"pair\" \
+             with \"voters\": {size} on all of them"
+        )),
+        Voters::Unset | Voters::Count(_) | Voters::Pair => {}
     }
     if let Some(peer) = group.voters().find(|peer| peer.has_foreign_tag) {
         warnings.push(format!(
@@ -50,6 +59,8 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
         let (other, at) = peer.record.settings?;
         let has_other_size = own.voters != other.voters && own.voters.min(other.voters) > 0;
         let differs = match own.lease_ms.min(other.lease_ms) {
+            // A pair has no witness.
+            0 if own.voters.max(other.voters) == VOTERS_OF_PAIR => true,
             0 => has_other_size,
             _ => own != other,
         };
@@ -64,6 +75,9 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
         };
         warnings.push(format!("'{name}' has {difference}; configure all of them alike"));
     }
+    if let Some(pair) = &election.pair {
+        pair.add_warnings(&election.candidacy, &mut warnings);
+    }
     election.watch.add_warnings(&election.candidacy, &mut warnings);
     for warning in warnings.iter().filter(|warning| !election.warnings.contains(warning)) {
         log::warn!(target: "agent", "Election '{}': {warning}", election.candidacy.name);
@@ -73,7 +87,11 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
 
 fn describe(SharedSettings { voters, lease_ms, stop_time_ms, .. }: SharedSettings) -> String {
     let time = |millis: u32| format_duration(Duration::from_millis(millis.into()));
-    let voters = if voters == 0 { "no \"voters\"".to_string() } else { format!("\"voters\" {voters}") };
+    let voters = match voters {
+        0 => "no \"voters\"".to_string(),
+        VOTERS_OF_PAIR => "\"pair\"".to_string(),
+        _ => format!("\"voters\" {voters}"),
+    };
     match lease_ms {
         0 => voters,
         _ => format!("{voters}, \"stop_time\" {} and a lease of {}", time(stop_time_ms), time(lease_ms)),

@@ -2,11 +2,13 @@
 
 use super::address::watch::AddressWatch;
 use super::exchange::{
-    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, Readiness, TermLimit, TestedReach,
+    ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, ElectionStatus, Holder, Readiness, TermLimit,
+    TestedReach, Voters,
 };
 use super::group::{Electorate, Peer, STEADY_TIME};
 use super::holds::{Holds, usual_hold};
 use super::older_agents::{self, CLAIM_DELAY};
+use super::pair::Pair;
 use super::reach::{Reach, ReachTest, test_interval};
 use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
@@ -57,6 +59,8 @@ pub(super) struct Election {
     pub(super) group: Electorate,
     pub(super) reach: ReachTest,
     pub(super) watch: AddressWatch,
+    /// Additional state of a pair. `None` in other elections.
+    pub(super) pair: Option<Pair>,
     pub(super) stage: ContestStage,
     /// Reason why this member is not the leader.
     reason: Reason,
@@ -101,7 +105,7 @@ pub(super) struct Election {
     contact_since: Option<Moment>,
     /// Time at which this member became eligible as a candidate and began to wait for its turn.
     vacant_since: Option<Moment>,
-    /// Time at which this member noticed a second leader that takes precedence over it.
+    /// Time at which this member noticed a second leader to which it may have to give way.
     rival_since: Option<Moment>,
     /// Role and reason that were logged last, so that only changes are logged.
     logged: Option<(Role, Option<Reason>)>,
@@ -118,6 +122,7 @@ impl Election {
             group: Electorate::default(),
             reach: ReachTest::default(),
             watch: AddressWatch::default(),
+            pair: None,
             stage: ContestStage::Standby,
             reason: Reason::WaitsForVotes,
             round: 0,
@@ -255,7 +260,7 @@ impl Election {
     /// less than the setting `voters`.
     pub(super) fn group_size(&self, counts: impl Fn(&Peer) -> bool) -> usize {
         let known = 1 + self.group.voters().filter(|peer| counts(peer)).count();
-        known.max(self.candidacy.rules.voters.unwrap_or(0))
+        known.max(self.candidacy.rules.voters.count().unwrap_or(0))
     }
 
     fn majority_size(&self) -> usize {
@@ -273,6 +278,7 @@ impl Election {
     pub(super) fn is_testing_connectivity(&self, ctx: &StepContext<'_>) -> bool {
         self.stage == ContestStage::Standby
             || self.stage == ContestStage::Candidate
+                && self.pair.is_none()
                 && self.lacks_contact
                 && self.num_responding(ctx.lease, ctx.now) < self.majority_size()
     }
@@ -281,8 +287,11 @@ impl Election {
     ///
     /// A leader needs only half of the votes, because no other candidate can then get a majority. A member that joins
     /// during the term cannot vote right away. Until it can, it is left out of the group size, provided that it
-    /// responds to requests.
+    /// responds to requests. In a pair, the own vote is a quorum.
     pub(super) fn latest_quorum_time(&self, ctx: &StepContext<'_>) -> Option<Moment> {
+        if self.pair.is_some() {
+            return self.group.own_vote;
+        }
         if matches!(self.stage, ContestStage::Candidate | ContestStage::Claiming(_)) {
             return self.group.quorum_time(self.majority_size(), |_| true);
         }
@@ -301,7 +310,7 @@ impl Election {
     fn has_majority_of_votes(&self, ctx: &StepContext<'_>) -> bool {
         // An isolated voter may be supporting a leader that this member's table does not list. The vote of an isolated
         // voter therefore counts only if the setting `voters` fixes the size of the group.
-        let is_sized = self.candidacy.rules.voters.is_some();
+        let is_sized = self.candidacy.rules.voters != Voters::Unset;
         let counts = |peer: &Peer| peer.can_vote && (is_sized || peer.role != Role::Isolated);
         !older_agents::has_candidate(&self.group)
             && ctx.is_within_lease(self.group.quorum_time(self.majority_size(), counts))
@@ -319,6 +328,12 @@ impl Election {
         let has_contact = self.num_responding(ctx.lease, ctx.now) >= self.majority_size();
         self.contact_since = has_contact.then(|| self.contact_since.unwrap_or(ctx.now));
         self.reach.update(&self.group, self.majority_size(), ctx);
+        // A reload can turn any election into a pair, and back.
+        let is_pair = self.candidacy.rules.voters == Voters::Pair;
+        self.pair = is_pair.then(|| self.pair.take().unwrap_or_default());
+        if let Some(pair) = &mut self.pair {
+            pair.update(&self.candidacy, &self.group, ctx);
+        }
         let stage = self.stage;
         match stage {
             ContestStage::Standby if self.may_start_candidacy(ctx, voter) => ContestStage::Candidate,
@@ -368,7 +383,7 @@ impl Election {
             Some(reason)
         } else if self.is_removed || ctx.members.local_row().status() != Status::Alive {
             Some(Reason::Excluded)
-        } else if self.candidacy.rules.voters.is_none() && ctx.members.has_witnessed_nobody() {
+        } else if self.candidacy.rules.voters == Voters::Unset && ctx.members.has_witnessed_nobody() {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
             Some(Reason::NoOtherMember)
         } else {
@@ -409,7 +424,7 @@ impl Election {
             Reason::AnotherLeader
         } else if !self.can_vote {
             Reason::CannotVoteYet
-        } else if self.group.num_alive() < self.majority_size() {
+        } else if self.pair.is_none() && self.group.num_alive() < self.majority_size() {
             Reason::NoQuorum
         } else {
             Reason::WaitsForVotes
@@ -458,6 +473,19 @@ impl Election {
         if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), older_agents::counts_for_claim)) {
             return older_agents::advance_claim(&self.group, self.stage, ctx);
         }
+        if let Some(pair) = &self.pair {
+            // The candidacy lasts until this member wins, or withdraws in favour of the other host.
+            let has_won = pair.may_lead_alone(&self.candidacy, &self.group, self.round_since, ctx);
+            if has_won && !self.is_successor && self.candidacy.trial.holder == Holder::Untestable {
+                log::warn!(
+                    target: "agent",
+                    "Election '{}': this host cannot send ARP requests for the address, so it takes over although the \
+                     other host may still have the address",
+                    self.candidacy.name
+                );
+            }
+            return if has_won { ContestStage::Leader } else { ContestStage::Candidate };
+        }
         let has_lost = ctx.has_passed(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
         if has_lost { ContestStage::Standby } else { self.stage }
     }
@@ -475,18 +503,27 @@ impl Election {
         if let Some(at) = quorum_at.filter(|_| self.is_active(ctx.now)) {
             self.record_leader(ctx.members.local_name(), at, self.term_end().since(at));
         }
-        // After two clusters have merged, each of their leaders can have half of the votes. The leader whose name sorts
-        // first continues.
-        let is_rival = |peer: &Peer| peer.role == Role::Active && peer.name < *ctx.members.local_name();
-        let has_rival = self.group.leadership_claimants().any(is_rival) && !self.has_majority_of_votes(ctx);
-        self.rival_since = has_rival.then(|| self.rival_since.unwrap_or(ctx.now));
-        if self.rival_since.is_some_and(|since| ctx.has_passed(since + CLAIM_DELAY)) {
+        let patience = self.meet_rival(ctx);
+        self.rival_since = patience.map(|_| self.rival_since.unwrap_or(ctx.now));
+        if self.rival_since.zip(patience).is_some_and(|(since, patience)| ctx.has_passed(since + patience)) {
             ContestStage::Resigning(Reason::AnotherLeader)
         } else if self.is_active(ctx.now) && self.yields_to_higher_priority(ctx, true) {
             ContestStage::Resigning(Reason::HigherPriority)
         } else {
             ContestStage::Leader
         }
+    }
+
+    /// Looks for a second leader. Returns the time after which this leader has to give way to it.
+    fn meet_rival(&mut self, ctx: &StepContext<'_>) -> Option<Duration> {
+        if let Some(pair) = &self.pair {
+            return pair.meet_rival(&self.candidacy, &mut self.group, ctx);
+        }
+        // After two clusters have merged, each of their leaders can have half of the votes. The leader whose name sorts
+        // first continues.
+        let is_rival = |peer: &Peer| peer.role == Role::Active && peer.name < *ctx.members.local_name();
+        let has_rival = self.group.leadership_claimants().any(is_rival) && !self.has_majority_of_votes(ctx);
+        has_rival.then_some(CLAIM_DELAY)
     }
 
     // ---- status ----
@@ -511,7 +548,7 @@ impl Election {
             (_, Role::Standby | Role::Witness)
                 if self.reason == Reason::NoQuorum || self.reach.result == Reach::Minority =>
             {
-                (Role::Isolated, Reason::NoQuorum)
+                (Role::Isolated, if self.pair.is_some() { Reason::NoPartner } else { Reason::NoQuorum })
             }
             (_, Role::Standby | Role::Witness) if self.reach.result == Reach::Untested => {
                 (Role::Starting, Reason::WaitsForVotes)
@@ -550,7 +587,8 @@ impl Election {
         let (role, reason) = self.role_and_reason(now);
         if self.logged != Some((role, reason)) {
             self.logged = Some((role, reason));
-            let level = if matches!(reason, Some(Reason::NoQuorum | Reason::Unreachable)) {
+            let level = if matches!(reason, Some(Reason::NoQuorum | Reason::NoPartner | Reason::Unreachable))
+            {
                 log::Level::Warn
             } else {
                 log::Level::Info

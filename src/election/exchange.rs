@@ -22,11 +22,31 @@ pub(crate) const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
 /// and then not again for a second.
 pub const ADDRESS_EXPIRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The settings `voters` and `pair`, which exclude each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Voters {
+    /// Only the membership table determines the size of the group.
+    Unset,
+    Count(usize),
+    /// Two voters, each of which can lead alone (`pair.rs`).
+    Pair,
+}
+
+impl Voters {
+    /// Returns the expected number of voters.
+    pub fn count(self) -> Option<usize> {
+        match self {
+            Voters::Unset => None,
+            Voters::Count(count) => Some(count),
+            Voters::Pair => Some(2),
+        }
+    }
+}
+
 /// Settings of an election that concern the votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VotingRules {
-    /// Expected number of voters. If `None`, only the membership table determines the size of the group.
-    pub voters: Option<usize>,
+    pub voters: Voters,
     /// Priority of this member. A healthy member with a higher priority replaces the leader.
     pub priority: u32,
     /// Time that an unreachable leader is given to run its `stop` script before another member takes over.
@@ -79,6 +99,28 @@ impl Observation {
     }
 }
 
+/// Result of this member's ARP requests on all interfaces, by which a pair decides while its hosts cannot talk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Trial {
+    pub holder: Holder,
+    /// Time after which an ARP request or reply of the other host has arrived. `None` if none has arrived recently.
+    pub other_seen: Option<Moment>,
+    /// Whether ARP requests arrive from a candidate with a lower hardware address than that of this host.
+    pub other_goes_first: bool,
+}
+
+/// Host that answers ARP requests for the floating addresses, apart from this host and a leader that it hears from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Holder {
+    #[default]
+    Untested,
+    /// This host cannot ask for any of the addresses.
+    Untestable,
+    /// The last few requests have had no answer. The value is the time at which the wait for the last answer ended.
+    Nobody(Moment),
+    Other(HardwareAddress),
+}
+
 /// Floating address that the setting `interface` puts on one interface, although its network is only on another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stray {
@@ -105,7 +147,8 @@ pub enum Asking {
 /// Parameters for the ARP requests with which this member tests the leader's floating addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Questioning {
-    pub leader: NodeName,
+    /// `None` in a pair whose leader is silent, or that has no leader.
+    pub leader: Option<NodeName>,
     pub leader_hardware: LeaderHardware,
     pub candidates: u32,
     /// Position of this member among the candidates.
@@ -161,6 +204,7 @@ pub struct Candidacy {
     /// Results of the ARP requests for the current floating addresses, one for each interface that this member has
     /// tested.
     pub observations: Vec<Arc<Observation>>,
+    pub trial: Trial,
     /// Time at which a script of a rollout last ended on this host. The script may have cut the host off from the
     /// voters, so connectivity has to be tested again.
     pub retest_from: Moment,
@@ -199,8 +243,8 @@ pub struct ElectionResult {
     pub reach: Option<TestedReach>,
     /// Whether this member has given up the floating addresses because they had stopped answering.
     pub is_unreachable: bool,
-    /// Parameters for testing the leader's floating addresses. `None` while there is no leader, and in an election
-    /// without an address.
+    /// Parameters for testing the leader's floating addresses. `None` in an election without an address. Except in a
+    /// pair, it is also `None` while there is no leader.
     pub questioning: Option<Questioning>,
 }
 
@@ -224,8 +268,7 @@ pub struct ElectionStatus {
     pub reachable: usize,
     /// Size of the group.
     pub voters: usize,
-    /// The setting `voters`.
-    pub configured_voters: Option<usize>,
+    pub configured_voters: Voters,
     /// Member whose votes are known to be valid. It can be this member.
     pub leader: Option<NodeName>,
     /// Latest time at which a leader is known to have had a quorum.

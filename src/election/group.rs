@@ -1,6 +1,6 @@
 //! The voters of an election, and their responses to this member.
 
-use super::exchange::Candidacy;
+use super::exchange::{Candidacy, Voters};
 use crate::membership::{Members, Row};
 use crate::model::{Moment, NodeName, ResultTag, Role, Status, Text};
 use crate::wire::ballot::{Offer, SharedSettings};
@@ -81,7 +81,7 @@ impl Electorate {
             let has_failed = row.status() == Status::Failed;
             // If `voters` is set, a member that is first seen as failed counts as replaced. This process cannot tell
             // whether another member has joined in its place, and `voters` gives the size of the group anyway.
-            let is_replaced = has_failed && candidacy.rules.voters.is_some();
+            let is_replaced = has_failed && candidacy.rules.voters != Voters::Unset;
             let new = PeerRecord { since: now, role_since: now, is_replaced, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| {
                 if known.role == role { known.record } else { PeerRecord { role_since: now, ..known.record } }
@@ -99,9 +99,14 @@ impl Electorate {
             })
         });
         self.peers = peers.collect();
+        // A pair keeps asking a failed host, which may be a second leader, until another host has taken its place.
+        if candidacy.rules.voters == Voters::Pair {
+            let has_partner = self.peers.iter().any(|peer| !peer.has_failed);
+            self.peers.iter_mut().for_each(|peer| peer.record.is_replaced = peer.has_failed && has_partner);
+        }
         // A replacement can also have a different address. If the configured number of voters is alive, a voter that
         // joined after another one failed is considered its replacement.
-        if candidacy.rules.voters.is_some_and(|voters| self.num_alive() >= voters) {
+        if candidacy.rules.voters.count().is_some_and(|voters| self.num_alive() >= voters) {
             let newest = self.voters().filter(|peer| !peer.has_failed).map(|peer| peer.record.since).max();
             for peer in self.peers.iter_mut().filter(|peer| peer.has_failed) {
                 let failed_at = members.row(&peer.name).map_or(Moment::NEVER, |row| row.state_since);
@@ -168,8 +173,13 @@ impl Electorate {
             record.offer = offer;
         }
         if has_returned {
-            self.reunions = self.reunions.wrapping_add(1);
+            self.record_reunion();
         }
+    }
+
+    /// Makes the leader announce its addresses again.
+    pub(super) fn record_reunion(&mut self) {
+        self.reunions = self.reunions.wrapping_add(1);
     }
 
     /// Forgets the votes of the previous round.

@@ -10,6 +10,8 @@ use std::fmt::{self, Display};
 pub enum Reason {
     /// This member reaches too few voters.
     NoQuorum,
+    /// This member is in a pair, gets no response from the other host, and may not lead alone.
+    NoPartner,
     HigherPriority,
     AnotherLeader,
     /// A vote of the previous process may not have expired yet.
@@ -42,6 +44,7 @@ impl Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Reason::NoQuorum => "no quorum",
+            Reason::NoPartner => "the other host does not respond, and may have the address",
             Reason::HigherPriority => "another member has a higher priority",
             Reason::AnotherLeader => "another member is the leader",
             Reason::CannotVoteYet => "the agent has just started",

@@ -26,6 +26,7 @@ impl Candidate {
         let connected = others.iter().map(|(name, _)| *name).collect();
         let member = TestMember::alone();
         let elections = Elections::new(S(1), member.now);
+        let voters = voters.map_or(Voters::Unset, Voters::Count);
         let rules = VotingRules { voters, priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) };
         let role = Role::Standby;
         let readiness = Readiness::Ready;
@@ -42,6 +43,7 @@ impl Candidate {
             finished_term: 0,
             retest_from: Moment::ZERO,
             observations: Vec::new(),
+            trial: Default::default(),
         };
         let mut candidate = Candidate {
             member,

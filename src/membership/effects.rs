@@ -97,6 +97,8 @@ pub enum StreamRequest {
         display_name: String,
         to: Target,
     },
+    /// Contact the seeds and the failed members now, instead of at the end of the reconnect interval.
+    Search,
     /// Send a query response over TCP, because it does not fit into a datagram.
     QueryResponse(LargeResponse),
 }

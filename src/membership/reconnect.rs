@@ -50,6 +50,11 @@ impl ReconnectSchedule {
         self.next
     }
 
+    /// Makes the next attempts due at once.
+    pub fn hurry(&mut self) {
+        self.next = Moment::ZERO;
+    }
+
     /// Returns the attempts to reconnect that are due. All live members share this work, so this agent makes an attempt
     /// in an interval only with some probability.
     ///

@@ -126,6 +126,11 @@ impl Seeds {
         if self.known.is_empty() { Moment::NEVER } else { self.next }
     }
 
+    /// Makes the next check due at once.
+    pub fn hurry(&mut self) {
+        self.next = Moment::ZERO;
+    }
+
     /// Returns the seed to resolve, if an attempt is due. The caller passes the result to
     /// [`Seeds::handle_lookup_result`].
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng) -> Option<String> {

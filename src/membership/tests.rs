@@ -376,6 +376,7 @@ impl TestMember {
     /// Returns the requested TCP operations since the last call.
     pub(crate) fn take_stream_requests(&mut self) -> Vec<String> {
         let line = |s: StreamRequest| match s {
+            StreamRequest::Search => "search".into(),
             StreamRequest::Ping { ping, .. } => format!("ping {}", ping.node),
             StreamRequest::PushPull { node, .. } => format!("push/pull with {node}"),
             StreamRequest::Reconnect { ping, .. } => format!("reconnect to {}", ping.node),

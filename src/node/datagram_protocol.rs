@@ -176,6 +176,7 @@ impl DatagramProtocol {
         self.attach_digests(members, context.clocks, &mut effects);
         self.attach_cluster_clock(members, now, &mut effects);
         output.outgoing.transmits = effects.transmits;
+        output.outgoing.streams.extend(effects.streams);
         output.outgoing.streams.extend(self.clock_lookup.tick(members, now, context.rng));
         updates
     }

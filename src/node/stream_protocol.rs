@@ -71,6 +71,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct StreamProtocol {
     pub push_pull_schedule: PushPullSchedule,
     reconnect: ReconnectSchedule,
+    /// Level at which attempts to reconnect are logged. A [`StreamRequest::Search`] lowers it for good, because
+    /// searches are repeated every second.
+    reconnect_level: log::Level,
     /// Whether the next sync also requests the failed, left and pruned members.
     is_departure_request_due: bool,
     /// Earliest time at which this agent sends a departure request in reaction to another member's request.
@@ -99,6 +102,7 @@ impl StreamProtocol {
         StreamProtocol {
             push_pull_schedule: PushPullSchedule::new(members, now, rng),
             reconnect: ReconnectSchedule::new(members, now, rng),
+            reconnect_level: log::Level::Info,
             is_departure_request_due: true,
             next_invitation: Moment::ZERO,
             has_synced: false,
@@ -277,18 +281,27 @@ impl StreamProtocol {
                 if has_left {
                     log::debug!(target: "serf", "checking whether {} {} is running, although it is listed as left", ping.node, to.addr);
                 } else {
-                    log_reconnect(&ping.node, to.addr);
+                    self.log_reconnect(&ping.node, to.addr);
                 }
                 let purpose =
                     StreamPurpose::Reconnect { node: ping.node.clone(), seq_no: ping.seq_no, to, has_left };
                 StreamEffect::Connect { to, message: StreamMessage::Ping(ping), purpose }
             }
             StreamRequest::JoinAddress { display_name, to } => {
-                log_reconnect(&display_name, to.addr);
+                self.log_reconnect(&display_name, to.addr);
                 StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose: StreamPurpose::JoinAddress(display_name) })
+            }
+            StreamRequest::Search => {
+                self.reconnect_level = log::Level::Debug;
+                self.seeds.hurry();
+                return self.reconnect.hurry();
             }
             StreamRequest::QueryResponse(response) => return self.large_responses.send(response, effects),
         });
+    }
+
+    fn log_reconnect(&self, display_name: &dyn std::fmt::Display, addr: SocketAddr) {
+        log::log!(target: "serf", self.reconnect_level, "attempting reconnect to {display_name} {addr}");
     }
 
     /// Starts a push/pull or delta sync. `event_history` contains the recent events of this agent.
@@ -477,10 +490,6 @@ impl StreamProtocol {
     fn allow_warning(&mut self, peer: SocketAddr, kind: &'static str, now: Moment) -> Option<LogPermit> {
         self.warning_limit.allow(peer.ip(), kind, now)
     }
-}
-
-fn log_reconnect(display_name: &dyn std::fmt::Display, addr: SocketAddr) {
-    log::info!(target: "serf", "attempting reconnect to {display_name} {addr}");
 }
 
 /// Starts a push/pull with a failed or left member, after the process at its address has confirmed the name.

@@ -145,6 +145,10 @@ impl Concerns {
             } else if let Some(voters) = agent.voters(&name) {
                 self.add_reserve(cluster, &name, voters);
             }
+            if agent.pair_hosts(&name) == Some(1) {
+                let advice = "Start the agent there, and check that the two hosts reach each other. See: serf help missing";
+                self.add(ConcernKind::NoSpareVoter, format!("The pair {name} lacks its second host"), advice);
+            }
             if let Some(members) = cluster.unable_to_lead.get(&name) {
                 self.add_tag(ConcernKind::Election, members, &name, Role::Failed.into(), "cannot be led");
             }
@@ -177,7 +181,7 @@ impl Concerns {
         let advice = match all {
             _ if responding < all => "Bring the missing voters back, or replace them",
             1 => "Add voters, or set \"voters\": 1",
-            2 => "Add a witness",
+            2 => "Add a witness, or use \"pair\" for a floating address",
             _ => "Add a candidate",
         };
         let summary = format!("{election} cannot lose another voter");

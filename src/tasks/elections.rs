@@ -521,6 +521,7 @@ impl ElectionSchedule {
             role,
             finished_term: self.finished_term,
             retest_from: self.retest_from,
+            trial: self.questions.as_ref().map(Segments::trial).unwrap_or_default(),
             observations: self.questions.as_ref().map(Segments::observations).unwrap_or_default(),
         }
     }
@@ -538,7 +539,7 @@ impl ElectionSchedule {
         (!self.is_removed).then(|| Seat {
             election: self.config.name.clone(),
             role,
-            voters: self.config.rules.voters,
+            voters: self.config.rules.voters.count(),
         })
     }
 

@@ -39,8 +39,13 @@ impl Bench {
 
     /// Creates a leader whose `start` has succeeded, and whose lease ends after a minute.
     fn leader() -> Bench {
-        let rules =
-            VotingRules { voters: None, priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) };
+        let rules = VotingRules {
+            voters: crate::election::Voters::Unset,
+            priority: 0,
+            stop_time: S(1),
+            spare_time: S(0),
+            timeout: S(5),
+        };
         let name = "vip".into();
         let start = "start".into();
         let stop = "stop".into();

@@ -67,10 +67,13 @@ pub enum BallotKind {
     Sighting { sent: u64, sighting: Box<Sighting<u32>> },
 }
 
+/// Value of [`SharedSettings::voters`] for a pair. Releases before 1.5.0 report it as a number that differs from theirs.
+pub const VOTERS_OF_PAIR: u32 = u32::MAX;
+
 /// Settings of an election that have to be the same on all voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedSettings {
-    /// The setting `voters`, or 0 if it is missing.
+    /// The setting `voters`, 0 if it is missing, or [`VOTERS_OF_PAIR`].
     pub voters: u32,
     /// Duration of the lease, in milliseconds. It is 0 for a witness, whose times do not matter.
     pub lease_ms: u32,

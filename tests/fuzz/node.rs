@@ -5,7 +5,7 @@ use super::hostile::{Choices, ELECTION, Liar, Scene};
 use super::simulated::Node;
 use super::simulated::NodeSettings;
 use super::simulated::Outbox;
-use serf::election::{Candidacy, Readiness, TermLimit, VotingRules};
+use serf::election::{Candidacy, Readiness, TermLimit, Voters, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
@@ -234,7 +234,7 @@ impl Environment {
         let stop_time = Duration::from_secs(1);
         let timeout = Duration::from_secs(5);
         let rules = VotingRules {
-            voters: [None, Some(2), Some(3)][script.below(3)],
+            voters: [Voters::Unset, Voters::Count(2), Voters::Count(3), Voters::Pair][script.below(4)],
             priority: 0,
             stop_time,
             spare_time: Duration::ZERO,
@@ -256,6 +256,7 @@ impl Environment {
             finished_term: 0,
             retest_from: Moment::ZERO,
             observations: Vec::new(),
+            trial: Default::default(),
         };
         self.node.datagram_protocol.elections.lock().set_candidacies(vec![candidacy]);
         let tags = Tags::from_pairs([format!("{ELECTION}=standby")]).expect("a small tag");

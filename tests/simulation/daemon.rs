@@ -55,7 +55,7 @@ fn configure_tags(tags: &OwnTags, host: &Host) -> OwnTags {
 }
 
 impl World {
-    /// Starts the agent of a host, which joins any other member.
+    /// Starts the agent of a host, which joins its seeds or any other member.
     pub(crate) fn start_agent(&mut self, at: HostId) {
         let host = &self.hosts[at];
         let rejoins_after_leave = host.rejoins_after_leave;
@@ -74,7 +74,10 @@ impl World {
         self.restore_history(at, pid);
         self.start_daemon(at, pid, tags);
         self.reload(at, |_| ());
-        self.join_somewhere(pid);
+        match self.hosts[at].seeds.clone() {
+            seeds if seeds.is_empty() => self.join_somewhere(pid),
+            seeds => self.start_retry_join(pid, seeds),
+        }
     }
 
     /// Passes the history for `serf jobs` to a new agent, if its host has a snapshot.
@@ -344,6 +347,7 @@ impl World {
                 let before = host.announcements;
                 let result = host.execute_address_step(task.step, clock, self.now);
                 if host.announcements > before {
+                    host.announced = self.now;
                     host.port.sent.extend(task.config.addresses.iter().map(|_| self.now));
                 }
                 return scripts.finish_address_step(&task, result, clock.local(self.now));

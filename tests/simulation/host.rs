@@ -90,6 +90,8 @@ pub(crate) struct Host {
     /// Tag that an operator has set to `maintenance`.
     pub maintenance: Option<&'static str>,
     pub has_snapshot: bool,
+    /// The setting `retry_join`. Without it, the agent joins any other member.
+    pub seeds: Vec<SocketAddr>,
     pub rejoins_after_leave: bool,
     pub drains: DrainMap,
     pub history_file: Option<Vec<u8>>,
@@ -122,6 +124,8 @@ pub(crate) struct Host {
     pub address_until: Moment,
     /// Number of times that the floating address has been announced.
     pub announcements: u32,
+    /// Time of the world at which the floating address was last announced.
+    pub announced: Moment,
     /// Scripts that are running, or whose outcomes an agent may still read.
     pub runs: Vec<Execution>,
 }
@@ -143,6 +147,7 @@ impl Host {
             election: None,
             maintenance: None,
             has_snapshot: false,
+            seeds: Vec::new(),
             drains: DrainMap::new(),
             history_file: None,
             is_disk_full: false,
@@ -159,6 +164,7 @@ impl Host {
             port: Port::default(),
             address_until: Moment::ZERO,
             announcements: 0,
+            announced: Moment::ZERO,
             has_effect: false,
             effect_limit: Moment::ZERO,
             is_unattended: false,

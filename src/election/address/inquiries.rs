@@ -6,7 +6,7 @@ use crate::election::contest::Election;
 use crate::election::exchange::{LeaderHardware, Questioning};
 use crate::election::step::{ContestStage, StepContext};
 use crate::membership::{Effects, Members};
-use crate::model::{Moment, Role};
+use crate::model::{Moment, NodeName, Role};
 use crate::wire::ballot::{Ballot, BallotKind};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepConte
     // The verdict of an earlier term is cleared when this member leads again.
     election.watch.has_given_up &=
         election.stage != ContestStage::Leader || election.round_since <= confirmed;
-    let Election { watch, candidacy, group, .. } = election;
+    let Election { watch, candidacy, group, pair, .. } = election;
     if leader
         .as_ref()
         .and_then(|name| ctx.members.row(name))
@@ -31,7 +31,13 @@ pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepConte
         watch.leader_hardware = LeaderHardware::Unreported;
     }
     let others = || group.voters().filter(|peer| peer.role != Role::Witness);
-    watch.questioning = leader.map(|leader| Questioning {
+    // A pair begins to test the address as soon as its leader falls silent, so that it has the result when the leader's
+    // votes expire.
+    let is_heard = |name: &NodeName| {
+        name == ctx.members.local_name() || pair.as_ref().is_none_or(|pair| pair.other_leader().is_some())
+    };
+    let leader = leader.filter(is_heard);
+    watch.questioning = (leader.is_some() || pair.is_some()).then(|| Questioning {
         leader,
         leader_hardware: watch.leader_hardware.clone(),
         candidates: 1 + others().count() as u32,

@@ -4,11 +4,11 @@
 //!
 //! A broken switch port affects all addresses of the segment, so a candidate tests only the first address that it can
 //! test. The leader tests each address in rotation and expects no reply: a reply means that another host also has the
-//! address.
+//! address. In a pair, the candidates also ask while they hear no leader, and `election/pair.rs` evaluates the result.
 
 use super::addresses::AddressConfig;
 use super::budget::Urgency;
-use crate::election::exchange::{Asking, LeaderHardware, Observation, Stray};
+use crate::election::exchange::{Asking, Holder, LeaderHardware, Observation, Stray, Trial};
 use crate::model::{HardwareAddress, Moment, Network, Text};
 use crate::wire::sighting::{Answer, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
 use std::sync::Arc;
@@ -80,11 +80,33 @@ pub struct Arrivals {
     pub askers: Vec<HardwareAddress>,
 }
 
+/// Reason for which this host asks for the addresses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Find out whether the leader answers.
+    #[default]
+    Watch,
+    /// Find out whether the other host of a pair has the addresses, although it is not known to be the leader.
+    Takeover,
+    /// Find a second host with the addresses, which this host has held since the given time.
+    Guard(Moment),
+}
+
+impl Purpose {
+    pub(super) fn held_since(self) -> Option<Moment> {
+        match self {
+            Purpose::Guard(since) => Some(since),
+            Purpose::Watch | Purpose::Takeover => None,
+        }
+    }
+}
+
 /// Result of one ARP request for a floating address.
 #[derive(Debug)]
 struct Round {
     asked: Moment,
-    is_answered: bool,
+    /// Sender of the reply that the [`Purpose`] looks for.
+    answerer: Option<HardwareAddress>,
     askers: Vec<HardwareAddress>,
 }
 
@@ -101,7 +123,13 @@ pub(super) struct QuestionSchedule {
     asker: Option<Asker>,
     /// Number of consecutive ARP requests that could not be sent.
     unsent: usize,
-    held_since: Option<Moment>,
+    /// Number of consecutive steps that have failed.
+    failures: usize,
+    purpose: Purpose,
+    /// Hardware addresses of the other candidates whose ARP requests have arrived last.
+    candidates: Vec<HardwareAddress>,
+    /// Time at which the last round ended.
+    collected: Moment,
     /// The last [`RECENT_QUESTIONS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
     /// Number of consecutive ARP requests to which the leader has not replied.
@@ -119,21 +147,25 @@ impl QuestionSchedule {
         QuestionSchedule { addresses, ..QuestionSchedule::default() }
     }
 
-    /// Discards all results, and schedules the next step for `due`. `held_since` is `Some` while this host holds the
-    /// addresses.
-    pub(super) fn restart(&mut self, held_since: Option<Moment>, due: Moment) {
+    /// Discards all results, and schedules the next step for `due`.
+    pub(super) fn restart(&mut self, purpose: Purpose, due: Moment) {
         let addresses = std::mem::take(&mut self.addresses);
         let last_asked = self.observation.as_ref().map_or(Moment::ZERO, |it| it.sighting.last_asked);
         let (asker, unsent) = (self.asker.take(), self.unsent);
-        *self = QuestionSchedule { asker, unsent, held_since, due, ..QuestionSchedule::new(addresses) };
+        let candidates = std::mem::take(&mut self.candidates);
+        *self =
+            QuestionSchedule { asker, unsent, purpose, candidates, due, ..QuestionSchedule::new(addresses) };
         self.summarize(last_asked);
     }
 
     /// Returns the urgency of the next ARP request, or `None` if the next step only collects replies. Requests are
-    /// repeated quickly only if the leader used to reply and has stopped. If no reply has ever arrived, the network may
-    /// be filtering the replies.
+    /// repeated quickly only before a takeover, or if the leader used to reply and has stopped. If no reply has ever
+    /// arrived, the network may be filtering the replies.
     pub(super) fn urgency(&self) -> Option<Urgency> {
-        let is_in_doubt = self.last_answered.is_some() && (1..RECENT_QUESTIONS).contains(&self.misses);
+        let is_in_doubt = match self.last_answered {
+            Some(_) => (1..RECENT_QUESTIONS).contains(&self.misses),
+            None => self.purpose == Purpose::Takeover && self.misses < RECENT_QUESTIONS,
+        };
         self.open_since.is_none().then_some(if is_in_doubt { Urgency::Repetition } else { Urgency::Regular })
     }
 
@@ -170,8 +202,13 @@ impl QuestionSchedule {
                 // own observation to evaluate the reports of the other candidates.
                 self.summarize(now);
             }
-            (WatchResult::Collected(arrivals), Some(asked)) => self.finish_round(arrivals, asked, leader),
-            (WatchResult::Collected(_), None) | (WatchResult::Failed, _) => {}
+            (WatchResult::Collected(arrivals), Some(asked)) => {
+                self.failures = 0;
+                self.collected = now;
+                self.finish_round(arrivals, asked, leader);
+            }
+            (WatchResult::Collected(_), None) => {}
+            (WatchResult::Failed, _) => self.failures = self.failures.saturating_add(1),
         }
         previous.is_some() && previous != self.asker.as_ref().map(|asker| asker.hardware)
     }
@@ -182,19 +219,23 @@ impl QuestionSchedule {
 
     fn finish_round(
         &mut self,
-        Arrivals { answerers, askers }: Arrivals,
+        Arrivals { answerers, mut askers }: Arrivals,
         asked: Moment,
         leader: &LeaderHardware,
     ) {
         let Some(address) = self.addresses.get(self.position).map(|address| address.ip) else { return };
-        let is_answered = self.held_since.is_none() && answerers.iter().any(|it| leader.accepts(*it));
-        if self.held_since.is_some() {
+        askers.retain(|it| self.asker.as_ref().is_none_or(|own| !own.own_hardware.contains(it)));
+        if !askers.is_empty() {
+            self.candidates.clone_from(&askers);
+        }
+        let answerer = answerers.iter().copied().find(|it| self.is_sought(*it, leader));
+        if self.purpose.held_since().is_some() {
             // Forget another host's reply for this address once that host has not replied for several rounds.
             let recent =
                 self.rounds.iter().rev().nth(STEADY_ROUNDS).map_or(Moment::ZERO, |round| round.asked);
             self.answers.retain(|answer| answer.claim.address != address || answer.asked > recent);
             self.turn_to_next_address();
-        } else if is_answered {
+        } else if answerer.is_some() {
             self.last_answered = Some(asked);
             self.misses = 0;
         } else {
@@ -208,10 +249,54 @@ impl QuestionSchedule {
         if self.rounds.len() == RECENT_QUESTIONS {
             self.rounds.remove(0);
         }
-        self.rounds.push(Round { asked, is_answered, askers });
+        self.rounds.push(Round { asked, answerer, askers });
         self.due = asked
             + if self.urgency() == Some(Urgency::Repetition) { ANSWER_TIMEOUT } else { QUESTION_INTERVAL };
         self.summarize(asked);
+    }
+
+    /// Returns whether a reply from this hardware address counts for the current purpose.
+    fn is_sought(&self, hardware: HardwareAddress, leader: &LeaderHardware) -> bool {
+        match self.purpose {
+            Purpose::Watch => leader.accepts(hardware),
+            // Once the other host is known, a router with proxy ARP cannot prevent a takeover.
+            Purpose::Takeover => {
+                let is_unknown = self.candidates.is_empty() && *leader == LeaderHardware::default();
+                is_unknown || self.candidates.contains(&hardware) || leader.accepts(hardware)
+            }
+            // A switch may answer for a host that has failed, but does not send that host's requests.
+            Purpose::Guard(_) => self.recent_askers().any(|it| it == hardware),
+        }
+    }
+
+    /// Returns the senders of the recent ARP requests. The first round is left out, because its requests can be of any
+    /// age.
+    fn recent_askers(&self) -> impl Iterator<Item = HardwareAddress> {
+        self.rounds.iter().skip(1).flat_map(|round| round.askers.iter().copied())
+    }
+
+    /// Returns the result for a pair.
+    pub(super) fn trial(&self) -> Trial {
+        let recent = || self.rounds.iter().rev().take(STEADY_ROUNDS);
+        let answerer = recent().find_map(|round| round.answerer);
+        let holder = match (self.purpose, answerer) {
+            _ if self.unsent >= self.addresses.len() || self.failures >= STEADY_ROUNDS => Holder::Untestable,
+            (Purpose::Takeover, Some(hardware)) => Holder::Other(hardware),
+            (Purpose::Takeover, None) if self.misses >= STEADY_ROUNDS => Holder::Nobody(self.collected),
+            // A leader gives way only while the other host goes on answering.
+            (Purpose::Guard(_), Some(hardware)) if recent().take(2).all(|it| it.answerer.is_some()) => {
+                Holder::Other(hardware)
+            }
+            _ => Holder::Untested,
+        };
+        // A request that is collected in one round has arrived after the start of the previous round.
+        let previous = self.rounds.iter().rev().skip(1);
+        let sign =
+            recent().zip(previous).find(|(round, _)| round.answerer.is_some() || !round.askers.is_empty());
+        let other_seen = sign.map(|(_, previous)| previous.asked);
+        let other_goes_first =
+            self.asker.as_ref().is_some_and(|own| self.recent_askers().any(|it| it < own.hardware));
+        Trial { holder, other_seen, other_goes_first }
     }
 
     fn summarize(&mut self, last_asked: Moment) {
@@ -223,15 +308,16 @@ impl QuestionSchedule {
             hardware: asker.hardware,
             last_asked,
             window_start: oldest.map(|round| round.asked),
-            held_since: self.held_since,
+            held_since: self.purpose.held_since(),
             last_answered: self.last_answered,
             all_answered: self.last_answered,
             answers: self.answers.clone(),
             neighbours: self.neighbours(),
         };
+        let answered = self.rounds.iter().rev().take_while(|round| round.answerer.is_some());
         self.observation = Some(Arc::new(Observation {
             asking: if self.unsent < addresses.len() { Asking::Possible } else { asker.asking },
-            is_answered: self.rounds.iter().rev().take_while(|it| it.is_answered).count() >= STEADY_ROUNDS,
+            is_answered: self.purpose == Purpose::Watch && answered.count() >= STEADY_ROUNDS,
             own_hardware: asker.own_hardware.clone(),
             stray: asker.stray.clone(),
             addresses,

@@ -4,8 +4,8 @@
 
 use super::addresses::AddressConfig;
 use super::budget::ArpBudget;
-use super::questions::{Asker, QuestionSchedule, WatchResult, WatchTask};
-use crate::election::exchange::{Observation, Questioning};
+use super::questions::{Asker, Purpose, QuestionSchedule, WatchResult, WatchTask};
+use crate::election::exchange::{Holder, Observation, Questioning, Trial};
 use crate::model::{Moment, Network, Text};
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(crate) struct Segments {
     pub(crate) config: Arc<AddressConfig>,
     /// Parameters for the ARP requests. `None` while this member sends no requests.
     questioning: Option<Questioning>,
-    held_since: Option<Moment>,
+    purpose: Purpose,
     schedules: Vec<QuestionSchedule>,
 }
 
@@ -63,7 +63,7 @@ impl Segments {
     /// the addresses belong.
     pub(crate) fn new(election: Text, config: Arc<AddressConfig>) -> Segments {
         let schedules = vec![QuestionSchedule::new(config.addresses.clone())];
-        Segments { election, config, questioning: None, held_since: None, schedules }
+        Segments { election, config, questioning: None, purpose: Purpose::Watch, schedules }
     }
 
     /// Starts, continues or stops the ARP requests. `held_since` is `Some` while this host holds the addresses.
@@ -75,14 +75,36 @@ impl Segments {
         now: Moment,
     ) {
         if self.questioning.as_ref().map(|it| &it.leader) != questioning.map(|it| &it.leader)
-            || self.held_since != held_since
+            || self.purpose.held_since() != held_since
         {
-            let standby = questioning.filter(|_| held_since.is_none());
+            self.purpose = match (held_since, questioning.map(|it| &it.leader)) {
+                (Some(since), _) => Purpose::Guard(since),
+                (None, Some(None)) => Purpose::Takeover,
+                (None, _) => Purpose::Watch,
+            };
+            let standby = questioning.filter(|_| self.purpose == Purpose::Watch);
             let due = standby.map_or(now, |it| budget.first_turn(it.rank, it.candidates, now));
-            self.schedules.iter_mut().for_each(|schedule| schedule.restart(held_since, due));
+            self.schedules.iter_mut().for_each(|schedule| schedule.restart(self.purpose, due));
         }
         self.questioning = questioning.cloned();
-        self.held_since = held_since;
+    }
+
+    /// Returns the result for a pair. An answer in any segment counts, and a vacancy has to be found in all segments
+    /// that this host can test.
+    pub(crate) fn trial(&self) -> Trial {
+        let trials = self.schedules.iter().map(QuestionSchedule::trial);
+        let combine = |first: Trial, next: Trial| Trial {
+            holder: match (first.holder, next.holder) {
+                (Holder::Other(hardware), _) | (_, Holder::Other(hardware)) => Holder::Other(hardware),
+                (Holder::Nobody(first), Holder::Nobody(next)) => Holder::Nobody(first.max(next)),
+                _ => Holder::Untested,
+            },
+            other_seen: first.other_seen.max(next.other_seen),
+            // The order of the hardware addresses can differ between the segments, so only the first one decides.
+            ..first
+        };
+        let testable = trials.filter(|trial| trial.holder != Holder::Untestable);
+        testable.reduce(combine).unwrap_or(Trial { holder: Holder::Untestable, ..Trial::default() })
     }
 
     pub(crate) fn next_deadline(&self, budget: &ArpBudget) -> Option<Moment> {
@@ -114,7 +136,7 @@ impl Segments {
         }
         if !segments.iter().eq(self.schedules.iter().map(|schedule| &schedule.addresses)) {
             self.schedules = segments.into_iter().map(QuestionSchedule::new).collect();
-            self.schedules.iter_mut().for_each(|schedule| schedule.restart(self.held_since, now));
+            self.schedules.iter_mut().for_each(|schedule| schedule.restart(self.purpose, now));
         }
     }
 }

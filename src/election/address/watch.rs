@@ -160,7 +160,7 @@ pub(in crate::election) struct AddressWatch {
     pub(super) is_vacant: bool,
     /// Senders whose answers count for this member.
     pub(super) leader_hardware: LeaderHardware,
-    /// Parameters for this member's ARP requests. `None` while there is no leader.
+    /// Parameters for this member's ARP requests. `None` while it sends none.
     pub(in crate::election) questioning: Option<Questioning>,
     /// Answer of a host that is not the leader, and the time at which the leader last reported it.
     intruder: Option<(Claim, Moment)>,

@@ -214,11 +214,16 @@ impl AgentInfo {
         })
     }
 
-    /// Returns the voters of an election of the agent, unless it is configured with only one. Not reported up to 1.4.0.
+    /// Returns the voters of an election of the agent, unless it is a pair or has only one. Not reported up to 1.4.0.
     pub(crate) fn voters(&self, election: &Text) -> Option<VoterCounts> {
         let text = find_entry(&self.stats, "leader_voters", election.as_bytes())?.to_lossy();
         let (responding, all) = text.split_once('/')?;
         Some(VoterCounts { responding: responding.parse().ok()?, all: all.parse().ok()? })
+    }
+
+    /// Returns the number of hosts that respond in an election of the agent, including the agent, if it is a pair.
+    pub(crate) fn pair_hosts(&self, election: &Text) -> Option<usize> {
+        find_entry(&self.stats, "leader_pair_hosts", election.as_bytes())?.to_lossy().parse().ok()
     }
 
     /// Returns the entries of a group whose keys are names, such as those of members or elections.

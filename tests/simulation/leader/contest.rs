@@ -5,7 +5,7 @@ use crate::host::{CHECK, Host, service_check};
 use crate::network::LinkFault;
 use crate::world::World;
 use serf::election::address::AddressConfig;
-use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, VotingRules};
+use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, Voters, VotingRules};
 use serf::membership::Config;
 use serf::model::Network;
 use serf::tasks::ElectionConfig;
@@ -20,6 +20,7 @@ pub(crate) const STEP: Duration = Duration::from_millis(10);
 
 /// Returns the election with its default settings.
 pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
+    let voters = voters.map_or(Voters::Unset, Voters::Count);
     let rules = VotingRules { voters, priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) };
     let name = "vip".into();
     let start = "start".into();

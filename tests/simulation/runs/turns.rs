@@ -5,7 +5,7 @@ use crate::daemon::Signal;
 use crate::host::{CHECK, Execution, Host, HostId};
 use crate::network::LinkFault;
 use fastrand::Rng;
-use serf::election::VotingRules;
+use serf::election::{Voters, VotingRules};
 use serf::model::JobResult::{Failed, Ok, Skipped, Timeout};
 use serf::runs::{BatchSize, RunParams};
 use serf::tasks::ElectionConfig;
@@ -29,7 +29,13 @@ pub(crate) fn election() -> ElectionConfig {
         address: None,
         check: Some(CHECK.into()),
         is_witness: false,
-        rules: VotingRules { voters: Some(3), priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) },
+        rules: VotingRules {
+            voters: Voters::Count(3),
+            priority: 0,
+            stop_time: S(1),
+            spare_time: S(0),
+            timeout: S(5),
+        },
     }
 }
 
@@ -143,7 +149,7 @@ fn wait_for_a_vote_ends_with_the_timeout() {
 fn isolated_member_is_back_only_if_it_was_isolated_before() {
     let mut trial = voters(restart_agent, |_, _| ());
     // The next agent of the host expects more voters than there are.
-    election_of(&mut trial.world.hosts[1]).rules.voters = Some(7);
+    election_of(&mut trial.world.hosts[1]).rules.voters = Voters::Count(7);
     trial.world.reload(LEADER, |host| host.election = None);
     trial.world.reload(2, |host| host.election = None);
     let index = trial.start_run(CALLER, rollout(&trial, &[1]));
@@ -179,7 +185,7 @@ fn script_that_isolates_its_voter_stops_the_rollout() {
 #[test]
 fn own_host_has_to_vote_again_after_the_run_was_resumed() {
     let mut trial = voters(restart_agent, |_, _| ());
-    election_of(&mut trial.world.hosts[1]).rules.voters = Some(7);
+    election_of(&mut trial.world.hosts[1]).rules.voters = Voters::Count(7);
     trial.world.reload(LEADER, |host| host.election = None);
     trial.world.reload(2, |host| host.election = None);
     let index = trial.start_run(1, rollout(&trial, &[1]));

@@ -1,0 +1,186 @@
+//! Rules for a pair: two hosts that prefer two holders of their address to none.
+//!
+//! **A host that gets no response from the other one takes the address alone, unless the other one still answers ARP
+//! requests for it. If two leaders meet, one of them gives way at once, and the other announces the address again.**
+//!
+//! A candidate wins with both votes as in any election, and a leader needs only its own vote. A standby grants its vote
+//! to the leader, so it can vote for itself only when the leader has been silent for the time of that vote.
+//!
+//! Leaders meet through their requests for votes, and the name that sorts first stays. Behind a firewall, they meet only
+//! through ARP, and the lower hardware address stays. The second way is slower on purpose, because both leaders would
+//! give way if the two orders were applied together.
+
+use super::exchange::{Candidacy, Holder, Readiness, Voters};
+use super::group::Electorate;
+use super::reason::{AddressObstacle, Reason};
+use super::step::StepContext;
+use crate::model::{Moment, NodeName};
+use crate::wire::ballot::Precedence;
+use std::time::Duration;
+
+/// Maximum age of the last unanswered ARP request, or of a release, when a host takes the address alone. In a longer
+/// time, the other host may have taken the address.
+const MAX_EVIDENCE_AGE: Duration = Duration::from_millis(500);
+
+/// Minimum time for which a candidate waits for the other host, which may have become a candidate at the same time.
+const RESPONSE_TIME: Duration = Duration::from_millis(50);
+
+/// Time for which a candidate lets the other host go first, if the hosts exchange only ARP packets. It is longer than
+/// an agent needs from its first ARP request to a takeover, so that two hosts that boot together do not both take over.
+const HEAD_START: Duration = Duration::from_secs(4);
+
+/// Time for which ARP packets of a silent host have to arrive before they cause a warning. A host that boots sends them
+/// before it has joined.
+const FIREWALL_NOTICE_TIME: Duration = Duration::from_secs(2);
+
+/// Interval at which a host contacts its seeds and the failed members while the other host is missing.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Purpose for which another member requests the vote of this member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ambition {
+    /// The member is a candidate, or is beginning or ending its term.
+    Contender,
+    Leader,
+}
+
+/// Latest request of another member for the vote of this member, whether or not it was granted.
+#[derive(Debug)]
+struct Request {
+    from: NodeName,
+    ambition: Ambition,
+    arrived: Moment,
+}
+
+/// State of this member in a pair.
+#[derive(Debug, Default)]
+pub(super) struct Pair {
+    request: Option<Request>,
+    /// Time at which the leader has released its votes, and chosen this member as its successor.
+    handed_over: Option<Moment>,
+    /// Time since which nothing on this host has kept it from leading.
+    eligible_since: Option<Moment>,
+    /// Time since which ARP packets of the other host have arrived, although the other host does not respond.
+    muted_since: Option<Moment>,
+    next_search: Moment,
+}
+
+impl Pair {
+    pub(super) fn record_request(&mut self, from: &NodeName, ambition: Ambition, now: Moment) {
+        self.request = Some(Request { from: from.clone(), ambition, arrived: now });
+    }
+
+    /// Handles the release of another member's votes. Repetitions have no effect.
+    pub(super) fn handle_release(&mut self, precedence: Precedence, group: &mut Electorate, now: Moment) {
+        if self.request.take().is_some() {
+            self.handed_over = (precedence == Precedence::First).then_some(now);
+            // The sender may have been a second leader, and may have announced the address until now.
+            group.record_reunion();
+        }
+    }
+
+    pub(super) fn update(&mut self, candidacy: &Candidacy, group: &Electorate, ctx: &StepContext<'_>) {
+        // Half a lease covers at least two requests of a leader.
+        self.request.take_if(|request| ctx.has_passed(request.arrived + ctx.lease / 2));
+        let is_eligible = !matches!(candidacy.readiness, Readiness::Excluded(_));
+        self.eligible_since = is_eligible.then(|| self.eligible_since.unwrap_or(ctx.now));
+        let is_muted = candidacy.trial.other_seen.is_some() && !has_response(group, ctx);
+        self.muted_since = is_muted.then(|| self.muted_since.unwrap_or(ctx.now));
+    }
+
+    /// Returns the name of another member whose requests show that it is the leader.
+    pub(super) fn other_leader(&self) -> Option<&NodeName> {
+        self.request.as_ref().filter(|request| request.ambition == Ambition::Leader).map(|it| &it.from)
+    }
+
+    /// Returns whether a candidate may win with only its own vote. `round_since` is the start of its candidacy.
+    pub(super) fn may_lead_alone(
+        &self,
+        candidacy: &Candidacy,
+        group: &Electorate,
+        round_since: Moment,
+        ctx: &StepContext<'_>,
+    ) -> bool {
+        if self.request.is_some() || !ctx.is_within_lease(group.own_vote) {
+            return false;
+        }
+        // A leader that stops has removed the address before its release, and may no longer vote.
+        if self.handed_over.is_some_and(|at| ctx.now < at + MAX_EVIDENCE_AGE) {
+            return true;
+        }
+        // A host whose link or check has just recovered may have been cut off, and has not heard the leader yet.
+        let has_listened = self.eligible_since.is_some_and(|since| ctx.has_passed(since + ctx.lease));
+        let must_wait = candidacy.trial.other_goes_first
+            && !has_response(group, ctx)
+            && !ctx.has_passed(round_since + HEAD_START);
+        let is_vacant = match candidacy.trial.holder {
+            Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
+            Holder::Untestable => true,
+            Holder::Untested | Holder::Other(_) => false,
+        };
+        has_listened && is_vacant && !must_wait && ctx.has_passed(round_since + RESPONSE_TIME)
+    }
+
+    /// Looks for a second leader. Returns the time after which this leader has to give way to it. The clients may
+    /// have followed the other leader, so the address is announced again: at its release, or here if it sends none.
+    pub(super) fn meet_rival(
+        &self,
+        candidacy: &Candidacy,
+        group: &mut Electorate,
+        ctx: &StepContext<'_>,
+    ) -> Option<Duration> {
+        let answers = matches!(candidacy.trial.holder, Holder::Other(_)) && !has_response(group, ctx);
+        match self.other_leader() {
+            Some(rival) if rival < ctx.members.local_name() => Some(Duration::ZERO),
+            // A rival that does not give way within a lease does not receive the requests of this member.
+            Some(_) => Some(ctx.lease),
+            None if answers && candidacy.trial.other_goes_first => Some(ctx.lease / 2),
+            None if answers => {
+                group.record_reunion();
+                None
+            }
+            None => None,
+        }
+    }
+
+    /// Returns whether the search for the other host is due. Votes need both hosts in each other's list of members,
+    /// and the regular reconnects are too rare to end a time with two leaders.
+    pub(super) fn begin_search(&mut self, group: &Electorate, ctx: &StepContext<'_>) -> bool {
+        let is_due = group.num_alive() < 2 && ctx.has_passed(self.next_search);
+        if is_due {
+            self.next_search = ctx.now + SEARCH_INTERVAL;
+        }
+        is_due
+    }
+
+    pub(super) fn add_warnings(&self, candidacy: &Candidacy, warnings: &mut Vec<String>) {
+        let trial = candidacy.trial;
+        if self.muted_since.is_none_or(|since| trial.other_seen < Some(since + FIREWALL_NOTICE_TIME)) {
+            return;
+        }
+        warnings.push(match trial.holder {
+            Holder::Other(hardware) => format!(
+                "the host with the hardware address {hardware} answers ARP requests for the address, but does not \
+                 respond as a member of the pair; open the gossip port in both directions, and check \"retry_join\" \
+                 and the key, unless another program has the address there"
+            ),
+            Holder::Untested | Holder::Untestable | Holder::Nobody(_) => {
+                "the other host of the pair sends ARP requests, but does not respond; open the gossip port in both \
+                 directions, and check \"retry_join\" and the key"
+                    .into()
+            }
+        });
+    }
+}
+
+/// Returns whether a member of a pair withholds its vote, because another program has the address on its host, or
+/// because that is not known yet. The other host then asks for the address before it takes over.
+pub(super) fn abstains(candidacy: &Candidacy) -> bool {
+    let reasons = [Reason::AgentStarted, Reason::Address(AddressObstacle::TakenByProgram)];
+    candidacy.rules.voters == Voters::Pair && reasons.map(Readiness::Excluded).contains(&candidacy.readiness)
+}
+
+/// Returns whether another voter has responded within the last lease.
+fn has_response(group: &Electorate, ctx: &StepContext<'_>) -> bool {
+    group.voters().any(|peer| ctx.is_within_lease(peer.record.responded))
+}

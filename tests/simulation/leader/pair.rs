@@ -1,0 +1,229 @@
+//! Pairs in single situations. `laws` has the random faults.
+
+mod hosts;
+mod laws;
+
+use super::contest::{MS, S, election};
+use crate::switch::{PortState, hardware_address};
+use hosts::{BOTH, Pair};
+use serf::election::{Asking, Reason, Voters};
+use serf::model::Role;
+use serf::tasks::ElectionConfig;
+use std::time::Duration;
+
+/// Runs a situation with each of the two hosts as the leader. The function receives the leader and the standby.
+fn for_each_leader(situation: impl Fn(&mut Pair, usize, usize)) {
+    for seed in 0..6 {
+        let leader = seed as usize % 2;
+        situation(&mut Pair::settled(seed, leader), leader, 1 - leader);
+    }
+}
+
+/// Runs for a while, and asserts that this host then has the address, that the other one never had it at the same time,
+/// and that the time without a holder was at most `max_vacant`.
+#[track_caller]
+fn assert_holder(pair: &mut Pair, holder: usize, max_vacant: Duration) {
+    let times = pair.run_for(S(15));
+    assert_eq!(pair.holders(), [holder], "{}", pair.contest.describe());
+    assert!(times.two_holders.is_zero() && times.vacant <= max_vacant, "{times:?}");
+}
+
+fn warnings(pair: &Pair, at: usize) -> String {
+    pair.contest.status(at).expect("the agent runs").warnings.join("\n")
+}
+
+#[test]
+fn standby_takes_over_alone_and_keeps_the_address_when_the_other_host_returns() {
+    for_each_leader(|pair, leader, standby| {
+        pair.contest.switch_off(leader);
+        assert_holder(pair, standby, MS(3100));
+        assert_eq!(warnings(pair, standby), "");
+        pair.contest.boot(leader, true);
+        assert_holder(pair, standby, Duration::ZERO);
+    });
+}
+
+#[test]
+fn leader_that_stops_or_fails_its_check_hands_over_at_once() {
+    for leaves in [false, true] {
+        for_each_leader(|pair, leader, standby| {
+            pair.contest.shut_down(leader, leaves);
+            assert_holder(pair, standby, MS(100));
+        });
+    }
+    for_each_leader(|pair, leader, standby| {
+        pair.contest.reload(leader, |host| host.is_service_down = true);
+        assert_holder(pair, standby, MS(100));
+    });
+}
+
+#[test]
+fn one_host_boots_alone() {
+    for_each_leader(|pair, leader, standby| {
+        BOTH.into_iter().for_each(|at| pair.contest.switch_off(at));
+        pair.contest.boot(standby, leader == 0);
+        assert_holder(pair, standby, MS(3500));
+    });
+}
+
+#[test]
+fn firewall_moves_nothing_and_is_reported_by_both_hosts() {
+    for_each_leader(|pair, leader, standby| {
+        pair.block_gossip();
+        assert_holder(pair, leader, Duration::ZERO);
+        let answer = format!("{} answers ARP requests", hardware_address(leader));
+        assert!(warnings(pair, standby).contains(&answer), "{}", warnings(pair, standby));
+        assert!(warnings(pair, leader).contains("sends ARP requests"), "{}", warnings(pair, leader));
+        let status = pair.contest.status(standby).unwrap();
+        assert_eq!((status.role, status.reason), (Role::Isolated, Some(Reason::NoPartner)));
+        pair.contest.switch_off(leader);
+        // The standby may still be letting the other host go first.
+        assert_holder(pair, standby, MS(2100));
+        assert_eq!(warnings(pair, standby), "");
+    });
+}
+
+#[test]
+fn hosts_that_boot_behind_a_firewall_never_both_take_over() {
+    for delay in (0..4000).step_by(100) {
+        for first in BOTH {
+            let mut pair = Pair::switched_off(delay, |_| ());
+            pair.block_gossip();
+            pair.contest.boot(first, false);
+            pair.run_for(MS(delay));
+            pair.contest.boot(1 - first, false);
+            let times = pair.run_for(S(15));
+            assert!(times.two_holders.is_zero() && times.vacant < S(5), "{delay} ms: {times:?}");
+        }
+    }
+}
+
+#[test]
+fn leaders_that_meet_end_with_one_that_announces_last() {
+    let heal_all: fn(&mut Pair) = Pair::heal;
+    let heal_only_arp: fn(&mut Pair) = |pair| pair.set_ports(PortState::Working);
+    for (heal, limit) in [(heal_all, MS(300)), (heal_only_arp, S(5))] {
+        for_each_leader(|pair, _, _| {
+            pair.separate();
+            let healed = pair.contest.world.now;
+            heal(pair);
+            let times = pair.run_for(limit + MS(500));
+            assert!(times.two_holders <= limit && times.vacant.is_zero(), "{times:?}");
+            let holder = pair.sole_announcer().unwrap();
+            assert!(pair.contest.world.hosts[holder].announced > healed);
+            assert_holder(pair, holder, Duration::ZERO);
+        });
+    }
+}
+
+#[test]
+fn leader_gives_way_to_a_leader_that_cannot_hear_it() {
+    for_each_leader(|pair, deaf, other| {
+        pair.separate();
+        pair.heal();
+        pair.set_ports(PortState::Dead);
+        pair.contest.cut(&[other], &[deaf], S(1000));
+        pair.run_for(MS(2500));
+        assert_holder(pair, deaf, Duration::ZERO);
+    });
+}
+
+#[test]
+fn hosts_that_have_never_joined_find_each_other_quickly() {
+    for seed in 0..6 {
+        let mut pair = Pair::switched_off(seed, |_| ());
+        pair.block_gossip();
+        pair.set_ports(PortState::Dead);
+        BOTH.into_iter().for_each(|at| pair.contest.boot(at, false));
+        pair.run_for(S(40 + seed * 5));
+        assert_eq!(pair.holders(), BOTH);
+        pair.heal();
+        // Without ARP, only a join lets the leaders meet.
+        pair.set_ports(PortState::Dead);
+        assert!(pair.run_for(S(5)).two_holders < MS(1500));
+    }
+}
+
+#[test]
+fn host_whose_link_returns_tests_before_it_takes_the_address() {
+    for is_blocked in [false, true] {
+        for_each_leader(|pair, leader, standby| {
+            pair.block_gossip();
+            pair.contest.world.hosts[leader].has_link = false;
+            assert_holder(pair, standby, MS(3100));
+            pair.contest.world.hosts[leader].has_link = true;
+            // The switch needs a moment before it forwards frames.
+            pair.contest.world.hosts[leader].port.state = PortState::Dead;
+            assert!(pair.run_for(MS(1500)).two_holders.is_zero());
+            pair.heal();
+            if is_blocked {
+                pair.block_gossip();
+            }
+            assert_holder(pair, standby, Duration::ZERO);
+        });
+    }
+}
+
+#[test]
+fn router_with_proxy_arp_prevents_a_takeover_only_while_the_other_host_is_unknown() {
+    for_each_leader(|pair, leader, standby| {
+        pair.contest.switch_off(leader);
+        let port = &mut pair.contest.world.hosts[standby].port;
+        port.state = PortState::WrongVlan;
+        port.has_proxy = true;
+        assert_holder(pair, standby, MS(3100));
+        pair.contest.switch_off(standby);
+        pair.contest.boot(standby, true);
+        pair.run_for(S(15));
+        assert!(pair.holders().is_empty());
+        assert!(warnings(pair, standby).contains("answers ARP requests"), "{}", warnings(pair, standby));
+    });
+}
+
+#[test]
+fn host_that_cannot_ask_decides_by_the_votes() {
+    for asking in [Asking::NoSource, Asking::Waived, Asking::NoArp] {
+        for_each_leader(|pair, leader, standby| {
+            pair.contest.world.hosts[standby].port.asking = Some(asking);
+            assert_holder(pair, leader, Duration::ZERO);
+            pair.contest.switch_off(leader);
+            assert_holder(pair, standby, MS(3100));
+        });
+    }
+}
+
+#[test]
+fn priority_and_maintenance_move_the_address() {
+    for_each_leader(|pair, leader, standby| {
+        pair.contest.reload(standby, |host| host.election.as_mut().unwrap().rules.priority = 1);
+        assert_holder(pair, standby, MS(100));
+        pair.contest.reload(standby, |host| host.maintenance = Some("vip"));
+        assert_holder(pair, leader, MS(100));
+    });
+}
+
+#[test]
+fn third_member_and_other_settings_get_a_warning() {
+    let mut pair = Pair::settled(0, 0);
+    let third = pair.contest.world.hosts[0].election.clone();
+    let seed = pair.contest.world.hosts[0].addr;
+    pair.contest.add_host("c", third, |host| host.seeds = vec![seed]);
+    assert_holder(&mut pair, 0, Duration::ZERO);
+    for at in 0..3 {
+        assert!(
+            warnings(&pair, at).contains(r#"replace "pair" with "voters": 3"#),
+            "{}",
+            warnings(&pair, at)
+        );
+    }
+
+    let mut pair = Pair::settled(0, 0);
+    pair.contest.reload(1, |host| host.election.as_mut().unwrap().rules.voters = Voters::Count(2));
+    assert_holder(&mut pair, 0, Duration::ZERO);
+    assert!(warnings(&pair, 0).contains(r#"'b' has "voters" 2"#), "{}", warnings(&pair, 0));
+    assert!(warnings(&pair, 1).contains(r#"'a' has "pair""#), "{}", warnings(&pair, 1));
+    pair.contest
+        .reload(1, |host| host.election = Some(ElectionConfig { is_witness: true, ..election(None) }));
+    assert_holder(&mut pair, 0, Duration::ZERO);
+    assert!(warnings(&pair, 0).contains(r#"'b' has no "voters""#), "{}", warnings(&pair, 0));
+}

@@ -1,0 +1,226 @@
+//! Pairs under random faults that overlap. Two laws have to hold:
+//!
+//! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
+//! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last.
+//!
+//! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+
+use super::hosts::{BOTH, Pair};
+use crate::chaos::run;
+use crate::leader::contest::{MS, S, STEP, set_stop_time};
+use crate::leader::random_faults::pick;
+use crate::network::NetworkFaults;
+use crate::seeds::runs;
+use crate::setup::by_effort;
+use crate::switch::PortState;
+use crate::tally::Tally;
+use fastrand::Rng;
+use serf::election::Asking;
+use serf::model::{Role, Status};
+use std::time::Duration;
+
+/// Time for which a way has to be open before the first law counts a host as receiving. It is the longest that a host
+/// can act on its last ARP request.
+const RECEPTION_TIME: Duration = Duration::from_millis(800);
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(10);
+const LONG: Duration = Duration::from_secs(1000);
+
+struct Run {
+    pair: Pair,
+    rng: Rng,
+    /// For each host, the times for which it has received the other's requests as a leader, and its ARP replies.
+    receptions: [[Duration; 2]; 2],
+}
+
+impl Run {
+    fn new(seed: u64) -> Run {
+        let mut rng = Rng::with_seed(seed);
+        let has_scripts = rng.bool();
+        let stop_time = pick(&mut rng, &[None, None, Some(Duration::ZERO), Some(S(2))]);
+        let mut pair = Pair::switched_off(seed, |host| {
+            let config = host.election.as_mut().expect("the host takes part");
+            config.rules.priority = pick(&mut rng, &[0, 0, 1]);
+            if has_scripts {
+                config.start = "start".into();
+                config.stop = "stop".into();
+            }
+            if let Some(time) = if has_scripts { Some(S(1)) } else { stop_time } {
+                set_stop_time(config, time);
+            }
+            host.drift = pick(&mut rng, &[-0.01, 0.0, 0.01]);
+            host.start_takes = MS(pick(&mut rng, &[10, 500]));
+            host.stop_takes = MS(pick(&mut rng, &[10, 800]));
+            host.port.asking = (rng.u8(..10) == 0).then_some(Asking::Waived);
+        });
+        // The orders of the names and of the hardware addresses are independent.
+        if rng.bool() {
+            let [first, second] = &mut pair.contest.world.hosts[..] else { unreachable!("there are two") };
+            std::mem::swap(&mut first.name, &mut second.name);
+        }
+        Run { pair, rng, receptions: Default::default() }
+    }
+
+    fn inject_fault(&mut self) {
+        let at = self.rng.usize(..2);
+        let faults = [
+            "firewall",
+            "deaf",
+            "cut",
+            "cable",
+            "no ARP",
+            "loss",
+            "delay",
+            "heal",
+            "heal",
+            "off",
+            "reboot",
+            "kill",
+            "shutdown",
+            "leave",
+            "pause",
+            "service",
+            "maintenance",
+        ];
+        let fault = match pick(&mut self.rng, &faults) {
+            _ if !self.pair.contest.world.has_agent(at) => "boot",
+            _ if !self.pair.contest.world.is_running(at) => "heal",
+            fault => fault,
+        };
+        let contest = &mut self.pair.contest;
+        contest.world.trace(|| format!("FAULT {fault} at {at}{}", contest.describe()));
+        contest.world.tally.count(fault);
+        if matches!(fault, "firewall" | "cut" | "cable") {
+            contest.split(&[at], LONG);
+        }
+        match fault {
+            "deaf" => contest.cut(&[1 - at], &[at], LONG),
+            "cut" | "no ARP" => contest.world.hosts[at].port.state = PortState::Dead,
+            "cable" => contest.world.hosts[at].has_link = false,
+            "loss" => contest.world.inject_faults(NetworkFaults { loss: 0.5, ..Default::default() }, S(5)),
+            "delay" => {
+                let faults = NetworkFaults { late: 0.5, delay: S(2), duplicate: 0.1, ..Default::default() };
+                contest.world.inject_faults(faults, S(5));
+            }
+            "heal" => self.heal_network(),
+            "off" | "reboot" => contest.switch_off(at),
+            "kill" => contest.kill(at),
+            "shutdown" | "leave" => contest.shut_down(at, fault == "leave"),
+            "pause" => contest.pause(at, MS(pick(&mut self.rng, &[300, 2000, 6000]))),
+            "service" => contest.reload(at, |host| host.is_service_down ^= true),
+            "maintenance" => contest.reload(at, |host| host.maintenance = host.maintenance.xor(Some("vip"))),
+            _ => {}
+        }
+        if matches!(fault, "boot" | "reboot") {
+            self.pair.contest.boot(at, self.rng.bool());
+        }
+    }
+
+    fn heal_network(&mut self) {
+        self.pair.heal();
+        self.pair.contest.world.hosts.iter_mut().for_each(|host| host.has_link = true);
+    }
+
+    /// Returns whether a host receives the other's vote requests as a leader, and whether it gets its ARP replies.
+    fn receives(&self, at: usize) -> [bool; 2] {
+        let contest = &self.pair.contest;
+        let world = &contest.world;
+        let (own, other) = (&world.hosts[at], &world.hosts[1 - at]);
+        if !world.is_running(at) || world.now >= other.address_until {
+            return [false; 2];
+        }
+        let is_listed = |by: usize| {
+            let row = world.node(world.hosts[by].pid).members().row(&world.hosts[1 - by].name);
+            row.is_some_and(|row| row.status() != Status::Left && row.meta.tags().value("vip").is_some())
+        };
+        let votes = world.is_running(1 - at)
+            && contest.status(1 - at).is_some_and(|status| status.role == Role::Active)
+            && BOTH.into_iter().all(is_listed)
+            && world.network.loss(other.addr, own.addr) == 0.0
+            && world.network.faults.late == 0.0;
+        let arp = own.port.asking.is_none()
+            && [own, other].iter().all(|host| host.has_link && host.port.state == PortState::Working);
+        [votes, arp]
+    }
+
+    /// Advances the time, and checks the first law.
+    fn run_for(&mut self, length: Duration) {
+        for _ in 0..length.as_millis() / STEP.as_millis() {
+            let before = self.pair.holders();
+            self.pair.run_for(STEP);
+            let holders = self.pair.holders();
+            for at in BOTH {
+                let receives = self.receives(at);
+                for (time, receives) in self.receptions[at].iter_mut().zip(receives) {
+                    *time = if receives { *time + STEP } else { Duration::ZERO };
+                }
+                if holders.contains(&at) && !before.contains(&at) {
+                    let contest = &mut self.pair.contest;
+                    contest.world.tally.count(if holders.len() == 1 {
+                        "takeovers"
+                    } else {
+                        "second holders"
+                    });
+                    let times = self.receptions[at];
+                    assert!(
+                        times.iter().all(|time| *time < RECEPTION_TIME),
+                        "law 1: at {}, host {at} takes the address after {times:?}: {}",
+                        contest.world.now,
+                        contest.describe()
+                    );
+                }
+            }
+        }
+    }
+
+    /// Ends all faults, and checks the second law.
+    fn repair(&mut self) -> Duration {
+        self.heal_network();
+        for at in BOTH {
+            self.pair.contest.reload(at, |host| {
+                host.is_service_down = false;
+                host.maintenance = None;
+            });
+            // An agent that is stopping cannot be started yet.
+            while self.pair.contest.world.hosts[at].is_stopping() {
+                self.run_for(STEP);
+            }
+            if !self.pair.contest.world.has_agent(at) {
+                self.pair.contest.boot(at, self.rng.bool());
+            }
+        }
+        let start = self.pair.contest.world.now;
+        let mut recovery = Duration::ZERO;
+        while self.pair.contest.world.now < start + MAX_RECOVERY_TIME {
+            self.run_for(STEP);
+            if self.pair.sole_announcer().is_err() {
+                recovery = self.pair.contest.world.now.since(start);
+            }
+        }
+        let contest = &self.pair.contest;
+        if let Err(why) = self.pair.sole_announcer() {
+            panic!("law 2: at {}, {why}: {}", contest.world.now, contest.describe());
+        }
+        recovery
+    }
+}
+
+fn run_one(seed: u64) -> (Tally, Duration) {
+    let mut run = Run::new(seed);
+    let mut slowest = Duration::ZERO;
+    for _ in 0..3 {
+        for _ in 0..run.rng.usize(1..10) {
+            run.inject_fault();
+            let length = pick(&mut run.rng, &[50, 500, 2000, 4000, 8000]);
+            run.run_for(MS(length));
+        }
+        slowest = slowest.max(run.repair());
+    }
+    (run.pair.contest.world.tally, slowest)
+}
+
+#[test]
+fn no_takeover_beside_a_known_holder_and_one_holder_after_the_faults() {
+    let expected =
+        ["takeovers", "second holders", "firewall", "deaf", "cut", "cable", "kill", "leave", "pause"];
+    run("leader::pair", 0..runs(by_effort(60, 2000)), &expected, run_one);
+}
