@@ -126,6 +126,8 @@ mod tests {
             (&["replace", "host"], "troubleshooting"),
             (&["-retry-join"], "joining"),
             (&["statsd"], "monitoring"),
+            (&["keepalived"], "elections"),
+            (&["vrrp"], "elections"),
         ] {
             let found = found(words);
             let topics: Vec<&str> = found.iter().take(3).map(|section| section.topic).collect();
