@@ -9,6 +9,7 @@
 //! | `client` | the client, and the outages that it sees |
 //! | `concerns` | what `serf status` reports |
 //! | `expected` | the reader of the table |
+//! | `keepalived` | the switch from keepalived, by the steps in the manual |
 //! | `release/alerts` | the messages that the recipe for alerts sends about some of the troubles |
 //!
 //! The drills use only the program `serf`, so `SERF_TEST_BIN_DIR` can name the folder of an earlier release.
@@ -17,6 +18,7 @@ mod client;
 mod concerns;
 mod drill;
 mod expected;
+mod keepalived;
 mod setups;
 mod site;
 mod troubles;
@@ -27,7 +29,7 @@ use crate::harness::serf;
 use concerns::{Concerns, MAX_NOTICE_TIME};
 use drill::Drill;
 use setups::follow_readme;
-use site::{Lan, Site};
+use site::{Lan, SERVERS, Site};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use troubles::find_trouble;
@@ -36,7 +38,8 @@ use troubles::find_trouble;
 const MAX_RUNS: usize = 3;
 
 /// Runs a drill, prints its result, and compares it with the table. A wrong result is not final if the machine has
-/// stalled, because a leader that does not run loses its address, as it should. No stall excuses two holders.
+/// stalled, because a leader that does not run loses its address, as it should. No stall excuses two holders
+/// where the table allows none.
 fn check(drill: &Drill) -> Result<(), String> {
     start_stall_detector();
     let name = drill.name();
@@ -47,7 +50,9 @@ fn check(drill: &Drill) -> Result<(), String> {
         runs += 1;
         note(&format!("{name:<44} {record}"));
         let Err(why) = expected::compare(drill, &record) else { return Ok(()) };
-        match stall_since(start).filter(|_| runs < MAX_RUNS && record.time_with_two_holders.is_zero()) {
+        match stall_since(start)
+            .filter(|_| runs < MAX_RUNS && !expected::has_forbidden_overlap(drill, &record))
+        {
             Some(stall) => note(&format!("{name} is repeated, because {stall}")),
             None => return Err(format!("{name}: {why}\n  to repeat it: scripts/test drill {name}")),
         }
@@ -80,11 +85,21 @@ fn firewall_cuts_off_the_leader_beside_a_witness() {
     assert_drill("witness/firewall/leader");
 }
 
+#[test]
+fn leader_of_a_pair_loses_power() {
+    assert_drill("pair/power/leader");
+}
+
+#[test]
+fn firewall_separates_a_pair_with_ipv6() {
+    assert_drill("pair-ipv6/firewall/standby");
+}
+
 /// Control for the assertions about `serf status`.
 #[test]
 fn concern_that_is_missing_or_stays_is_noticed() {
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills/control");
-    let Some(site) = Site::build(Lan::First, &serf(), logs) else { return };
+    let Some(site) = Site::build(&SERVERS, Lan::First, &serf(), logs) else { return };
     follow_readme(&site);
     let before = Concerns::await_healthy(&site);
     let reload = find_trouble("reload");

@@ -2,7 +2,7 @@
 
 use crate::harness::RunningCommand;
 use crate::harness::netns::Hosts;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ const MIN_OUTAGE: Duration = Duration::from_secs(1);
 pub(super) struct Client(RunningCommand);
 
 impl Client {
-    pub(super) fn start(hosts: &Hosts, host: u8, address: Ipv4Addr) -> Client {
+    pub(super) fn start(hosts: &Hosts, host: u8, address: IpAddr) -> Client {
         let [program, prefix @ ..] = hosts.command_prefix(host);
         let ping = ["ping", "-n", "-i", "0.05", &address.to_string()].map(String::from);
         Client(RunningCommand::watch(Path::new(&program), &[&prefix[..], &ping].concat()))

@@ -1,6 +1,6 @@
 //! Concerns that `serf status` reports during a drill.
 
-use super::site::{Lan, SERVERS, Site};
+use super::site::{Lan, Site};
 use crate::harness::{soon, wait_until};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ impl Concerns {
     /// Asks all servers. Returns an error if one of them does not respond.
     pub(super) fn read(site: &Site) -> Result<Concerns, String> {
         let mut all = BTreeSet::new();
-        for host in SERVERS {
+        for host in site.servers() {
             all.extend(read_messages(site, host)?);
         }
         Ok(Concerns(all))
@@ -48,7 +48,7 @@ impl Concerns {
     ) -> Result<(), String> {
         let signs: Vec<_> = signs.iter().map(|sign| sign.replace("HOST", &format!("n{victim}"))).collect();
         // The victim is asked last, because its agent may hang.
-        let hosts = SERVERS.into_iter().filter(|host| *host != victim).chain([victim]);
+        let hosts = site.servers().filter(|host| *host != victim).chain([victim]);
         repeat_until_ok(limit, || {
             let mut others = Vec::new();
             for host in hosts.clone() {

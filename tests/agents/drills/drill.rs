@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::concerns::{Concerns, MAX_NOTICE_TIME};
 use super::setups::{Exposure, SETUPS, Setup};
-use super::site::{CLIENT, Lan, SERVERS, Site};
+use super::site::{CLIENT, Lan, Site};
 use super::troubles::{Kind, TROUBLES, Trouble};
 use crate::harness::netns::AddressHolders;
 use crate::harness::peers::{earlier_release, tool};
@@ -81,7 +81,8 @@ impl Drill {
         let mut drills = Vec::new();
         for setup in SETUPS {
             let applies = |trouble: &&Trouble| match trouble.kind {
-                Kind::Host | Kind::Upgrade => setup.exposure == Exposure::AllTroubles,
+                Kind::Host => setup.exposure != Exposure::NetworkTroubles,
+                Kind::Upgrade => setup.exposure == Exposure::AllTroubles,
                 Kind::Network | Kind::HiddenInNetwork => true,
             };
             for trouble in TROUBLES.iter().filter(applies) {
@@ -109,13 +110,13 @@ impl Drill {
         tool("ping").and(tool("nft"))?;
         let program = if trouble.kind == Kind::Upgrade { earlier_release()? } else { serf() };
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills").join(self.name());
-        let site = Site::build(setup.lan, &program, logs)?;
+        let site = Site::build(setup.servers, setup.lan, &program, logs)?;
         let observer = Observer::start(&site);
         (setup.start)(&site);
         let leader = observer.wait_until_settled();
         let victim = match victim {
             Victim::Leader => leader,
-            Victim::Standby => SERVERS.into_iter().find(|host| *host != leader)?,
+            Victim::Standby => site.servers().find(|host| *host != leader)?,
         };
 
         let before = Concerns::await_healthy(&site);
@@ -169,7 +170,7 @@ struct Observer<'a> {
     client: Client,
     holders: AddressHolders,
     /// Routes of each server before its agent has started.
-    routes: [String; 3],
+    routes: Vec<String>,
 }
 
 impl Observer<'_> {
@@ -179,7 +180,7 @@ impl Observer<'_> {
             site,
             holders: site.hosts.watch_address(address),
             client: Client::start(&site.hosts, CLIENT, address),
-            routes: SERVERS.map(|host| read_routes(site, host)),
+            routes: site.servers().map(|host| read_routes(site, host)).collect(),
         }
     }
 
@@ -240,14 +241,14 @@ impl Observer<'_> {
         if !self.client.is_served() {
             return Err(format!("the client does not reach the address on n{holder}"));
         }
-        for host in SERVERS {
+        for host in self.site.servers() {
             let members = self.site.server(host).try_run("serf members -status=alive")?;
             let is_listed = |member| members.contains(&format!(" {} ", self.site.hosts.gossip(member)));
-            if !SERVERS.into_iter().all(is_listed) {
+            if !self.site.servers().all(is_listed) {
                 return Err(format!("n{host} lists these members as alive:\n{members}"));
             }
         }
-        SERVERS.into_iter().filter(|host| *host != holder).try_for_each(|host| self.check_routes(host))?;
+        self.site.servers().filter(|host| *host != holder).try_for_each(|host| self.check_routes(host))?;
         Ok(holder)
     }
 
@@ -272,5 +273,8 @@ impl Observer<'_> {
 
 /// Returns the routes of a server through the interface of the floating address.
 fn read_routes(site: &Site, host: u8) -> String {
-    site.run(host, &format!("ip -4 route show dev {} | sed 's/linkdown *//'", site.lan.interface()))
+    site.run(
+        host,
+        &format!("ip {} route show dev {} | sed 's/linkdown *//'", site.lan.family(), site.lan.interface()),
+    )
 }

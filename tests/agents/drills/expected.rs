@@ -1,6 +1,7 @@
 //! Reads the table in `expected.md`, and compares the result of a drill with it.
 
 use super::drill::{Drill, Outage, Record, Victim};
+use super::site::PAIR;
 use std::time::Duration;
 
 /// Row of the table.
@@ -35,7 +36,13 @@ fn read_rows() -> Vec<Row> {
     lines.skip(2).map(parse).collect()
 }
 
-/// Returns an error unless the cluster has recovered, has never had two holders, has had the expected outage, and
+/// Returns whether two hosts have had the address, although they could have noticed each other.
+pub(super) fn has_forbidden_overlap(drill: &Drill, record: &Record) -> bool {
+    let is_split_pair = drill.setup.servers == PAIR && drill.trouble.name == "vlan";
+    record.time_with_two_holders > Duration::ZERO && !is_split_pair
+}
+
+/// Returns an error unless the cluster has recovered, has had no forbidden overlap, has had the expected outage, and
 /// has reported its trouble.
 pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
     let is_for_drill = |row: &Row| (row.setup, row.trouble) == (drill.setup.name, drill.trouble.name);
@@ -46,7 +53,7 @@ pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
     };
     let fault = match &record.recovery {
         Err(why) => format!("the cluster has not recovered: {why}"),
-        Ok(_) if record.time_with_two_holders > Duration::ZERO => "two hosts have had the address".into(),
+        Ok(_) if has_forbidden_overlap(drill, record) => "two hosts have had the address".into(),
         Ok(_) if allowed.contains(&record.outage) => match &record.status {
             Ok(()) => return Ok(()),
             Err(why) => format!("serf status is wrong: {why}"),

@@ -1,6 +1,6 @@
 //! The ways in which people set up a floating address.
 
-use super::site::{Lan, SERVERS, Site};
+use super::site::{Lan, PAIR, SERVERS, Site};
 use crate::harness::{soon, wait_until};
 use serde_json::{Value, json};
 
@@ -8,12 +8,15 @@ use serde_json::{Value, json};
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Exposure {
     AllTroubles,
+    /// All troubles except the upgrade, because the previous release does not support the setup.
+    AllButUpgrade,
     /// Only the troubles of the network. The effect of a host's troubles depends little on the setup.
     NetworkTroubles,
 }
 
 pub(super) struct Setup {
     pub(super) name: &'static str,
+    pub(super) servers: &'static [u8],
     pub(super) lan: Lan,
     pub(super) exposure: Exposure,
     /// Configures the servers, and starts their agents.
@@ -21,13 +24,13 @@ pub(super) struct Setup {
 }
 
 const fn setup(name: &'static str, lan: Lan, start: fn(&Site)) -> Setup {
-    Setup { name, lan, exposure: Exposure::NetworkTroubles, start }
+    Setup { name, servers: &SERVERS, lan, exposure: Exposure::NetworkTroubles, start }
 }
 
 pub(super) const SETUPS: &[Setup] = &[
     Setup { exposure: Exposure::AllTroubles, ..setup("readme", Lan::First, follow_readme) },
     setup("docker", Lan::First, |site| {
-        SERVERS.into_iter().for_each(|host| add_docker_and_ipv6(site, host));
+        site.servers().for_each(|host| add_docker_and_ipv6(site, host));
         start_by_hand(site, |_| json!({"leader": {"vip": election(site)}}));
     }),
     setup("two-networks", Lan::Second, |site| start_bound(site, |_| election(site))),
@@ -42,6 +45,16 @@ pub(super) const SETUPS: &[Setup] = &[
             |host| if host == 3 { json!({"voters": 3, "witness": true}) } else { election(site) },
         )
     }),
+    Setup { servers: &PAIR, exposure: Exposure::AllButUpgrade, ..setup("pair", Lan::First, follow_readme) },
+    Setup {
+        servers: &PAIR,
+        ..setup("pair-ipv6", Lan::FirstWithIpv6, |site| {
+            start_bound(
+                site,
+                |_| json!({"pair": true, "address": format!("{}/64", site.lan.floating_address())}),
+            )
+        })
+    },
 ];
 
 /// Starts the stand-in for the web server that the README's check looks for. The client's pings are its requests.
@@ -55,7 +68,18 @@ pub(super) fn follow_readme(site: &Site) {
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
     // The check would otherwise run only every ten seconds.
     let config = config.replace(r#""pidof nginx""#, r#""pidof nginx", "interval": "1s""#);
-    for host in SERVERS {
+    let is_pair = site.servers().eq(PAIR);
+    let config = if is_pair { config.replace(r#""voters": 3"#, r#""pair": true"#) } else { config };
+    init_cluster(site);
+    for host in site.servers() {
+        site.configure(host, "web.json", &config);
+        site.service(host, "restart");
+    }
+}
+
+/// Starts the web servers and the agents of the package, and connects the agents with `serf init`.
+pub(super) fn init_cluster(site: &Site) {
+    for host in site.servers() {
         site.configure(host, "agent.json", include_str!("../../../scripts/packaging/agent.json"));
         site.run(host, START_WEB_SERVER);
         site.service(host, "start");
@@ -63,12 +87,8 @@ pub(super) fn follow_readme(site: &Site) {
     }
     site.run(1, "serf init");
     let token = site.run(1, "serf init -token");
-    for host in [2, 3] {
+    for host in site.servers().skip(1) {
         site.run(host, &format!("echo {} | serf init -join", token.trim()));
-    }
-    for host in SERVERS {
-        site.configure(host, "web.json", &config);
-        site.service(host, "restart");
     }
 }
 
@@ -82,7 +102,7 @@ fn start_by_hand(site: &Site, settings: impl Fn(u8) -> Value) {
         "tags_file": "/var/lib/serf/tags",
     });
     let key = site.run(1, "serf keygen");
-    for host in SERVERS {
+    for host in site.servers() {
         site.run(host, &format!("umask 077; echo '[\"{}\"]' > /var/lib/serf/keyring", key.trim()));
         site.configure(host, "agent.json", &shared.to_string());
         site.configure(host, "vip.json", &settings(host).to_string());

@@ -1,13 +1,14 @@
-//! The hosts of a drill: three servers, each with the agent as a service, and the switches between them.
+//! The hosts of a drill: two or three servers, each with the agent as a service, and the switches between them.
 
 use crate::harness::netns::Hosts;
-use crate::harness::virtual_host::{Machine, boot};
+use crate::harness::virtual_host::Machine;
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
 pub(super) const SERVERS: [u8; 3] = [1, 2, 3];
+pub(super) const PAIR: [u8; 2] = [1, 2];
 pub(super) const CLIENT: u8 = 4;
 
 /// Init script that stops the agent with the same signal as the unit for systemd. Process 1 of a host reaps no
@@ -24,6 +25,8 @@ fi
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Lan {
     First,
+    /// The first network, with a floating IPv6 address.
+    FirstWithIpv6,
     Second,
     /// A second network whose switch lets the servers reach the client, but not each other.
     Filtered,
@@ -32,26 +35,37 @@ pub(super) enum Lan {
 impl Lan {
     pub(super) fn interface(self) -> &'static str {
         match self {
-            Lan::First => "eth0",
+            Lan::First | Lan::FirstWithIpv6 => "eth0",
             Lan::Second | Lan::Filtered => "eth1",
         }
     }
 
     /// Returns the address of a host in this network.
-    pub(super) fn ip(self, host: u8) -> Ipv4Addr {
+    pub(super) fn ip(self, host: u8) -> IpAddr {
         match self {
-            Lan::First => Ipv4Addr::new(10, 99, 0, host),
-            Lan::Second | Lan::Filtered => Ipv4Addr::new(10, 50, 0, host),
+            Lan::First => Ipv4Addr::new(10, 99, 0, host).into(),
+            Lan::FirstWithIpv6 => Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, 0, host.into()).into(),
+            Lan::Second | Lan::Filtered => Ipv4Addr::new(10, 50, 0, host).into(),
         }
     }
 
-    pub(super) fn floating_address(self) -> Ipv4Addr {
+    pub(super) fn prefix_len(self) -> u8 {
+        if self == Lan::FirstWithIpv6 { 64 } else { 24 }
+    }
+
+    /// Returns the flag of `ip` for the address family.
+    pub(super) fn family(self) -> &'static str {
+        if self == Lan::FirstWithIpv6 { "-6" } else { "-4" }
+    }
+
+    pub(super) fn floating_address(self) -> IpAddr {
         self.ip(100)
     }
 }
 
 pub(super) struct Site {
-    servers: [Machine; 3],
+    machines: Vec<Machine>,
+    servers: &'static [u8],
     pub(super) hosts: Hosts,
     pub(super) lan: Lan,
     /// Folder with the log of each agent, and with the steps of the drill.
@@ -61,21 +75,27 @@ pub(super) struct Site {
 impl Site {
     /// Builds the network, and installs `program` as a service that is not running yet. Returns `None` if this machine
     /// does not permit network namespaces.
-    pub(super) fn build(lan: Lan, program: &Path, logs: PathBuf) -> Option<Site> {
+    pub(super) fn build(servers: &'static [u8], lan: Lan, program: &Path, logs: PathBuf) -> Option<Site> {
         let hosts = Hosts::claim(CLIENT)?;
         // The folder is missing before the first run of a drill.
         let _ = fs::remove_dir_all(&logs);
         fs::create_dir_all(&logs).unwrap();
-        if lan != Lan::First {
+        if lan.interface() == "eth1" {
             hosts.add_second_network();
+        }
+        if lan != Lan::First {
             for host in 1..=CLIENT {
-                let address = format!("{}/24", lan.ip(host));
-                let added = hosts.command("ip", host).args(["addr", "add", &address, "dev", "eth1"]).status();
+                let address = format!("{}/{}", lan.ip(host), lan.prefix_len());
+                let added = hosts
+                    .command("ip", host)
+                    .args(["addr", "add", &address, "dev", lan.interface()])
+                    .status();
                 assert!(added.is_ok_and(|status| status.success()));
             }
         }
-        let site = Site { servers: boot(&hosts), hosts, lan, logs };
-        for host in SERVERS {
+        let machines = servers.iter().map(|host| Machine::boot(&hosts, *host)).collect();
+        let site = Site { machines, servers, hosts, lan, logs };
+        for host in site.servers() {
             let log = site.logs.join(format!("n{host}.log"));
             site.run(
                 host,
@@ -89,8 +109,12 @@ impl Site {
         Some(site)
     }
 
+    pub(super) fn servers(&self) -> impl Iterator<Item = u8> + Clone + use<> {
+        self.servers.iter().copied()
+    }
+
     pub(super) fn server(&self, host: u8) -> &Machine {
-        &self.servers[usize::from(host) - 1]
+        &self.machines[usize::from(host) - 1]
     }
 
     /// Runs a shell script on a server, and returns its output.
@@ -121,7 +145,7 @@ impl Site {
     /// Changes the switch port of a server in the network of the floating address, with arguments of `ip link set`.
     pub(super) fn set_port(&self, host: u8, change: &str) {
         match self.lan {
-            Lan::First => self.hosts.set_port(host, change),
+            Lan::First | Lan::FirstWithIpv6 => self.hosts.set_port(host, change),
             Lan::Second | Lan::Filtered => self.hosts.set_second_port(host, change),
         }
     }
@@ -134,8 +158,8 @@ impl Site {
     /// Puts the switch port of a server into the right VLAN.
     pub(super) fn connect(&self, host: u8) {
         let change = match self.lan {
-            Lan::First if self.hosts.is_left(host) => "master left",
-            Lan::First => "master right",
+            Lan::First | Lan::FirstWithIpv6 if self.hosts.is_left(host) => "master left",
+            Lan::First | Lan::FirstWithIpv6 => "master right",
             Lan::Second | Lan::Filtered => "master second",
         };
         self.set_port(host, change);

@@ -1,7 +1,7 @@
 //! The everyday troubles of a server and of its network.
 
 use super::setups::{START_WEB_SERVER, STOP_WEB_SERVER};
-use super::site::{Lan, SERVERS, Site};
+use super::site::{Lan, Site};
 use crate::harness::{serf, soon, wait_until};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -42,7 +42,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "stop",
         kind: Kind::Host,
-        signs: &["vip cannot lose another voter: 2 of 3"],
+        signs: &["vip cannot lose another voter: 2 of 3", "The pair vip lacks its second host"],
         cause: |site, host| site.service(host, "stop"),
         repair: |site, host| site.service(host, "start"),
     },
@@ -97,7 +97,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
         signs: &[],
         cause: upgrade,
         repair: |site, first| {
-            SERVERS.into_iter().filter(|host| *host != first).for_each(|host| upgrade(site, host))
+            site.servers().filter(|host| *host != first).for_each(|host| upgrade(site, host))
         },
     },
     Trouble {
@@ -117,7 +117,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "udp",
         kind: Kind::HiddenInNetwork,
-        signs: &["HOST directly over UDP"],
+        signs: &["HOST directly over UDP", "open the gossip port"],
         cause: |site, host| block(site, host, "udp"),
         repair: unblock,
     },
@@ -188,14 +188,12 @@ fn unblock(site: &Site, host: u8) {
     site.run(host, "nft delete table inet drill");
 }
 
-/// Removes all IPv4 addresses of the interface for a second, as `netplan apply` does.
+/// Removes the addresses of the interface for a second, as `netplan apply` does.
 fn apply_network_configuration(site: &Site, host: u8) {
     let interface = site.lan.interface();
-    let ip = site.lan.ip(host);
-    site.run(
-        host,
-        &format!("ip -4 addr flush dev {interface}; sleep 1; ip addr add {ip}/24 dev {interface}"),
-    );
+    let flush = format!("ip {} addr flush dev {interface} scope global", site.lan.family());
+    let address = format!("{}/{}", site.lan.ip(host), site.lan.prefix_len());
+    site.run(host, &format!("{flush}; sleep 1; ip addr add {address} dev {interface}"));
     if site.lan == Lan::First {
         site.run(host, "ip route replace default dev eth0");
     }

@@ -156,7 +156,7 @@ impl Hosts {
     }
 
     /// Starts to record which hosts have this address. No host may have it yet.
-    pub(crate) fn watch_address(&self, address: Ipv4Addr) -> AddressHolders {
+    pub(crate) fn watch_address(&self, address: impl Into<IpAddr>) -> AddressHolders {
         let switches = self.switches();
         let arguments = ["-n", &switches, "-oneline", "monitor", "address", "all-nsid"];
         let monitor = RunningCommand::watch(Path::new("ip"), &arguments);
@@ -164,7 +164,9 @@ impl Hosts {
             in_namespace(&self.namespace(1), "addr replace 127.0.0.2/32 dev lo")?;
             monitor.shows("127.0.0.2/32")
         });
-        AddressHolders { monitor, address }
+        let address = address.into();
+        let family = if address.is_ipv4() { "inet" } else { "inet6" };
+        AddressHolders { monitor, marker: format!(" {family} {address}/") }
     }
 
     /// Disables IPv6 on a host.
@@ -241,13 +243,14 @@ impl Drop for Hosts {
 /// moves between two of the requests.
 pub(crate) struct AddressHolders {
     monitor: RunningCommand,
-    address: Ipv4Addr,
+    /// Text by which the lines about the address are recognized.
+    marker: String,
 }
 
 impl AddressHolders {
     /// Returns how often the address has been added, renewed or removed.
     pub(crate) fn num_changes(&self) -> usize {
-        self.monitor.text().matches(&format!(" inet {}/", self.address)).count()
+        self.monitor.text().matches(&self.marker).count()
     }
 
     /// Returns the holders at the start, and after each change. The last entry is the current state.
@@ -258,11 +261,10 @@ impl AddressHolders {
 
     /// Returns the time of each change, and the holders after it.
     pub(crate) fn changes(&self) -> Vec<(Instant, BTreeSet<u8>)> {
-        let wanted = format!(" inet {}/", self.address);
         let mut holders = BTreeSet::new();
         let mut changes = Vec::new();
         // A line looks like `[nsid 3]Deleted 2: eth0    inet 10.99.0.100/32 scope global eth0`.
-        for (at, line) in self.monitor.timed_lines().iter().filter(|(_, line)| line.contains(&wanted)) {
+        for (at, line) in self.monitor.timed_lines().iter().filter(|(_, line)| line.contains(&self.marker)) {
             let parts = line.strip_prefix("[nsid ").and_then(|rest| rest.split_once(']'));
             let (host, change) = parts.unwrap_or_else(|| panic!("unexpected output of ip: {line}"));
             let host = host.parse().expect("the id of a namespace is the number of its host");

@@ -37,7 +37,7 @@ impl Alerts {
     fn start(name: &str) -> Option<Alerts> {
         tool("curl").and(tool("python3")).and(tool("nft"))?;
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills/alerts").join(name);
-        let site = Site::build(Lan::First, &serf(), logs)?;
+        let site = Site::build(&SERVERS, Lan::First, &serf(), logs)?;
         follow_readme(&site);
         Concerns::await_healthy(&site);
         let [enter, arguments @ ..] = &site.hosts.command_prefix(CLIENT);
