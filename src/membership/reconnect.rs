@@ -55,6 +55,11 @@ impl ReconnectSchedule {
         self.next = Moment::ZERO;
     }
 
+    /// Returns whether attempts are due without a call of [`ReconnectSchedule::hurry`].
+    pub fn has_interval_passed(&self, now: Moment) -> bool {
+        self.next != Moment::ZERO && now >= self.next
+    }
+
     /// Returns the attempts to reconnect that are due. All live members share this work, so this agent makes an attempt
     /// in an interval only with some probability.
     ///

@@ -71,8 +71,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct StreamProtocol {
     pub push_pull_schedule: PushPullSchedule,
     reconnect: ReconnectSchedule,
-    /// Level at which attempts to reconnect are logged. A [`StreamRequest::Search`] lowers it for good, because
-    /// searches are repeated every second.
+    /// Level at which attempts to reconnect are logged. A [`StreamRequest::Search`] lowers it until the next regular
+    /// attempt, because searches are repeated every second.
     reconnect_level: log::Level,
     /// Whether the next sync also requests the failed, left and pruned members.
     is_departure_request_due: bool,
@@ -132,6 +132,9 @@ impl StreamProtocol {
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Vec<StreamEffect>) {
         let push_pull = self.push_pull_schedule.tick(members, now, rng);
         let retry = self.push_pull_schedule.next_retry(members, now, rng);
+        if self.reconnect.has_interval_passed(now) {
+            self.reconnect_level = log::Level::Info;
+        }
         let failed = self.reconnect.tick(members, now, rng);
         let seed = self.seeds.tick(members, now, rng);
         for request in push_pull.into_iter().chain(retry).chain(failed) {

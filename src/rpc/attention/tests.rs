@@ -120,6 +120,12 @@ fn election_without_a_spare_voter_or_candidate_is_a_concern() {
 }
 
 #[test]
+fn pair_without_its_second_host_is_a_concern() {
+    assert_eq!(messages("active standby", "leader.x=any leader_pair_hosts.x=2"), "");
+    assert_eq!(messages("active", "leader.x=any leader_pair_hosts.x=1"), "The pair x lacks its second host");
+}
+
+#[test]
 fn maintenance_of_a_check_also_explains_the_role_of_its_host() {
     for (check, expected) in [("maintenance", 1), ("drained", 1), ("critical", 2), ("passing", 1)] {
         let mut members = members("active standby failed");

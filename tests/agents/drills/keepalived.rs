@@ -22,7 +22,7 @@ systemctl() {
     case "$*" in
         'disable --now keepalived')
             read pid < /run/keepalived.pid; kill $pid
-            while [ -e /proc/$pid/exe ]; do sleep 0.05; done ;;
+            timeout 30 sh -c "while [ -e /proc/$pid/exe ]; do sleep 0.05; done" ;;
         'reload serf') kill -HUP $(cat /run/serf.pid) ;;
         *) false ;;
     esac
