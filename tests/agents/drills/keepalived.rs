@@ -114,7 +114,7 @@ fn pair_that_is_configured_too_early_leaves_the_address_to_keepalived() {
     }
     switch.await_concern(BACKUP, "vip cannot be led on n1");
     check_throughout(Duration::from_secs(5), "the backup does not lead", || {
-        switch.site.server(BACKUP).try_run("! serf leader -self vip")
+        switch.site.server(BACKUP).try_run("! serf leader -self vip").map(drop)
     });
     [BACKUP, MASTER].into_iter().for_each(|host| switch.run_commands(host));
     switch.assert_is_complete();
