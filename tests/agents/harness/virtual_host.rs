@@ -20,16 +20,11 @@ pub(crate) fn examples(topic: &str, heading: &str) -> Vec<String> {
     let text = format!("{}\n", printed.expect_success());
     let (_, section) =
         text.split_once(&format!("\n{heading}\n---")).unwrap_or_else(|| panic!("no {heading}: {text}"));
-    let section = section.split("\n---").next().unwrap();
-    let mut examples = vec![String::new()];
-    for line in section.lines() {
-        match line.starts_with("    ") {
-            true => *examples.last_mut().unwrap() += &format!("{line}\n"),
-            false if examples.last().unwrap().is_empty() => {}
-            false => examples.push(String::new()),
-        }
-    }
-    examples.retain(|example| !example.is_empty());
+    // A heading is underlined without gaps, unlike the first row of a table.
+    let is_heading = |paragraph: &str| paragraph.lines().any(|line| line.bytes().all(|byte| byte == b'-'));
+    let paragraphs = section.split("\n\n").skip(1).take_while(|paragraph| !is_heading(paragraph));
+    let paragraphs = paragraphs.filter(|paragraph| paragraph.starts_with("    "));
+    let examples: Vec<_> = paragraphs.map(|example| format!("{}\n", example.trim_end())).collect();
     assert!(examples.iter().all(|example| example.lines().count() <= MAX_LINES), "{examples:?}");
     examples
 }
