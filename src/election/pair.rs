@@ -6,9 +6,9 @@
 //! A candidate wins with both votes as in any election, and a leader needs only its own vote. A standby grants its vote
 //! to the leader, so it can vote for itself only when the leader has been silent for the time of that vote.
 //!
-//! Leaders meet through their requests for votes, and the name that sorts first stays. Behind a firewall, they meet only
-//! through ARP, and the lower hardware address stays. The second way is slower on purpose, because both leaders would
-//! give way if the two orders were applied together.
+//! If two leaders respond to each other, the name that sorts first stays. Behind a firewall, they meet only through
+//! ARP, and the lower hardware address stays. The second way is slower on purpose, because both leaders would give way
+//! if the two orders were applied together.
 
 use super::exchange::{Candidacy, Holder, Readiness, Voters};
 use super::group::Electorate;
@@ -115,7 +115,8 @@ impl Pair {
             && !ctx.has_passed(round_since + HEAD_START);
         let is_vacant = match candidacy.trial.holder {
             Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
-            Holder::Untestable => true,
+            // A host that responds without its vote may have the address through another program.
+            Holder::Untestable => !has_response(group, ctx),
             Holder::Untested | Holder::Other(_) => false,
         };
         has_listened && is_vacant && !must_wait && ctx.has_passed(round_since + RESPONSE_TIME)
@@ -129,18 +130,19 @@ impl Pair {
         group: &mut Electorate,
         ctx: &StepContext<'_>,
     ) -> Option<Duration> {
-        let answers = matches!(candidacy.trial.holder, Holder::Other(_)) && !has_response(group, ctx);
-        match self.other_leader() {
-            Some(rival) if rival < ctx.members.local_name() => Some(Duration::ZERO),
-            // A rival that does not give way within a lease does not receive the requests of this member.
-            Some(_) => Some(ctx.lease),
-            None if answers && candidacy.trial.other_goes_first => Some(ctx.lease / 2),
-            None if answers => {
-                group.record_reunion();
-                None
-            }
-            None => None,
+        if has_response(group, ctx) {
+            let rival = self.other_leader()?;
+            return (rival < ctx.members.local_name()).then_some(Duration::ZERO);
         }
+        let answers = matches!(candidacy.trial.holder, Holder::Other(_));
+        if answers && candidacy.trial.other_goes_first {
+            return Some(ctx.lease / 2);
+        }
+        // A rival that neither responds nor answers may receive nothing at all, and could not serve the clients.
+        if answers || self.other_leader().is_some() {
+            group.record_reunion();
+        }
+        None
     }
 
     /// Returns whether the search for the other host is due. Votes need both hosts in each other's list of members,
@@ -162,7 +164,7 @@ impl Pair {
             Holder::Other(hardware) => format!(
                 "the host with the hardware address {hardware} answers ARP requests for the address, but does not \
                  respond as a member of the pair; open the gossip port in both directions, and check \"retry_join\" \
-                 and the key, unless another program has the address there"
+                 and the key, unless the answers come from another program or from a router with proxy ARP"
             ),
             Holder::Untested | Holder::Untestable | Holder::Nobody(_) => {
                 "the other host of the pair sends ARP requests, but does not respond; open the gossip port in both \

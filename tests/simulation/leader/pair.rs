@@ -117,14 +117,29 @@ fn leaders_that_meet_end_with_one_that_announces_last() {
 }
 
 #[test]
-fn leader_gives_way_to_a_leader_that_cannot_hear_it() {
+fn leader_keeps_the_address_and_the_clients_beside_a_host_that_receives_nothing() {
+    for_each_leader(|pair, leader, deaf| {
+        pair.set_ports(PortState::Dead);
+        pair.contest.cut(&[leader], &[deaf], S(1000));
+        pair.run_for(S(5));
+        for _ in 0..10 {
+            let before = pair.contest.world.now;
+            pair.run_for(S(3));
+            assert_eq!(pair.holders(), BOTH);
+            assert!(pair.contest.world.hosts[leader].announced > before);
+        }
+    });
+}
+
+#[test]
+fn leaders_behind_a_firewall_in_one_direction_meet_through_arp() {
     for_each_leader(|pair, deaf, other| {
         pair.separate();
         pair.heal();
-        pair.set_ports(PortState::Dead);
         pair.contest.cut(&[other], &[deaf], S(1000));
-        pair.run_for(MS(2500));
-        assert_holder(pair, deaf, Duration::ZERO);
+        pair.run_for(S(5));
+        let holder = pair.holders()[0];
+        assert_holder(pair, holder, Duration::ZERO);
     });
 }
 
