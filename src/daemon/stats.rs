@@ -237,7 +237,7 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
     };
     write("leader", &|status| Some(status.to_string().into()));
     write("leader_warnings", &|status| {
-        (!status.warnings.is_empty()).then(|| status.warnings.join(". ").into())
+        (!status.warnings.is_empty()).then(|| status.warnings.join("; also, ").into())
     });
     // An election that is configured with one voter is not meant to survive a failure.
     write("leader_voters", &|status| {

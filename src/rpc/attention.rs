@@ -135,29 +135,47 @@ impl Concerns {
 
     fn add_elections(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
         for (name, leaders) in cluster.leaders(agent) {
+            let pair_hosts = agent.pair_hosts(&name);
             if leaders.count == 0 {
                 let advice = "For the reason, run on each voter: sudo serf info";
                 self.add(ConcernKind::Leader, format!("{name} has no leader"), advice);
             } else if leaders.count > 1 {
-                let advice =
-                    "If this lasts, check that \"voters\" counts all voters. See: serf help elections";
+                let advice = match pair_hosts {
+                    Some(_) => "If this lasts, check the network between the two hosts. See: serf help pair",
+                    None => {
+                        "If this lasts, check that \"voters\" counts all voters. See: serf help elections"
+                    }
+                };
                 self.add(ConcernKind::Leader, format!("{name} has {} leaders", leaders.count), advice);
             } else if let Some(voters) = agent.voters(&name) {
                 self.add_reserve(cluster, &name, voters);
             }
-            if agent.pair_hosts(&name) == Some(1) {
-                let advice = "Start the agent there, and check that the two hosts reach each other. See: serf help missing";
+            if pair_hosts == Some(1) {
+                let advice = "Check that its agent runs, has this election, and can be reached. See: serf help missing";
                 self.add(ConcernKind::NoSpareVoter, format!("The pair {name} lacks its second host"), advice);
             }
             if let Some(members) = cluster.unable_to_lead.get(&name) {
                 self.add_tag(ConcernKind::Election, members, &name, Role::Failed.into(), "cannot be led");
             }
-            for (kind, value, state) in [
-                (ConcernKind::Election, Role::Isolated.into(), "reaches no majority"),
-                (ConcernKind::Maintenance, ResultTag::Maintenance, "is in maintenance"),
-            ] {
-                self.add_tag(kind, &cluster.members_with(&name, value), &name, value, state);
+            // In a pair, the missing host already explains the role.
+            if pair_hosts != Some(1) {
+                let isolated = cluster.members_with(&name, Role::Isolated.into());
+                self.add_tag(
+                    ConcernKind::Election,
+                    &isolated,
+                    &name,
+                    Role::Isolated.into(),
+                    "reaches no majority",
+                );
             }
+            let excluded = cluster.members_with(&name, ResultTag::Maintenance);
+            self.add_tag(
+                ConcernKind::Maintenance,
+                &excluded,
+                &name,
+                ResultTag::Maintenance,
+                "is in maintenance",
+            );
         }
         for (name, warnings) in agent.group("leader_warnings") {
             self.add(ConcernKind::Election, format!("{name}: {warnings}"), "See: serf help elections");

@@ -123,6 +123,9 @@ fn election_without_a_spare_voter_or_candidate_is_a_concern() {
 fn pair_without_its_second_host_is_a_concern() {
     assert_eq!(messages("active standby", "leader.x=any leader_pair_hosts.x=2"), "");
     assert_eq!(messages("active", "leader.x=any leader_pair_hosts.x=1"), "The pair x lacks its second host");
+    let split = concerns(&members("active active"), "leader.x=any leader_pair_hosts.x=1");
+    assert!(split[0].advice.contains("between the two hosts"), "{split:?}");
+    assert!(!messages("isolated", "leader.x=any leader_pair_hosts.x=1").contains("majority"));
 }
 
 #[test]
