@@ -67,7 +67,8 @@ pub enum BallotKind {
     Sighting { sent: u64, sighting: Box<Sighting<u32>> },
 }
 
-/// Value of [`SharedSettings::voters`] for a pair. Releases before 1.5.0 report it as a number that differs from theirs.
+/// Value of [`SharedSettings::voters`] for a pair. Releases before 1.5.0 report it as a number that differs from
+/// theirs.
 pub const VOTERS_OF_PAIR: u32 = u32::MAX;
 
 /// Settings of an election that have to be the same on all voters.

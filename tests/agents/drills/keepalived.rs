@@ -34,21 +34,24 @@ struct Switch {
     client: Client,
     holders: AddressHolders,
     config: String,
-    commands: String,
+    reload: String,
+    list_standby: String,
+    stop_keepalived: String,
 }
 
 impl Switch {
     fn prepare(name: &str) -> Option<Switch> {
-        tool("ping").and(tool("keepalived"))?;
+        tool("ping").and(tool("pgrep")).and(tool("keepalived"))?;
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills").join(name);
         let site = Site::build(&PAIR, Lan::First, &serf(), logs)?;
         let printed = examples("elections", "Switch from keepalived (VRRP)");
         let printed: Vec<_> = printed.iter().map(|text| text.replace("10.0.0.", "10.99.0.")).collect();
-        let [old_config, config, commands] = printed.try_into().expect("the section has three examples");
+        let [old_config, config, reload, list_standby, stop_keepalived] =
+            printed.try_into().expect("the section has five examples");
         let holders = site.hosts.watch_address(site.lan.floating_address());
         let client = Client::start(&site.hosts, CLIENT, site.lan.floating_address());
         init_cluster(&site);
-        let switch = Switch { site, client, holders, config, commands };
+        let switch = Switch { site, client, holders, config, reload, list_standby, stop_keepalived };
         for host in PAIR {
             switch.site.server(host).write("etc/keepalived.conf", &for_host(host, &old_config));
             switch.site.run(host, "keepalived -f /etc/keepalived.conf -p /run/keepalived.pid");
@@ -64,17 +67,24 @@ impl Switch {
         });
     }
 
-    fn await_concern(&self, host: u8, part: &str) {
-        let command = format!("serf status | tr -s ' \n' ' ' | grep -F '{part}'");
-        wait_until(soon(), part, || self.site.server(host).try_run(&command));
+    fn run(&self, host: u8, commands: &str) -> String {
+        self.site.run(host, &format!("{SHELL_FUNCTIONS}\n{commands}"))
     }
 
-    fn save_config(&self, host: u8) {
-        self.site.configure(host, "vip.json", &for_host(host, &self.config));
+    fn configure(&self, host: u8, config: &str) {
+        self.site.configure(host, "vip.json", &for_host(host, config));
+        self.run(host, &self.reload);
     }
 
-    fn run_commands(&self, host: u8) {
-        self.site.run(host, &format!("{SHELL_FUNCTIONS}\n{}", self.commands));
+    fn check_backup_is_listed(&self) -> Result<(), String> {
+        let listed = self.run(BACKUP, &self.list_standby);
+        if listed.contains(&format!("n{BACKUP} ")) { Ok(()) } else { Err(listed) }
+    }
+
+    fn assert_backup_waits(&self) {
+        check_throughout(Duration::from_secs(5), "the backup does not lead", || {
+            self.site.server(BACKUP).try_run("! serf leader -self vip").map(drop)
+        });
     }
 
     /// Asserts that the former master gets the address back for its priority, and that it never was on two hosts.
@@ -87,6 +97,7 @@ impl Switch {
     }
 }
 
+/// Gives the backup a lower priority.
 fn for_host(host: u8, text: &str) -> String {
     if host == MASTER { text.into() } else { text.replace("101", "100") }
 }
@@ -95,27 +106,51 @@ fn for_host(host: u8, text: &str) -> String {
 fn steps_keep_the_address_on_one_host_and_the_client_served() {
     let Some(switch) = Switch::prepare("keepalived") else { return };
     let start = Instant::now();
-    switch.save_config(BACKUP);
-    switch.run_commands(BACKUP);
-    switch.await_concern(BACKUP, "answers ARP requests for the address");
-    switch.await_service(MASTER);
-    switch.save_config(MASTER);
-    switch.run_commands(MASTER);
+    for host in [MASTER, BACKUP] {
+        switch.configure(host, &switch.config);
+    }
+    wait_until(soon(), "the backup is listed", || switch.check_backup_is_listed());
+    switch.assert_backup_waits();
+    for host in [BACKUP, MASTER] {
+        switch.run(host, &switch.stop_keepalived);
+    }
     switch.assert_is_complete();
     note(&format!("switch from keepalived: outage of {:?}", switch.client.outage_since(start)));
 }
 
 #[test]
-fn pair_that_is_configured_too_early_leaves_the_address_to_keepalived() {
-    let Some(switch) = Switch::prepare("keepalived-early") else { return };
-    for host in PAIR {
-        switch.save_config(host);
-        switch.site.signal(host, "HUP");
+fn failing_check_stops_the_switch_before_keepalived_ends() {
+    let Some(switch) = Switch::prepare("keepalived-check") else { return };
+    for host in [MASTER, BACKUP] {
+        switch.configure(host, &switch.config.replace("pgrep nginx", "false"));
     }
-    switch.await_concern(BACKUP, "vip cannot be led on n1");
-    check_throughout(Duration::from_secs(5), "the backup does not lead", || {
-        switch.site.server(BACKUP).try_run("! serf leader -self vip").map(drop)
+    check_throughout(Duration::from_secs(6), "the backup is not listed", || {
+        switch.check_backup_is_listed().map_or(Ok(()), |()| Err("it is listed".into()))
     });
-    [BACKUP, MASTER].into_iter().for_each(|host| switch.run_commands(host));
+    switch.await_service(MASTER);
+}
+
+#[test]
+fn backup_that_is_switched_first_waits_for_the_master() {
+    let Some(switch) = Switch::prepare("keepalived-backup") else { return };
+    switch.run(BACKUP, &switch.stop_keepalived);
+    switch.configure(BACKUP, &switch.config);
+    switch.assert_backup_waits();
+    switch.run(MASTER, &switch.stop_keepalived);
+    switch.configure(MASTER, &switch.config);
     switch.assert_is_complete();
+}
+
+#[test]
+fn backup_that_cannot_send_arp_requests_waits_while_the_master_has_the_address() {
+    const FOREIGN: &str = "192.0.2.100/24 dev eth0";
+    let Some(switch) = Switch::prepare("keepalived-foreign") else { return };
+    switch.run(MASTER, &format!("ip addr add {FOREIGN}"));
+    for host in [MASTER, BACKUP] {
+        switch.configure(host, &switch.config.replace("10.99.0.100/24", FOREIGN));
+    }
+    wait_until(soon(), "the backup is listed", || switch.check_backup_is_listed());
+    switch.assert_backup_waits();
+    switch.run(MASTER, &format!("ip addr del {FOREIGN}"));
+    wait_until(soon(), "a host leads", || switch.site.server(BACKUP).try_run("serf leader vip"));
 }

@@ -124,7 +124,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "tcp",
         kind: Kind::HiddenInNetwork,
-        signs: &["HOST directly over TCP"],
+        signs: &["HOST directly over TCP", "open the gossip port"],
         cause: |site, host| block(site, host, "tcp"),
         repair: unblock,
     },
