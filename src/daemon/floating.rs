@@ -142,12 +142,13 @@ impl FloatingAddresses {
             self.routes.remove(election, config, &all, netlink);
             return Ok(AddressResult::Done);
         }
-        let Some(announcer) = open_announcer(&mut self.announcer, netlink)? else {
-            return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
-        };
+        // Even an agent without rights has to notice another program's address, so that it abstains in a pair.
         if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
             return Ok(AddressResult::Unfit(obstacle));
         }
+        let Some(announcer) = open_announcer(&mut self.announcer, netlink)? else {
+            return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
+        };
         let placements = match place_addresses(config, &all, netlink) {
             Ok(placements) => placements,
             Err(obstacle) => return Ok(AddressResult::Unfit(obstacle)),

@@ -99,7 +99,7 @@ impl Display for AddressObstacle {
                 "the agent cannot start the process that removes expired IPv6 addresses; see its log"
             }
             AddressObstacle::TakenByProgram => {
-                "another program has put the address on this host; remove it with 'ip address del'"
+                "another program has put the address on this host; stop that program, or run 'ip address del'"
             }
             AddressObstacle::TakenByMember => {
                 "the address belongs to a member of the cluster; choose an unused one"

@@ -160,6 +160,9 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
     prefix.extend(["setpriv", "--bounding-set=-net_admin"].map(String::from));
     let mut agent = hosts.agent("n1", 1).run_through(prefix).flag("-config-dir=/etc/serf").start();
     wait_for_state(&agent, "serf leader -allow-addresses");
+    machine.run("ip addr add 10.99.0.100/24 dev eth0");
+    wait_for_state(&agent, "another program has put the address on this host");
+    machine.run("ip addr del 10.99.0.100/24 dev eth0");
     agent.kill();
 
     let mut agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
