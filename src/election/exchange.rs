@@ -109,7 +109,7 @@ pub struct Trial {
     pub other_goes_first: bool,
 }
 
-/// Host that answers ARP requests for the floating addresses, apart from this host and a leader that it hears from.
+/// Host that answers ARP requests for the floating addresses, apart from this host and a known leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Holder {
     #[default]

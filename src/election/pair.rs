@@ -108,7 +108,7 @@ impl Pair {
         if self.handed_over.is_some_and(|at| ctx.now < at + MAX_EVIDENCE_AGE) {
             return true;
         }
-        // A host whose link or check has just recovered may have been cut off, and has not heard the leader yet.
+        // A host whose link or check has just recovered may have been cut off, so the leader's requests need time.
         let has_listened = self.eligible_since.is_some_and(|since| ctx.has_passed(since + ctx.lease));
         let must_wait = candidacy.trial.other_goes_first
             && !has_response(group, ctx)

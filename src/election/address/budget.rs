@@ -18,7 +18,7 @@ const MAX_PACKETS: u32 = 14;
 pub(super) enum Urgency {
     /// A periodic request, to which the leader is expected to reply.
     Regular,
-    /// A quick retry, because the leader has just stopped replying, or the host of a pair wants to take over.
+    /// A quick retry, because the leader has just stopped replying, or before a takeover in a pair.
     Repetition,
 }
 
