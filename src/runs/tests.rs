@@ -1,6 +1,9 @@
 //! Tests of the rules of callers and targets, with responses that are written by hand. `tests/simulation` runs both
 //! together.
 
+mod refusals;
+mod results;
+
 use super::payload::{
     Answer, JobKind, JobRequest, JobState, OutputDelivery, Purpose, Question, RunMessage, TargetFacts, Ticket,
 };
@@ -36,10 +39,7 @@ impl Caller {
 
     fn before_first_tick(targets: &str, change: impl FnOnce(&mut RunParams)) -> Caller {
         let table = TestMember::with(&["a", "b", "c"]);
-        let targets = targets.split(' ').map(name).collect();
-        let mut params = RunParams { name: "deploy".into(), targets, timeout: S(60), ..RunParams::default() };
-        change(&mut params);
-        let rollout = Rollout::new(params, 8, 1024, &table.members).unwrap();
+        let rollout = Rollout::new(params_for(targets, change), 8, 1024, &table.members).unwrap();
         Caller { table, rollout, now: Moment::ZERO + S(100), reports: Vec::new(), sent: Vec::new() }
     }
 
@@ -58,6 +58,8 @@ impl Caller {
             &mut self.rollout,
             &mut RunContext { members, now: self.now, ltime: LamportTime(1), out: &mut out },
         );
+        // Until its first tick, a run has only a placeholder for the Lamport time, which must not reach a target.
+        assert!(out.queries.iter().all(|(_, query)| query.ltime == LamportTime(1)), "{:?}", out.queries);
         self.sent.extend(out.queries.iter().filter_map(|(_, query)| RunMessage::decode(&query.payload)));
         let list = |names: Vec<_>| names.iter().map(ToString::to_string).collect::<Vec<String>>().join(" ");
         self.reports.extend(out.progress.into_iter().filter_map(|progress| match progress {
@@ -81,11 +83,14 @@ impl Caller {
     }
 
     fn respond(&mut self, from: &str, subject: Subject, state: JobState) {
+        self.deliver(from, subject, ResponseKind::Payload, state.encode());
+    }
+
+    fn deliver(&mut self, from: &str, subject: Subject, kind: ResponseKind, payload: Vec<u8>) {
         let ltime = LamportTime(1);
         let id = 8 + subject as u32;
         let from = name(from);
-        let kind = ResponseKind::Payload;
-        let response = QueryResponse { ltime, id, from, kind, payload: state.encode(), is_relayed: false };
+        let response = QueryResponse { ltime, id, from, kind, payload, is_relayed: false };
         self.step(|rollout, ctx| rollout.handle_response(response, ctx));
         self.wait(MS(1));
     }
@@ -99,6 +104,13 @@ impl Caller {
     fn take_reports(&mut self) -> String {
         std::mem::take(&mut self.reports).join("; ")
     }
+}
+
+fn params_for(targets: &str, change: impl FnOnce(&mut RunParams)) -> RunParams {
+    let targets = targets.split(' ').map(name).collect();
+    let mut params = RunParams { name: "deploy".into(), targets, timeout: S(60), ..RunParams::default() };
+    change(&mut params);
+    params
 }
 
 fn ready(process: u64, boot: u64) -> JobState {
