@@ -61,6 +61,8 @@ use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
 #[cfg(any(doc, feature = "internals"))]
 pub use exchange::ADDRESS_EXPIRY_DELAY;
+#[cfg(test)]
+pub(crate) use exchange::Questioning;
 pub use exchange::{
     Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, Stray,
     TermLimit, Voters, VotingRules,

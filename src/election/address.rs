@@ -27,3 +27,6 @@ pub(crate) use budget::ArpBudget;
 pub use questions::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 pub(crate) use segments::{Segments, next_watch_tasks};
 pub(crate) use tenure::Tenure;
+
+#[cfg(test)]
+mod tests;

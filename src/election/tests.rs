@@ -1,10 +1,14 @@
 //! Tests of one member's elections. `tests/simulation/leader.rs` tests whole clusters.
 
+mod pair;
+
 use super::*;
 use crate::membership::Transmit;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
-use crate::model::{NodeName, Tags, Versions};
-use crate::wire::message::{Alive, Message, ProbeMessage};
+use crate::model::{HardwareAddress, NodeName, Tags, Versions};
+use crate::wire::ballot::Offer;
+use crate::wire::message::{Alive, Message, ProbeMessage, Source};
+use crate::wire::sighting::{Claim, LeaderNote};
 
 /// A member called `me`. Its scripts end at once.
 struct Candidate {
@@ -18,6 +22,10 @@ struct Candidate {
     delay: Duration,
     /// Responses on their way, with the time of their arrival.
     responses: Vec<(Moment, NodeName, Message)>,
+    /// Member that offers to lead with the priority 1, in each of its responses.
+    preferred: Option<NodeName>,
+    /// Number of searches for the other host of a pair.
+    searches: usize,
 }
 
 impl Candidate {
@@ -53,6 +61,8 @@ impl Candidate {
             connected,
             delay: Duration::ZERO,
             responses: Vec::new(),
+            preferred: None,
+            searches: 0,
         };
         others.iter().for_each(|(name, role)| candidate.see(name, role));
         candidate
@@ -98,6 +108,7 @@ impl Candidate {
             let tag = format!("vip={}", election_result.role.as_str());
             members.set_tags(Tags::from_pairs([tag]).unwrap(), *now, &mut Effects::default()).unwrap();
             sent += effects.transmits.len();
+            self.searches += effects.streams.len();
             effects.transmits.into_iter().for_each(|transmit| self.respond(transmit));
         }
         sent
@@ -114,7 +125,9 @@ impl Candidate {
             Message::Probe(ProbeMessage::Ballot(
                 ballot @ Ballot { kind: BallotKind::Request { sent, hold_ms, .. }, .. },
             )) => {
-                let kind = BallotKind::Response { sent, is_granted: hold_ms > 0, offer: None };
+                let is_preferred = self.preferred.as_ref() == Some(&from);
+                let offer = is_preferred.then_some(Offer { priority: 1, is_steady: true });
+                let kind = BallotKind::Response { sent, is_granted: hold_ms > 0, offer };
                 Ballot { from: from.clone(), kind, ..ballot }.into()
             }
             _ => return,
@@ -146,6 +159,11 @@ impl Candidate {
 
     fn description(&self) -> String {
         self.elections.statuses(self.member.now)[0].to_string()
+    }
+
+    /// Returns the member that `serf leader` and DNS name.
+    fn named_leader(&self) -> Option<NodeName> {
+        self.elections.statuses(self.member.now).remove(0).leader
     }
 
     fn leads(&self) -> bool {
@@ -338,11 +356,84 @@ fn voter_names_the_leader_that_the_votes_confirm() {
     let mut leader_after = |millis, from, confirmed_ms| {
         me.member.now += MS(millis);
         me.receive(from, 1, BallotKind::Request { sent: 0, hold_ms: 3000, confirmed_ms });
-        me.elections.statuses(me.member.now)[0].leader.as_ref().map(NodeName::to_string).unwrap_or_default()
+        me.named_leader().map(|name| name.to_string()).unwrap_or_default()
     };
     assert_eq!(leader_after(0, "b", None), "", "neither a tag nor a request makes a leader");
     assert_eq!([leader_after(0, "b", Some(100)), leader_after(2800, "c", None)], ["b", "b"]);
     assert_eq!([leader_after(200, "c", None), leader_after(100, "c", Some(0))], ["", "c"]);
     assert_eq!(leader_after(100, "b", Some(1900)), "c", "the previous leader has woken up");
     assert_eq!(leader_after(100, "c", None), "");
+}
+
+#[test]
+fn leader_no_longer_names_itself_while_its_stop_script_runs() {
+    let mut me = Candidate::with(Some(3), &[("w", "witness")]);
+    me.run(S(4));
+    assert_eq!(me.named_leader(), Some(name("me")));
+    me.candidacy.readiness = Readiness::Excluded(Reason::CheckNotPassing);
+    me.candidacy.role = Role::Changing;
+    me.run(MS(5));
+    assert_eq!(me.named_leader(), None);
+}
+
+#[test]
+fn leader_that_cannot_vote_is_named_while_it_sends_pings() {
+    let mut me = Candidate::with(Some(3), &[("old", "active"), ("old2", "standby")]);
+    me.run(S(4));
+    for (from, expected) in [("old2", None), ("old", Some(name("old")))] {
+        let source = Source { node: name(from), addr: addr(from) };
+        me.elections.handle_ping(&Ping { seq_no: 1, node: name("me"), source }, me.member.now);
+        assert_eq!(me.named_leader(), expected);
+    }
+    me.run(S(4));
+    assert_eq!(me.named_leader(), None);
+}
+
+#[test]
+fn agent_that_cannot_vote_delays_a_takeover_only_briefly_if_no_voter_has_failed() {
+    let mut me = Candidate::with(Some(3), &[("old", "active"), ("w", "witness")]);
+    me.run(S(10));
+    me.see("old", "maintenance");
+    me.run(MS(400));
+    assert!(!me.leads());
+    me.run(MS(400));
+    assert!(me.leads());
+}
+
+/// Otherwise a host with a loose cable would take the address each time that it returns.
+#[test]
+fn preferred_member_has_to_respond_for_five_seconds_before_the_leader_yields() {
+    let mut me = Candidate::with(Some(3), &[("w1", "witness"), ("w2", "standby")]);
+    me.run(S(10));
+    me.connected = vec!["w1"];
+    me.run(S(10));
+    me.connected.push("w2");
+    me.preferred = Some(name("w2"));
+    let steps = (0..100).take_while(|_| {
+        me.run(MS(100));
+        me.leads()
+    });
+    assert!((50..60).contains(&steps.count()));
+}
+
+#[test]
+fn only_a_voter_can_report_another_host_with_the_address() {
+    let mut me = Candidate::with(Some(3), &[("a", "active")]);
+    me.member.alive("stranger", 1);
+    me.run(S(1));
+    for (from, expected) in [("stranger", false), ("a", true)] {
+        let intruder = Some(Claim { address: [10, 0, 0, 100].into(), hardware: HardwareAddress([2; 6]) });
+        let note = Some(LeaderNote { hardware: Vec::new(), intruder });
+        me.receive(from, 1, BallotKind::Inquiry { sent: 0, address_digest: 0, note });
+        assert_eq!(me.elections.statuses(me.member.now)[0].has_intruder, expected, "{from}");
+    }
+}
+
+/// A successor has to wait for the hold of the last request.
+#[test]
+fn short_hold_is_extended_only_for_a_renewal_of_the_address() {
+    let (usual, lease, now) = (MS(600), MS(400), Moment::ZERO);
+    let hold = |expires| holds::Holds::default().for_address(usual, lease, now + expires, now);
+    assert_eq!(hold(MS(900)), usual);
+    assert!(hold(MS(100)) > exchange::MIN_ADDRESS_LIFETIME + exchange::ADDRESS_EXPIRY_DELAY);
 }

@@ -1,5 +1,6 @@
 //! Tests of the schedules of scripts. `tests/simulation/leader.rs` runs them together with the votes.
 
+mod addresses;
 mod drops;
 mod jobs;
 mod progress;
@@ -39,27 +40,7 @@ impl Bench {
 
     /// Creates a leader whose `start` has succeeded, and whose lease ends after a minute.
     fn leader() -> Bench {
-        let rules = VotingRules {
-            voters: crate::election::Voters::Unset,
-            priority: 0,
-            stop_time: S(1),
-            spare_time: S(0),
-            timeout: S(5),
-        };
-        let name = "vip".into();
-        let start = "start".into();
-        let stop = "stop".into();
-        let election = ElectionConfig {
-            name,
-            start,
-            stop,
-            interval: S(5),
-            address: None,
-            check: None,
-            is_witness: false,
-            rules,
-        };
-        let mut bench = Bench::new(|config| config.elections.push(election));
+        let mut bench = Bench::new(|config| config.elections.push(election_with_scripts()));
         assert_eq!((bench.tick(), bench.tags()), ("stop".into(), "vip=changing".into()));
         assert_eq!((bench.finish(Passing), bench.tags()), (String::new(), "vip=standby".into()));
         bench.election_result.term = 1;
@@ -148,6 +129,20 @@ impl Bench {
         self.scripts.handle_input(ScriptInput::Event(Arc::new(user_event(name, size))), self.now);
         self.scripts.take_dropped_count()
     }
+}
+
+fn election_with_scripts() -> ElectionConfig {
+    let rules = VotingRules {
+        voters: crate::election::Voters::Unset,
+        priority: 0,
+        stop_time: S(1),
+        spare_time: S(0),
+        timeout: S(5),
+    };
+    let name = "vip".into();
+    let start = "start".into();
+    let stop = "stop".into();
+    ElectionConfig { name, start, stop, interval: S(5), address: None, check: None, is_witness: false, rules }
 }
 
 fn user_event(name: &str, size: usize) -> Event {
@@ -271,6 +266,28 @@ fn leader_that_becomes_a_witness_runs_its_old_stop() {
         (bench.tick(), bench.finish(Passing), bench.tags()),
         ("stop".into(), String::new(), "vip=witness".into())
     );
+}
+
+#[test]
+fn start_that_a_reload_has_interrupted_does_not_end_the_term() {
+    let mut bench = Bench::leader();
+    assert_eq!(bench.wait(), "start");
+    bench.reload(|config| {
+        config.elections[0].start = "start 2".into();
+        config.elections[0].stop = "stop 2".into();
+    });
+    assert_eq!((bench.tick(), bench.finish(Critical)), ("interrupt".into(), "stop".into()));
+    assert_eq!((bench.finish(Passing), bench.tags()), ("start 2".into(), "vip=active".into()));
+}
+
+/// Another program, or an earlier agent, may have left the effects of `start` on the host.
+#[test]
+fn witness_that_becomes_a_candidate_runs_stop_first() {
+    let witness = ElectionConfig { is_witness: true, ..election_with_scripts() };
+    let mut bench = Bench::new(|config| config.elections.push(witness));
+    assert_eq!(bench.tick(), "");
+    bench.reload(|config| config.elections[0].is_witness = false);
+    assert_eq!(bench.tick(), "stop");
 }
 
 #[test]

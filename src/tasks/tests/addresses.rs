@@ -1,0 +1,122 @@
+//! Tests of a leader with a floating address, on an imitated host.
+
+use super::*;
+use crate::election::address::{AddressConfig, AddressStep, Arrivals, Asker, WatchStep, address_lifetime};
+use crate::election::{Asking, Questioning};
+use crate::model::{HardwareAddress, Network, NodeName};
+
+/// Host whose agent has the votes all the time.
+struct Host {
+    bench: Bench,
+    hardware: HardwareAddress,
+    has_address: bool,
+    /// Whether the kernel refuses all changes of the address, except its removal.
+    is_refusing: bool,
+}
+
+impl Host {
+    /// Returns a host that has held the address for so long that it announces it only twice a minute.
+    fn settled_leader() -> Host {
+        let addresses = vec![Network::parse("10.0.0.100/24").unwrap()];
+        let election = ElectionConfig {
+            start: Text::default(),
+            stop: Text::default(),
+            address: Some(Arc::new(AddressConfig { addresses, ..AddressConfig::default() })),
+            ..election_with_scripts()
+        };
+        let mut bench = Bench::new(|config| config.elections.push(election));
+        bench.election_result.lease = S(2);
+        bench.election_result.questioning = Some(Questioning {
+            leader: NodeName::new("me").ok(),
+            leader_hardware: Default::default(),
+            candidates: 3,
+            rank: 0,
+        });
+        let mut host =
+            Host { bench, hardware: HardwareAddress([2; 6]), has_address: false, is_refusing: false };
+        host.run(S(1));
+        host.bench.election_result.term = 1;
+        host.run(S(70));
+        assert!(host.has_address);
+        assert_eq!(host.run(S(5)), 0);
+        host
+    }
+
+    /// Lets the time pass, and returns the number of announcements.
+    fn run(&mut self, time: Duration) -> usize {
+        let end = self.bench.now + time;
+        let mut announcements = 0;
+        while self.bench.now < end {
+            self.bench.now += MS(50);
+            let Bench { scripts, election_result, now, .. } = &mut self.bench;
+            election_result.lease_until = *now + S(2);
+            election_result.held_until = *now + S(5);
+            for action in scripts.tick(std::slice::from_ref(election_result), *now, &mut Rng::with_seed(1)) {
+                match action {
+                    Action::Address(task) => announcements += usize::from(self.change_address(&task)),
+                    Action::Watch(task) => self.ask(&task),
+                    _ => {}
+                }
+            }
+        }
+        announcements
+    }
+
+    /// Returns whether the step has announced the address.
+    fn change_address(&mut self, task: &AddressTask) -> bool {
+        let now = self.bench.now;
+        let (result, has_announced) = match task.step {
+            AddressStep::Inspect => (AddressResult::Done, false),
+            AddressStep::Remove => {
+                self.has_address = false;
+                (AddressResult::Done, false)
+            }
+            AddressStep::Hold { .. } if self.is_refusing => (AddressResult::Refused, false),
+            AddressStep::Hold { held_until, announces, .. } => {
+                let was_missing = !std::mem::replace(&mut self.has_address, true);
+                let lifetime = address_lifetime(held_until, now);
+                (AddressResult::Held { lifetime, was_missing }, announces || was_missing)
+            }
+        };
+        self.bench.scripts.finish_address_step(task, result, now);
+        has_announced
+    }
+
+    fn ask(&mut self, task: &WatchTask) {
+        let result = match task.step {
+            WatchStep::Ask { .. } => WatchResult::Asked(Asker {
+                asking: Asking::Possible,
+                hardware: self.hardware,
+                own_hardware: vec![self.hardware],
+                interfaces: vec![1],
+                stray: None,
+            }),
+            WatchStep::Collect => WatchResult::Collected(Arrivals::default()),
+        };
+        self.bench.scripts.finish_watch_step(task, result, self.bench.now);
+    }
+}
+
+/// A single announcement can get lost, and the clients would then wait for half a minute.
+#[test]
+fn address_that_another_program_has_removed_is_announced_repeatedly() {
+    let mut host = Host::settled_leader();
+    host.has_address = false;
+    assert!(host.run(S(5)) >= 3 && host.has_address);
+}
+
+#[test]
+fn new_hardware_address_is_announced_repeatedly() {
+    let mut host = Host::settled_leader();
+    host.hardware = HardwareAddress([4; 6]);
+    assert!(host.run(S(5)) >= 3);
+}
+
+#[test]
+fn leader_steps_down_at_once_if_the_kernel_refuses_the_address() {
+    let mut host = Host::settled_leader();
+    host.is_refusing = true;
+    host.run(MS(500));
+    let candidacy = host.bench.scripts.candidacies().remove(0);
+    assert_eq!((candidacy.role, candidacy.finished_term), (crate::model::Role::Failed, 1));
+}
