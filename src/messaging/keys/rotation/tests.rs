@@ -160,3 +160,13 @@ fn later_rotation_ends_an_earlier_one_or_takes_over_its_removals() {
         Ok(RotationAction::Finish)
     ));
 }
+
+/// Messages that were encrypted with the old key can still be on their way after the step `Use`.
+#[test]
+fn confirmed_step_is_followed_by_a_pause_only_if_it_has_changed_the_primary_key() {
+    for operation in [Install, Use, Remove] {
+        let confirmations = report([MemberResponse::Confirmed, MemberResponse::Confirmed]);
+        let action = rotation_at(operation, NEW).handle_step(confirmations);
+        assert_eq!(matches!(action, RotationAction::Pause(_)), operation == Use, "{operation:?}");
+    }
+}
