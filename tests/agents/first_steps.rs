@@ -41,7 +41,9 @@ fn first_command_of_the_readme_starts_a_cluster() {
         grep -q 'scripts/try cannot start' second || { cat second; exit 1; }
         kill -TERM "$try"; wait "$try"
         serf members | diff before -
-        [ "$(grep -c EventMember own.log)" -eq 1 ] || { cat own.log; exit 1; }
+        # The log is complete only when the agent has ended.
+        trap - EXIT; kill -TERM $own; wait $own || true
+        [ "$(grep -c EventMemberJoin own.log)" -eq 1 ] || { cat own.log; exit 1; }
         ! serf members -rpc-addr=127.46.0.1:17373 2> /dev/null"#;
     let scratch = Scratch::new("try");
     let set_root = format!("ROOT='{}'\n", root.display());

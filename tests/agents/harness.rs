@@ -15,6 +15,7 @@ pub(crate) mod fake_member;
 pub(crate) mod hanging_disk;
 pub(crate) mod hostile_packets;
 pub(crate) mod kernel;
+mod log_thread;
 pub(crate) mod log_warnings;
 pub(crate) mod machine;
 mod members;

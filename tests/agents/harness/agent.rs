@@ -1,5 +1,6 @@
 //! A running agent: its process, its log and the commands that are sent to it.
 
+use super::log_thread::await_logged_lines;
 use super::program::{COMMAND_DEADLINE, CommandOutput, run_command, serf_ctl, wait_or_kill};
 use super::scratch::Scratch;
 use super::spec::AgentSpec;
@@ -101,8 +102,9 @@ impl Agent {
         self.spec.rpc
     }
 
-    /// Returns the whole log, which contains standard output and usually standard error.
+    /// Returns all that the agent has logged so far. The log contains standard output and usually standard error.
     pub(crate) fn log(&self) -> String {
+        await_logged_lines(self.pid());
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
@@ -116,8 +118,7 @@ impl Agent {
         if self.log_count(text) > 0 { Ok(()) } else { Err(format!("no '{text}' in:\n{}", self.log())) }
     }
 
-    /// Waits until exactly `times` lines of the log contain `text`. The agent writes its log in a separate thread, so
-    /// a line can appear shortly after the event that it describes.
+    /// Waits until exactly `times` lines of the log contain `text`.
     #[track_caller]
     pub(crate) fn wait_logged(&self, times: usize, text: &str) {
         let what = format!("{} logs '{text}' {times} times", self.name());

@@ -83,8 +83,9 @@ impl Machine {
         flags.iter().fold(spec, |spec, flag| spec.flag(*flag)).start()
     }
 
-    /// Runs a shell script on this host and returns its output.
+    /// Runs a shell script on this host and returns its output. The script finds the logs of the services up to date.
     pub(crate) fn try_run(&self, script: &str) -> Result<String, String> {
+        super::log_thread::await_logged_lines(self.init.id());
         let command_prefix = self.command_prefix();
         let mut command = command(Path::new(&command_prefix[0]));
         command.args(&command_prefix[1..]).args(["sh", "-ec", script]);
