@@ -1,11 +1,12 @@
 //! Paths of the programs under test, and functions that run commands.
 
 use super::wait::poll_until;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 use std::ffi::OsStr;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -86,12 +87,29 @@ impl std::fmt::Display for CommandOutput {
 
 /// Creates a command whose environment contains none of the caller's Serf settings.
 pub(crate) fn command(program: &Path) -> Command {
+    static SIGNALS: Once = Once::new();
+    SIGNALS.call_once(catch_ignored_signals);
     let mut command = Command::new(program);
     for variable in ["SERF_RPC_ADDR", "SERF_RPC_AUTH", "SERF_ENCRYPT_KEY", "SERF_LOG", "NOTIFY_SOCKET"] {
         command.env_remove(variable);
     }
+    // Cargo adds its folders to this variable, and each of the many short processes would search them for libraries.
+    command.env_remove("LD_LIBRARY_PATH");
     command.stdin(Stdio::null());
     command
+}
+
+/// Catches the signals that the caller of the tests ignores, for example with `nohup`. They still have no effect on the
+/// tests, but child processes begin with the default actions. A shell cannot trap a signal that it inherits as ignored.
+fn catch_ignored_signals() {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
+    let ignored = u128::from_str_radix(mask.trim(), 16).unwrap();
+    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1] {
+        if ignored & (1 << (signal - 1)) != 0 {
+            signal_hook::flag::register(signal, Arc::default()).unwrap();
+        }
+    }
 }
 
 /// Runs a program and waits for its end. Kills the program after [`COMMAND_DEADLINE`].
