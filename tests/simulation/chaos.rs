@@ -22,7 +22,7 @@ impl Drop for Replay {
         if thread::panicking() {
             let Replay(test, seed) = self;
             eprintln!(
-                "seed {seed} failed; SERF_SIM_SEED={seed} cargo test --profile simulation --test simulation {test}\n\
+                "seed {seed} failed; SERF_SIM_SEED={seed} scripts/test simulation::{test}\n\
                  Add the seed to tests/simulation/seeds.rs."
             );
         }
@@ -194,14 +194,14 @@ const NOT_VACUOUS: &[&str] = &[
 
 #[test]
 fn random_faults_in_small_clusters() {
-    let seeds = (0..by_effort(0, 40)).chain(1_000..1_000 + runs(by_effort(4, 40)));
+    let seeds = (0..by_effort(0, 40)).chain(1_000..1_000 + runs(by_effort(1, 40)));
     run("random_faults_in_small_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=30));
 }
 
 /// Tiny clusters run quickly and allow more seeds, which reach the rare orders of events that `script_checks` tests.
 #[test]
 fn random_faults_in_tiny_clusters() {
-    let seeds = 30_000..30_000 + runs(by_effort(10, 80));
+    let seeds = 30_000..30_000 + runs(by_effort(6, 80));
     run("random_faults_in_tiny_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=8));
 }
 

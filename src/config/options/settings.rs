@@ -12,7 +12,7 @@
 //!    `daemon/changes.rs` must send the new value to the thread.
 //!
 //! The parser, the limits, the reload, the help and the tests of all rows use the new row automatically. To add the
-//! setting to the tables of the manual, run `SERF_UPDATE=1 cargo test --lib consistency`.
+//! setting to the tables of the manual, run `SERF_UPDATE=1 scripts/test lib::consistency`.
 
 use super::spec::SettingKind::*;
 use super::spec::{CommandSpec, DefaultValue, Flag, Limits, Operands, OptionSpec, file_setting, option};
