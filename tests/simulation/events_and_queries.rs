@@ -75,7 +75,7 @@ fn events_missed_by_gossip_arrive_by_push_pull() {
     for (what, cut_off) in [("as it is", false), ("with one member cut off", true)] {
         let mut took = Vec::new();
         let mut by_push_pull = 0;
-        for seed in 0..by_effort(2, 5) {
+        for seed in 0..by_effort(1, 5) {
             let mut world = start_recorded_cluster(N, seed, lan());
             let bound = delivery_bound(&lan(), N);
             world.inject_faults(NetworkFaults { loss: 0.2, ..NetworkFaults::default() }, S(3600));

@@ -70,7 +70,7 @@ fn addresses(world: &World, who: impl IntoIterator<Item = Pid>) -> BTreeSet<Sock
 /// number of datagrams per member does not grow with the cluster size.
 #[test]
 fn events_reach_all_members_within_milliseconds_with_few_datagrams() {
-    for n in [2, 3, 5, 16, 17, 18, 50, 100].into_iter().chain(by_effort(None, Some(300))) {
+    for n in [2, 3, 5, 16, 17, 18, 50].into_iter().chain(by_effort(vec![], vec![100, 300])) {
         let mut took = Vec::new();
         let mut cost = Vec::new();
         for seed in 0..if n >= 100 { 1 } else { by_effort(2, 4) } {
@@ -96,7 +96,7 @@ fn events_reach_all_members_within_milliseconds_with_few_datagrams() {
 fn repair_delivers_events_lost_by_tree_broadcast() {
     for (loss, bound) in [(0.05, S(1)), (0.2, S(1)), (0.4, S(2))] {
         let mut took = Vec::new();
-        for seed in 0..by_effort(2, 10) {
+        for seed in 0..by_effort(1, 10) {
             let mut world = start_recorded_cluster(50, seed, lan());
             world.inject_faults(NetworkFaults { loss, ..NetworkFaults::default() }, S(60));
             let who = everyone(&world);
