@@ -388,7 +388,7 @@ impl Elections {
         let due = match next {
             ContestStage::Standby if election.is_removed => return,
             ContestStage::Standby => election.next_test(self.lease),
-            // The voters name the leader, so they have to learn of a change at once.
+            // The voters name the leader, so a change has to reach them at once.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
             // Until a quorum has granted a renewal, retry at shorter intervals.
             _ => {

@@ -28,7 +28,7 @@ fn threads_of_tree(pid: u32) -> Vec<PathBuf> {
     threads
 }
 
-/// Returns whether a log thread has work left. A paused agent or one that has ended writes nothing.
+/// Returns whether a log thread has work left. An agent writes nothing while it is paused, or after its end.
 fn is_writing(thread: &Path) -> bool {
     let status = read(thread, "status");
     let is_alive = ["State:\tR", "State:\tS", "State:\tD"].iter().any(|state| status.contains(state));
