@@ -52,8 +52,8 @@ fn no_figure_appears_in_two_topics() {
     assert!(repeated.is_empty(), "\n{}", repeated.join("\n"));
 }
 
-/// Each row of the table in `performance` has to end with the command that measures its figure. The README may only
-/// repeat figures of that table.
+/// Each row of the tables in `performance` has to end with the command that measures its figure. The README may only
+/// repeat figures of these tables.
 #[test]
 fn measured_figures_have_commands_and_the_readme_only_repeats_them() {
     let text = std::fs::read_to_string(topic_path("performance")).unwrap();
@@ -63,10 +63,11 @@ fn measured_figures_have_commands_and_the_readme_only_repeats_them() {
         .map(|row| row.split('|').map(str::trim).collect())
         .collect();
     assert!(rows.len() > 10);
-    for row in &rows[2..] {
-        let command = row[4].trim_matches('`').split(['`', ' ']).next().unwrap_or_default();
+    for row in rows.iter().filter(|row| !["what", "---"].contains(&row[1])) {
+        let last_cell = row[row.len() - 2];
+        let command = last_cell.trim_matches('`').split(['`', ' ']).next().unwrap_or_default();
         let is_there = !command.contains('/') || super::repository_root().join(command).exists();
-        assert!(row[4].starts_with('`') && is_there, "{row:?}");
+        assert!(last_cell.starts_with('`') && is_there, "{row:?}");
     }
     let readme = read_readme();
     let figures =

@@ -74,10 +74,10 @@ fn run_alone(
     let program = Program { path: arguments.value_from_os_str("--ours", path)?, flags: Vec::new() };
     println!("Measured on {}.", machine());
     println!();
-    println!("| what | Serf | HashiCorp's |");
-    println!("| --- | --- | --- |");
+    println!("| what | result |");
+    println!("| --- | --- |");
     for (what, figure) in measure(&program)? {
-        println!("| {prefix}{what} | {} | |", format_figure(figure));
+        println!("| {prefix}{what} | {} |", format_figure(figure));
     }
     Ok(())
 }

@@ -53,29 +53,33 @@ pub fn measure(program: &Program, names: &[String]) -> Outcome<Vec<Figure>> {
 
 fn measure_default(program: &Program, network: &Network) -> Outcome<Vec<Figure>> {
     let election = format!(r#""address": "{IPV4}""#);
-    let usual = measure_times(network, start_agents(program, &election, "")?)?;
+    let usual = measure_takeover(network, &mut start_agents(program, &election, "")?)?;
     let fast = measure_takeover(network, &mut start_agents(program, &election, "-detection-time=1s")?)?;
+    let pair = measure_takeover(network, &mut start_pair(program)?)?;
     let keepalived = measure_takeover(network, &mut Group::start(keepalived_command)?)?;
     Ok(vec![
-        ("takeover of a floating address among 3 hosts (s)", usual.takeover),
+        ("takeover of a floating address among 3 hosts (s)", usual),
         ("takeover with `detection_time` 1s (s)", fast),
-        ("takeover with keepalived and its default settings (s)", keepalived),
-        ("takeover, divided by that of keepalived", usual.takeover / keepalived),
+        ("takeover in a pair (s)", pair),
+        ("for comparison: takeover with keepalived and its default settings (s)", keepalived),
+        ("takeover, divided by that of keepalived", usual / keepalived),
         ("takeover with `detection_time` 1s, divided by that of keepalived", fast / keepalived),
-        ("pause of the other voters without a lapse (s)", usual.pause),
+        ("takeover in a pair, divided by that of keepalived", pair / keepalived),
     ])
 }
 
 fn measure_stop_times(program: &Program, network: &Network) -> Outcome<Vec<Figure>> {
     let measure = |stop_time: &str| {
-        let election = format!(r#""address": "{IPV4}", "stop_time": "{stop_time}""#);
-        measure_times(network, start_agents(program, &election, "")?)
+        measure_times(network, start_agents(program, &format!(r#""address": "{IPV4}"{stop_time}"#), "")?)
     };
-    let fast = measure("0s")?;
-    let calm = measure("8s")?;
+    let fast = measure(r#", "stop_time": "0s""#)?;
+    let usual = measure("")?;
+    let calm = measure(r#", "stop_time": "8s""#)?;
     Ok(vec![
         ("takeover with `stop_time` 0s (s)", fast.takeover),
         ("pause without a lapse with `stop_time` 0s (s)", fast.pause),
+        ("takeover without `stop_time` (s)", usual.takeover),
+        ("pause without a lapse without `stop_time` (s)", usual.pause),
         ("takeover with `stop_time` 8s (s)", calm.takeover),
         ("pause without a lapse with `stop_time` 8s (s)", calm.pause),
     ])
@@ -141,14 +145,22 @@ fn measure_loss(program: &Program, network: &Network) -> Outcome<Vec<Figure>> {
 /// Starts agents whose election has these keys.
 fn start_agents(program: &Program, keys: &str, flags: &str) -> Outcome<Group> {
     fs::write("/run/vip.json", format!(r#"{{"leader": {{"vip": {{"voters": 3, {keys}}}}}}}"#))?;
+    Group::start(|host| Ok(agent_command(program, host, &format!("-config-file=/run/vip.json {flags}"))))
+}
+
+/// Starts a pair on the first two hosts. The third host is a member without the election.
+fn start_pair(program: &Program) -> Outcome<Group> {
+    fs::write("/run/vip.json", format!(r#"{{"leader": {{"vip": {{"pair": true, "address": "{IPV4}"}}}}}}"#))?;
     Group::start(|host| {
-        let line = format!(
-            "agent -node=n{host} -bind=10.99.0.{host} -retry-join=10.99.0.{} -config-file=/run/vip.json {flags}",
-            host % 3 + 1
-        );
-        let arguments = line.split_whitespace().map(String::from);
-        Ok([program.path.display().to_string()].into_iter().chain(arguments).collect())
+        Ok(agent_command(program, host, if host < 3 { "-config-file=/run/vip.json" } else { "" }))
     })
+}
+
+fn agent_command(program: &Program, host: u8, flags: &str) -> Vec<String> {
+    let line =
+        format!("agent -node=n{host} -bind=10.99.0.{host} -retry-join=10.99.0.{} {flags}", host % 3 + 1);
+    let arguments = line.split_whitespace().map(String::from);
+    [program.path.display().to_string()].into_iter().chain(arguments).collect()
 }
 
 fn keepalived_command(host: u8) -> Outcome<Vec<String>> {
