@@ -44,8 +44,11 @@ SECTIONS {
         *(.text.*4Line10from_event .text.*8snapshot5field* .text.*4Jobs13handle_update)
         *(.text.*8segments16next_watch_tasks .text.*14SnapshotSender4lock .text.*8JobFiles15beside_snapshot)
         *(.text.*9Elections4tick .text.*9Elections13next_deadline .text.*9Elections8statuses)
-        *(.text.*15SharedElections3new)
+        *(.text.*15SharedElections3new .text.*9listeners15check_listeners)
     }
+
+    /* Decompression of HashiCorp's messages. Many agents run it now and then, so it follows the common code. */
+    .text.lzw : { *(.text.*5weezl6decode*) }
 
     /* Commands, and the manual. */
     .text.cli : { *(.text.*4serf3cli*) }
@@ -59,6 +62,7 @@ SECTIONS {
     .text.execution : { *(.text.*8executor9execution*) }
     .text.keeper : { *(.text.*8executor6keeper*) }
     .text.archive : { *(.text.*8executor7archive*) }
+    .text.history : { *(.text.*6daemon7history*) }
     .text.jobs : { *(.text.*8executor9job_files*) }
     .text.runs : { *(.text.*4serf4runs*) }
     .text.payloads : { *(.text.*4wire7payload*) }
@@ -82,12 +86,12 @@ SECTIONS {
     .text.lines : { *(.text.*4node8snapshot*) }
     .text.keys : { *(.text.*9messaging4keys*) }
     .text.expression : { *(.text.*5model10expression*) }
-    .text.files : { *(.text.*6config4json* .text.*6system5links*) }
+    .text.files : { *(.text.*6config4json* .text.*6config9text_file* .text.*6system5links*) }
     .text.hashicorp : { *(.text.*9hashicorp4serf*) }
 
     /* Libraries for optional features. A digit begins the next part of the path. Without it, a pattern would also
        match functions of the standard library that are named after the first library that uses them. */
-    .text.aes : { *(.text.*3aes*) }
+    .text.aes : { *(.text.*3aes* .text.*7polyval*) }
     .text.dns : { *(.text.*10simple_dns[0-9]*) }
     .text.json : { *(.text.*10serde_json[0-9]*) }
     .text.regex : { *(.text.*10regex_lite[0-9]*) }
