@@ -152,7 +152,7 @@ fn the_configuration_for_two_hosts_makes_an_encrypted_cluster() {
         if output.stdout.replace("  role=web", "") == expected { Ok(()) } else { Err(output.to_string()) }
     });
     for agent in &agents {
-        agent.shows("Encrypted: true").unwrap();
+        wait_until(soon(), "the agent reports its encryption", || agent.shows("Encrypted: true"));
     }
 }
 

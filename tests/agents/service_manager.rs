@@ -114,7 +114,7 @@ fn warnings_have_their_priority_only_in_the_journal() {
         spec.flag("-role=web").flag(format!("-retry-join={}", net.gossip(9))).start()
     });
     for agent in [&journal, &other] {
-        agent.wait_logged(1, "[WARN]");
+        agent.wait_logged_more(0, "[WARN]");
     }
     let log = journal.log();
     assert!(log.starts_with("<4>==> Deprecation") && log.contains("\n<4>    2"), "{log}");
