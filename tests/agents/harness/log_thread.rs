@@ -1,4 +1,4 @@
-//! Waits for the thread `serf-log`, so that a test never reads a log that lacks the lines of earlier events.
+//! Waits for the thread `serf-log`, so that a log contains the lines of earlier events when a test reads it.
 //!
 //! The thread sleeps on a futex only when it has written its whole queue, and each new line wakes it. So the harness
 //! needs no help from the agent, and this also works with earlier releases.
@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Time after which the log is read as it is. Some tests block the log thread on purpose.
+/// Time after which the log is read although lines may be missing. Some tests block the log thread on purpose.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// Waits until all agents among a process and its descendants have written the lines that they have logged so far.
