@@ -1,7 +1,7 @@
 //! The environment of a simulated process: its event handlers, its RPC clients and its keyring.
 
 use crate::chronicle::Entry;
-use crate::delivery_checks::DeliveredEvent;
+use crate::delivery_checks::{DeliveredEvent, SentEvent};
 use crate::process::{Pid, QueryBehaviour};
 use crate::world::{Via, World};
 use serf::messaging::QueryParams;
@@ -23,7 +23,8 @@ impl World {
         let request_id = self.processes[pid].next_request_id();
         if let Some(node) = &self.processes[pid].node {
             let (ltime, _) = node.event_protocol.lamport_times();
-            *self.sent_events.entry((ltime, name.into(), payload.to_vec())).or_default() += 1;
+            let sent = SentEvent { name: name.into(), payload: payload.to_vec(), ltimes: ltime..ltime };
+            self.sent_events.insert((pid, request_id), sent);
         }
         self.via = Via::Local;
         self.with_node(pid, |node, now, out| {
@@ -117,7 +118,13 @@ impl World {
     /// Delivers a reply to an RPC client.
     pub(crate) fn reply_to_client(&mut self, pid: Pid, request_id: RequestId, reply: EventReply) {
         match reply {
-            EventReply::EventSent(result) => result.expect("events of the simulator are small"),
+            EventReply::EventSent(result) => {
+                result.expect("events of the simulator are small");
+                let sent = self.sent_events.get_mut(&(pid, request_id));
+                if let Some((sent, node)) = sent.zip(self.processes[pid].node.as_ref()) {
+                    (sent.ltimes.end, _) = node.event_protocol.lamport_times();
+                }
+            }
             EventReply::QueryStarted(started) => {
                 let started = started.expect("queries of the simulator are few and small");
                 self.record_sent_query(started.key, started.deadline);

@@ -17,6 +17,7 @@ use serf::wire::decode_datagram;
 use serf::wire::message::{Message, QueryResponse, SerfMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 /// A delivery to an event handler or an RPC client.
@@ -33,10 +34,26 @@ pub(crate) enum DeliveredEvent {
 }
 
 /// Lamport time, name and payload of a user event.
-pub(crate) type EventContent = (LamportTime, Text, Vec<u8>);
+type EventContent = (LamportTime, Text, Vec<u8>);
 
 fn content_of(event: &UserEvent) -> EventContent {
     (event.ltime, event.name.clone(), event.payload.clone())
+}
+
+/// A request to send a user event.
+#[derive(Debug)]
+pub(crate) struct SentEvent {
+    pub name: Text,
+    pub payload: Vec<u8>,
+    /// The event clock of the sender at the request and at its reply. After a stall, a member first catches up with the
+    /// clocks of the others, so the event can get any time in between.
+    pub ltimes: Range<LamportTime>,
+}
+
+impl SentEvent {
+    fn may_have_created(&self, event: &UserEvent) -> bool {
+        self.name == event.name && self.payload == event.payload && self.ltimes.contains(&event.ltime)
+    }
 }
 
 /// A violated invariant.
@@ -365,8 +382,8 @@ impl World {
             verdict = Ok(());
         }
         if let Err(DeliveryViolation::PossibleDuplicate { event, delivered }) = &verdict {
-            let sent = self.sent_events.get(&content_of(event));
-            if sent.is_some_and(|sent| delivered <= sent) {
+            let num_sent = self.sent_events.values().filter(|sent| sent.may_have_created(event)).count();
+            if *delivered <= num_sent {
                 verdict = Ok(());
             }
         }

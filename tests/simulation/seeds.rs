@@ -12,7 +12,7 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("cluster_recovers_after_attack_by_insiders", &[50_001, 50_005]),
     ("event_law::lies", &[155, 314, 333, 372]),
     ("event_law::members_run", &[29, 31, 50, 281, 294, 318, 1835]),
-    ("random_faults_in_small_clusters", &[4, 14]),
+    ("random_faults_in_small_clusters", &[4, 14, 106]),
     ("reachable_members_stay_alive_during_random_partitions", &[10, 110]),
     ("removed_members_stay_removed_and_no_rotation_overlooks_a_member", &[23, 111, 466, 793, 1115, 1410]),
 ];

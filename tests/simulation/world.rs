@@ -4,7 +4,7 @@ mod inspection;
 
 use crate::calendar::Calendar;
 use crate::chronicle::{Chronicle, Entry};
-use crate::delivery_checks::{DeliveryLog, EventContent};
+use crate::delivery_checks::{DeliveryLog, SentEvent};
 use crate::host::{Fact, Host, HostId};
 use crate::insiders::{InsiderAddresses, InterceptedPacket};
 use crate::membership_checks;
@@ -24,6 +24,7 @@ use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
 use serf::messaging::queries::QueryLimits;
 use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags};
 use serf::node::event_protocol::EventSettings;
+use serf::node::inputs::RequestId;
 use serf::node::snapshot::{Clocks, Line, SnapshotState};
 use serf::tasks::ScriptInput;
 use serf::wire::message::EventHistory;
@@ -117,8 +118,8 @@ pub(crate) struct World {
     pub log: Option<Vec<(Moment, Pid, MemberEventKind, NodeName)>>,
     /// Log of delivered events and query responses, if enabled.
     pub delivery_log: Option<DeliveryLog>,
-    /// Number of calls of [`World::send_user_event`] for each content.
-    pub sent_events: BTreeMap<EventContent, usize>,
+    /// The calls of [`World::send_user_event`].
+    pub sent_events: BTreeMap<(Pid, RequestId), SentEvent>,
     /// Facts for the law of user events, if enabled.
     pub chronicle: Option<Chronicle>,
     /// Members without a host that run another release than the current one.
