@@ -180,6 +180,11 @@ mod tests {
         let first = socket.listen();
         let mut syslog = socket.connect().unwrap();
         drop(first);
+        // A child process of another test can hold the socket for a moment.
+        let started = Instant::now();
+        while socket.connect().is_ok() {
+            assert!(started.elapsed() < TIMEOUT);
+        }
         let second = socket.listen();
         syslog.write(STAMP, Level::Info, "agent: still here");
         assert!(receive(&second).contains("still here"));

@@ -75,6 +75,9 @@ fn pack_into_datagrams(lines: &[String]) -> Vec<(String, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::{Duration, Instant};
+
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn datagrams_contain_complete_lines_up_to_maximum_size() {
@@ -95,10 +98,13 @@ mod tests {
         drop(listener);
         let line = ["a:1|c".to_string()];
         // The first datagram is sent without an error. The kernel reports the unreachable port with one of the next
-        // ones.
-        assert!((0..100).any(|_| statsd.send(&line).is_err()));
+        // ones, or later if a child process of another test still holds the socket.
+        let started = Instant::now();
+        while statsd.send(&line).is_ok() {
+            assert!(started.elapsed() < TIMEOUT);
+        }
         let listener = UdpSocket::bind(addr).unwrap();
-        listener.set_read_timeout(Some(std::time::Duration::from_secs(10))).unwrap();
+        listener.set_read_timeout(Some(TIMEOUT)).unwrap();
         statsd.send(&line).unwrap();
         let mut buffer = [0; 100];
         assert_eq!(listener.recv(&mut buffer).unwrap(), 6);

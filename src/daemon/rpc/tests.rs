@@ -474,8 +474,15 @@ fn error_names_address_in_use() {
         "{error}"
     );
     server.handle.thread.stop();
-    let refused = Client::connect(&ClientConfig::new(addr.to_string())).unwrap_err();
-    assert!(refused.to_string().starts_with(&format!("cannot connect to {addr}: ")), "{refused}");
+    // A child process of another test can hold the socket for a moment.
+    let deadline = clock() + TIMEOUT;
+    loop {
+        let error = Client::connect(&server.config("")).unwrap_err();
+        if error.to_string().starts_with(&format!("cannot connect to {addr}: ")) {
+            break;
+        }
+        assert!(clock() < deadline, "{error}");
+    }
 }
 
 #[test]
@@ -484,6 +491,11 @@ fn unix_socket_is_private_and_replaces_only_stale_sockets() {
     let address = RpcAddress::Unix { path: path.clone(), mode: 0o600 };
     // A killed agent leaves its socket file behind.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+    // A child process of another test can hold the socket for a moment.
+    let deadline = clock() + TIMEOUT;
+    while std::os::unix::net::UnixStream::connect(&path).is_ok() {
+        assert!(clock() < deadline);
+    }
     let mut server = serve_on(&address, "");
     let mode = std::fs::metadata(&path).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
