@@ -3,7 +3,7 @@
 //! The programs in the packages contain the C library musl, which cannot load the modules of the Name Service Switch.
 //! On a host with glibc, `getent` also finds the names that only such a module knows, for example `pi.local`.
 
-use crate::model::canonical_addr;
+use crate::model::{canonical_addr, format_duration};
 use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -17,8 +17,9 @@ const IS_USEFUL: bool = cfg!(all(target_env = "musl", feature = "programs"));
 /// Maximum size of the output that is read, in bytes. This is enough for about 40 IPv4 addresses.
 const MAX_OUTPUT_BYTES: u64 = 4096;
 /// Maximum time to wait for `getent`. A join resolves all of its seeds before it contacts one of them, so a module that
-/// hangs would otherwise prevent the join.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// hangs would otherwise prevent the join. If the name server is silent, glibc waits for ten seconds before a module
+/// such as nss-mdns answers.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the addresses of a host that this program could not resolve itself. Returns `None` if there is no `getent`,
 /// or if it finds no address within [`TIMEOUT`].
@@ -26,8 +27,15 @@ pub(crate) fn look_up_host(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
     if !IS_USEFUL {
         return None;
     }
-    let output = read_output("getent", &["ahosts", "--", host], TIMEOUT).ok()?;
-    Some(parse_addresses(&String::from_utf8_lossy(&output), port)).filter(|addrs| !addrs.is_empty())
+    let output = read_output("getent", &["ahosts", "--", host], TIMEOUT);
+    if output.as_ref().is_err_and(|why| why.kind() == io::ErrorKind::WouldBlock) {
+        log::warn!(
+            target: "agent",
+            "'getent ahosts {host}' was ended after {} without a result. Check the name servers and /etc/nsswitch.conf",
+            format_duration(TIMEOUT)
+        );
+    }
+    Some(parse_addresses(&String::from_utf8_lossy(&output.ok()?), port)).filter(|addrs| !addrs.is_empty())
 }
 
 /// Runs a program, and returns the beginning of its output. Kills the program if it is silent for `timeout`.

@@ -43,4 +43,19 @@ fn module_that_hangs_does_not_prevent_a_join_through_another_seed() {
     wait_until(soon(), "the other seed has been joined", || {
         check_exact_members(&[&first, &second], &[("n1", "alive"), ("n2", "alive")])
     });
+    second.wait_logged(1, "'getent ahosts pi.local' was ended after 15s");
+}
+
+/// If the name server is silent, nss-mdns answers only after the resolver's two timeouts of five seconds.
+#[test]
+fn module_that_needs_ten_seconds_still_finds_a_seed() {
+    let Some(lan) = claim_for_packaged_program(2) else { return };
+    let scratch = Scratch::new("nss-slow");
+    let code = format!("#include <unistd.h>\n{}", NSS_MODULE.replace("*host = ", "sleep(10); *host = "));
+    let first = lan.agent("n1", 1).start();
+    let second = lan.agent("n2", 2).also_run_through(&install_nss_module(&scratch, &code));
+    let second = second.flag("-retry-join=pi.local").flag("-retry-interval=1s").start();
+    wait_until(soon(), "the seed has been joined", || {
+        check_exact_members(&[&first, &second], &[("n1", "alive"), ("n2", "alive")])
+    });
 }
