@@ -194,6 +194,60 @@ fn reached_agent_ignores_a_new_default_route_until_it_loses_its_address_and_then
     wait_until(soon(), "the agent returns", || check_alive_at(&[&n1, &n2], "n1", "10.99.0.1:7946"));
 }
 
+/// The interface `eth0` stands for the cable, and `eth1` for the Wi-Fi, which is first in the network of the peer.
+#[test]
+fn agent_stays_on_the_cable_when_its_first_interface_joins_another_network() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    hosts.add_second_network();
+    hosts.set_second_port(1, "master left");
+    let n2 = hosts.agent("n2", 2).start();
+    hosts.remove_address(1);
+    change(&hosts, 1, "ip addr add 10.99.0.101/24 dev eth1; ip route add default dev eth1 metric 600");
+    let n1 = start_reached(spec_with_automatic_address(&hosts, "n1", 1, None), &n2);
+    let wait_for = |addr| wait_until(soon(), "the agent moves", || check_alive_at(&[&n1, &n2], "n1", addr));
+    hosts.add_address(1, hosts.ip(1));
+    change(&hosts, 1, "ip -4 addr flush dev eth1");
+    wait_for("10.99.0.1:7946");
+
+    hosts.set_second_port(1, "master second");
+    change(&hosts, 1, "ip addr add 192.168.77.9/24 dev eth1; ip route add default dev eth1 metric 600");
+    check_throughout(Duration::from_secs(2), "the agent stays", || {
+        check_alive_at(&[&n1], "n1", "10.99.0.1:7946")
+    });
+
+    hosts.set_second_port(1, "master left");
+    change(&hosts, 1, "ip -4 addr flush dev eth1; ip addr add 10.99.0.102/24 dev eth1");
+    hosts.remove_address(1);
+    wait_for("10.99.0.102:7946");
+}
+
+/// The peer is in another network, which the backup link does not reach. So the agent has no live member when its
+/// address returns, and the route follows without a notification.
+#[test]
+fn agent_returns_from_a_backup_link_when_the_route_to_its_failed_members_is_back() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    hosts.add_second_network();
+    hosts.set_second_port(2, "down");
+    hosts.remove_address(2);
+    hosts.add_address(2, Ipv4Addr::new(10, 50, 0, 2));
+    let peer = SocketAddr::from(([10, 50, 0, 2], 7946));
+    let n2 = AgentSpec::new("n2", peer, SocketAddr::from(([127, 0, 0, 1], 7373)));
+    let n2 = n2.run_through(hosts.command_prefix(2).to_vec()).start();
+    change(&hosts, 1, "ip addr add 10.64.0.2/24 dev eth1; ip route add default dev eth1 metric 700");
+    let n1 = start_reached(spec_with_automatic_address(&hosts, "n1", 1, None), &n2);
+    hosts.remove_address(1);
+    wait_until(soon(), "the agent is alone on the backup link", || {
+        check_alive_at(&[&n1], "n1", "10.64.0.2:7946")?;
+        check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "failed")])
+    });
+    change(&hosts, 1, "ip addr add 10.99.0.1/24 dev eth0");
+    check_throughout(Duration::from_secs(1), "the agent waits for the route", || {
+        check_alive_at(&[&n1], "n1", "10.64.0.2:7946")
+    });
+    change(&hosts, 1, "ip route add default dev eth0");
+    wait_until(soon(), "the agent returns", || check_alive_at(&[&n1, &n2], "n1", "10.99.0.1:7946"));
+}
+
 /// The default route arrives only after the agent has joined with the address of the bridge.
 #[test]
 fn agent_that_starts_before_dhcp_leaves_the_bridge_of_docker() {

@@ -10,6 +10,7 @@ use crate::agent::net::home::Surroundings;
 use crate::agent::net::host::Host;
 use crate::agent::net::mdns;
 use crate::agent::shared_state::SharedState;
+use crate::membership::Row;
 use crate::system::sockets::source_address;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 /// Maximum time that this thread waits for room in the channel of another thread.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of members whose routes are looked up in one check.
+/// Maximum number of members whose routes are looked up, of the live ones and of the others.
 const MAX_ROUTE_LOOKUPS: usize = 16;
 
 impl LifecycleActor {
@@ -55,8 +56,10 @@ impl LifecycleActor {
             let why = "the configuration names it";
             return if is_present { Ok(AddressState::Settled) } else { Err(io::Error::other(why)) };
         };
+        let has_new_ping =
+            self.shared.gauges.has_been_reached.load(Ordering::Relaxed) && !home.has_recorded_ping();
         // Most notifications end here, without reading the routes.
-        if is_present && home.is_final() && home.ip() == current.ip {
+        if is_present && home.is_final() && home.ip() == current.ip && !has_new_ping {
             return Ok(AddressState::Settled);
         }
         let around = Surroundings {
@@ -65,14 +68,12 @@ impl LifecycleActor {
             wildcard: self.config.bind.ip(),
             interface: self.config.interface.as_deref().filter(|name| !name.is_empty()),
         };
-        if self.shared.gauges.has_been_reached.load(Ordering::Relaxed)
-            && let Some(current) = around.host.addrs.iter().find(|addr| addr.ip == current.ip)
-        {
+        if has_new_ping && let Some(current) = around.host.addrs.iter().find(|addr| addr.ip == current.ip) {
             home.record_ping(current, &around);
         }
         let why = "it has no other one that leads to other hosts; if the change is final, restart the agent";
         let best = home.choose(current.ip, &around).ok_or_else(|| io::Error::other(why))?;
-        let awaits_route = !home.is_final() && !around.has_default_route(best);
+        let awaits_route = best.ip != home.ip() || !home.is_final() && !around.has_default_route(best);
         if best.ip != current.ip {
             self.change_address(endpoints, endpoints.moved_to(best))?;
         }
@@ -110,11 +111,17 @@ impl LifecycleActor {
     }
 }
 
-/// Returns the addresses from which this host sends to some of the members on other hosts.
+/// Returns the addresses from which this host sends to some of the live members on other hosts. If there are none, the
+/// agent may be cut off by its own address, so the routes to the failed and left members count.
 fn find_sources(shared: &SharedState) -> Vec<IpAddr> {
+    let sources = find_sources_towards(shared, Row::is_active);
+    if sources.is_empty() { find_sources_towards(shared, |row| !row.is_active()) } else { sources }
+}
+
+fn find_sources_towards(shared: &SharedState, is_selected: fn(&Row) -> bool) -> Vec<IpAddr> {
     let peers: Vec<SocketAddr> = {
         let members = &shared.table.read().members;
-        let others = members.rows().filter(|row| row.name != *members.local_name());
+        let others = members.rows().filter(|row| row.name != *members.local_name() && is_selected(row));
         others.map(|row| row.addr).take(MAX_ROUTE_LOOKUPS).collect()
     };
     // A member can be listed at an address that this host has as well, such as that of docker0.

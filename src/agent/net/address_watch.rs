@@ -12,18 +12,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Interval between two checks without a notification.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Time after a new address by which its default route usually exists. Routes cause no notifications here, because a
-/// router can change thousands of them in a second.
-const ROUTE_DELAY: Duration = Duration::from_millis(500);
+/// Maximum interval between two checks without a notification.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between the first checks after a notification, which then doubles. DHCP adds the routes after the address,
+/// and they cause no notifications here, because a router can change thousands of them in a second.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Result of a check, which determines the time of the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AddressState {
     /// No check is needed until the addresses of this host change.
     Settled,
-    /// The host has the address, but a new default route can still move the agent.
+    /// The host has the address, but a new route can still move the agent.
     Provisional,
     Missing,
 }
@@ -88,8 +88,7 @@ impl AddressWatch {
     pub(crate) fn finish_check(&mut self, state: AddressState, now: Moment) -> AddressState {
         self.next = match state {
             AddressState::Settled if self.notifications.is_some() => Moment::NEVER,
-            _ if now < self.notified + ROUTE_DELAY => self.notified + ROUTE_DELAY,
-            _ => now + CHECK_INTERVAL,
+            _ => now + now.since(self.notified).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL),
         };
         std::mem::replace(&mut self.state, state)
     }
