@@ -6,7 +6,7 @@ use super::gauges;
 use crate::agent::Handle;
 use crate::config::{AgentConfig, EventScript, Flags, KeySource, SettingsChecksum};
 use crate::election::{ElectionStatus, Voters};
-use crate::membership::{Completeness, Members, ProbeRecord, Row};
+use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Moment, ResultTag, Text, format_duration};
 use crate::rpc::record::Startup;
@@ -179,7 +179,7 @@ impl StatsSource {
         out.add_formatted("has_cluster", handle.has_cluster());
         out.add_formatted("has_failed_reload", self.has_failed_reload.load(Relaxed));
         out.add_formatted("has_joined", members.has_joined);
-        out.add_formatted("has_lost_list", members.completeness(handle.now()) != Completeness::Complete);
+        out.add_formatted("has_lost_list", members.may_lack_stopped_members(handle.now()));
         out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
         out.add_formatted("is_name_contested", gauges.is_name_contested.load(Relaxed));

@@ -47,6 +47,8 @@ pub(super) struct Restoration {
     pub(super) awaited: BTreeMap<NodeName, ActiveMember>,
     /// Whether this agent still has to ask another member which members have failed or left during the restart.
     pub(super) lacks_departures: bool,
+    /// Time of the latest departure request to which a member has replied in full.
+    pub(super) departures_known_until: Moment,
     pub(super) started_at: Moment,
     /// Snapshot date that corresponds to `started_at`.
     pub(super) start_date: Duration,

@@ -7,7 +7,8 @@
 //!
 //! **A list is complete** if the agent has founded its cluster with a new snapshot, has copied a complete list, or has
 //! maintained its own list for as long as departed members stay listed. With an incomplete list, a key rotation could
-//! overlook a stopped host and lock it out.
+//! overlook a stopped host and lock it out. The same applies after a stall of this process, until a member has sent the
+//! departures that this agent may have missed.
 
 use super::effects::Effects;
 use super::previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
@@ -135,6 +136,17 @@ impl Members {
         }
     }
 
+    /// Returns whether this process has stalled, and no member has sent its departures since. A host may have joined and
+    /// stopped during the stall, and syncs transfer only active members.
+    pub(crate) fn has_missed_departures(&self) -> bool {
+        self.last_stall_end.is_some_and(|end| end > self.restoration.departures_known_until)
+    }
+
+    /// Returns whether the list may lack a stopped member, so that a key rotation needs `-expect`.
+    pub fn may_lack_stopped_members(&self, now: Moment) -> bool {
+        self.completeness(now) != Completeness::Complete || self.has_missed_departures()
+    }
+
     /// Marks the member list as incomplete: members that stopped before `now` may be missing from it.
     pub(crate) fn mark_incomplete(&mut self, now: Moment, effects: &mut Effects) {
         self.set_completeness(Completeness::KeptSince(self.date(now)), effects);
@@ -188,8 +200,14 @@ impl Members {
     }
 
     /// Records that another member has sent its list of failed and left members, or that no member is able to send one.
-    pub(crate) fn record_departures_received(&mut self) {
+    /// `requested_at` is the time of the request, because a reply can wait in the socket during a stall.
+    pub(crate) fn record_departures_received(&mut self, requested_at: Moment) {
         self.restoration.lacks_departures = false;
+        // An agent without live members has not been able to ask anybody.
+        if self.num_active() > 1 {
+            self.restoration.departures_known_until =
+                self.restoration.departures_known_until.max(requested_at);
+        }
     }
 
     /// Returns whether the previous process saw the member rejoin after the leave intent with the Lamport time `ltime`.

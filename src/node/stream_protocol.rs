@@ -465,8 +465,8 @@ impl StreamProtocol {
             (StreamPurpose::Ping(seq_no), StreamMessage::Ack(ack)) if ack.seq_no == seq_no => {
                 ctx.output.datagram_inputs.push(DatagramInput::TcpPingResult(seq_no, TcpPingResult::Acked));
             }
-            (StreamPurpose::Departures { peer, pages }, StreamMessage::DeparturePage(page)) => {
-                self.handle_departure_page(peer, pages, page, ctx);
+            (StreamPurpose::Departures(fetch), StreamMessage::DeparturePage(page)) => {
+                self.handle_departure_page(fetch, page, ctx);
             }
             (StreamPurpose::QueryResponse(id), StreamMessage::Ack(_)) => self.large_responses.handle_ack(id),
             (purpose, StreamMessage::Error(error)) => {

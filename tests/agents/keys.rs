@@ -1,6 +1,7 @@
 //! Key rotation in an encrypted cluster: each step, the error messages, and the delivery of events during the
 //! rotation.
 
+use crate::harness::netns::Hosts;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client};
 use crate::harness::{
@@ -483,6 +484,50 @@ fn rotation_needs_the_number_of_members_if_the_list_may_be_incomplete() {
     }
     assert!(refusal(&agents[0], "-expect=3").contains("only 2 of the 3 expected members"));
     agents[0].ctl(&["keys", "-rotate", "-expect=2"]).expect_success();
+}
+
+/// The paused agent gets no packets, and afterwards no connections, so that it learns nothing by chance.
+#[test]
+fn rotation_after_a_pause_waits_for_a_host_that_has_joined_and_failed_meanwhile() {
+    let Some(hosts) = Hosts::claim(3) else { return };
+    let scratch = Scratch::new("paused");
+    let spec = |name: &str, host| {
+        let ring = scratch.file(&format!("ring{host}"), &format!("[\"{OLD}\"]"));
+        let snapshot = format!("-snapshot={}", scratch.path().join(name).display());
+        hosts.agent(name, host).flag(format!("-keyring-file={ring}")).flag(snapshot)
+    };
+    let filter = |rule: &str| {
+        let chain = "add chain ip t in { type filter hook input priority 0; }";
+        let rules = format!("flush ruleset; add table ip t; {chain}; add rule ip t in {rule}");
+        assert!(hosts.command("nft", 1).arg(rules).status().unwrap().success());
+    };
+    let n2 = spec("n2", 2).start();
+    let mut n1 = spec("n1", 1).join(hosts.gossip(2)).start();
+    let wait_for_complete_list = |agent: &Agent| {
+        wait_until(soon(), "the agent trusts its list", || match agent.info("serf", "has_lost_list")? {
+            text if text == "false" => Ok(()),
+            text => Err(text),
+        });
+    };
+    wait_for_complete_list(&n1);
+    n1.signal(Signal::Stop);
+    filter("drop");
+    let mut n3 = spec("n3", 3).join(hosts.gossip(2)).start();
+    n3.kill();
+    wait_until(soon(), "both hosts have failed", || {
+        check_exact_members(&[&n2], &[("n1", "failed"), ("n2", "alive"), ("n3", "failed")])
+    });
+
+    filter("tcp dport 7946 drop; add rule ip t in tcp sport 7946 drop");
+    n1.signal(Signal::Continue);
+    n1.wait_logged(1, "This process did not run");
+    let refusal = n1.ctl(&["keys", "-rotate", "-timeout=2s"]).expect_failure();
+    assert!(refusal.contains("add -expect="), "{refusal}");
+    filter("tcp dport 7946 drop");
+    wait_for_complete_list(&n1);
+    let refusal = n1.ctl(&["keys", "-rotate"]).expect_failure();
+    assert!(refusal.contains("n3 (failed)"), "{refusal}");
+    assert_eq!(read_keyring(&scratch, 2), [OLD]);
 }
 
 #[test]

@@ -193,6 +193,22 @@ fn host_that_stays_off_after_a_power_failure_is_listed_whatever_the_date() {
     }
 }
 
+/// Host 4 has reaped host 5, which returns and stops again while host 4 is frozen. The judge checks every half second
+/// that host 4 permits no rotation without host 5.
+#[test]
+fn frozen_host_learns_of_a_member_that_has_come_and_gone() {
+    for seed in 0..8 {
+        let mut fleet = Fleet::new(seed, Files::New);
+        fleet.take_away(5, Absence::Off(Stop::Terminate), 2 * TIMEOUT);
+        fleet.run_for(2 * TIMEOUT - S(1));
+        fleet.take_away(4, Absence::Frozen, S(30));
+        fleet.run_for(S(10));
+        fleet.retire(5, Stop::Crash);
+        fleet.run_for(S(23));
+        assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "seed {seed}");
+    }
+}
+
 #[test]
 fn list_without_a_snapshot_is_complete_once_it_is_copied_or_old_enough() {
     let count_complete = |fleet: &Fleet| {

@@ -14,7 +14,10 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("event_law::members_run", &[29, 31, 50, 281, 294, 318, 1835]),
     ("random_faults_in_small_clusters", &[4, 14, 106]),
     ("reachable_members_stay_alive_during_random_partitions", &[10, 110]),
-    ("removed_members_stay_removed_and_no_rotation_overlooks_a_member", &[23, 111, 466, 793, 1115, 1410]),
+    (
+        "removed_members_stay_removed_and_no_rotation_overlooks_a_member",
+        &[23, 111, 466, 793, 1115, 1410, 100_179],
+    ),
 ];
 
 /// Distance between the seeds of two series. All usual seeds are below it.

@@ -319,7 +319,7 @@ impl World {
             (StreamPurpose::VerifyState { node, .. }, StreamMessage::PushPull(_)) => {
                 self.processes[opener].observer.confirmed.insert(node.clone());
             }
-            (StreamPurpose::Departures { .. }, StreamMessage::DeparturePage(_)) => {
+            (StreamPurpose::Departures(_), StreamMessage::DeparturePage(_)) => {
                 self.tally.count("pages of departures")
             }
             (_, StreamMessage::PushPull(_)) => self.tally.count("push/pulls done"),

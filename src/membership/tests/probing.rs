@@ -374,6 +374,21 @@ fn long_stall_causes_syncs() {
     }
 }
 
+#[test]
+fn departures_are_missed_until_a_request_after_the_stall_has_a_reply() {
+    let mut b = TestMember::with_many(8);
+    let before = b.now;
+    let planned = b.prober.schedule_tick(&b.members, b.now);
+    assert!(!b.members.has_missed_departures());
+    b.wake_at(planned + MS(2500));
+    b.members.record_departures_received(before);
+    assert!(b.members.has_missed_departures());
+    for requested_at in [b.now, before] {
+        b.members.record_departures_received(requested_at);
+        assert!(!b.members.has_missed_departures());
+    }
+}
+
 /// The other members may have stalled as well, so they get more time.
 #[test]
 fn probe_is_repeated_with_a_longer_timeout_after_a_stall() {

@@ -1,14 +1,15 @@
 //! Requests for the failures, leaves and prunes (*departures*) that this agent has not observed itself
 //! (`wire/departures.rs`, `membership/departures.rs`).
 //!
-//! A request is sent after the first sync, and after each join or reconnect. While the agent lists a failed or left
-//! member, a request is also sent with each delta sync, because an agent cannot tell whether it has missed a prune.
+//! A request is sent after the first sync, and after each join or reconnect. After a stall of this process, each sync
+//! causes one until a member has replied. While the agent lists a failed or left member, a request is also sent with
+//! each delta sync, because an agent cannot tell whether it has missed a prune.
 
 use super::StreamProtocol;
-use super::effects::{StreamContext, StreamEffect, StreamId, StreamPurpose};
+use super::effects::{DepartureFetch, StreamContext, StreamEffect, StreamId, StreamPurpose};
 use super::table_changes::{change_table, merge_in_chunks};
 use crate::membership::{Completeness, Row};
-use crate::model::NodeName;
+use crate::model::{Moment, NodeName};
 use crate::wire::Dialect;
 use crate::wire::delta::{MAX_BUCKETS, Salt};
 use crate::wire::departures::{AgedDeparture, DeparturePage, DepartureRequest};
@@ -26,24 +27,31 @@ enum RequestCause {
     /// This agent has started the comparison. The other member may then send a request of its own.
     Sync,
     Invitation,
-    /// The previous page was full. The fields are the number of pages received so far, and the last name on the last
-    /// page.
-    FullPage(u32, NodeName),
+    /// The previous page was full, and ended with this name.
+    FullPage(NodeName),
+}
+
+impl DepartureFetch {
+    fn begin(peer: NodeName, now: Moment) -> DepartureFetch {
+        DepartureFetch { peer, began: now, pages: 0 }
+    }
 }
 
 impl StreamProtocol {
     /// Sends a departure request if one is due. The request goes to `peer`, with which this agent is syncing, or to a
     /// random member if `peer` does not support it.
     pub(super) fn request_due_departures(&mut self, peer: Option<&NodeName>, ctx: &mut StreamContext) {
-        if !std::mem::take(&mut self.is_departure_request_due) {
+        let members = &mut ctx.table.members;
+        if !std::mem::take(&mut self.is_departure_request_due) && !members.has_missed_departures() {
             return;
         }
-        let members = &mut ctx.table.members;
         let is_other = |row: &&Row| row.name != *members.local_name();
         let row = peer.and_then(|name| members.row(name)).filter(is_other).filter(|row| has_departures(row));
         match row.or_else(|| members.random_rows(1, ctx.rng, has_departures).pop()) {
-            Some(row) => send_request(row.name.clone(), RequestCause::Sync, ctx),
-            None => members.record_departures_received(),
+            Some(row) => {
+                send_request(DepartureFetch::begin(row.name.clone(), ctx.now), RequestCause::Sync, ctx)
+            }
+            None => members.record_departures_received(ctx.now),
         }
     }
 
@@ -79,20 +87,18 @@ impl StreamProtocol {
         // them.
         if comparison.may_lack_departures && request.invites_request && ctx.now >= self.next_invitation {
             self.next_invitation = ctx.now + INVITATION_INTERVAL;
-            send_request(request.node, RequestCause::Invitation, ctx);
+            send_request(DepartureFetch::begin(request.node, ctx.now), RequestCause::Invitation, ctx);
         }
     }
 
-    /// Merges a page of departures from `peer`. `earlier_pages` is the number of pages that `peer` has sent before this
-    /// one.
+    /// Merges a page of departures, and requests the next one if there are more.
     pub(super) fn handle_departure_page(
         &mut self,
-        peer: NodeName,
-        earlier_pages: u32,
+        mut fetch: DepartureFetch,
         page: DeparturePage,
         ctx: &mut StreamContext,
     ) {
-        if self.sole_source.as_ref().is_some_and(|source| source.excludes(&peer, ctx.now)) {
+        if self.sole_source.as_ref().is_some_and(|source| source.excludes(&fetch.peer, ctx.now)) {
             return self.schedule_departure_request(ctx);
         }
         let mut has_learned = false;
@@ -109,12 +115,12 @@ impl StreamProtocol {
             // from this agent.
             self.schedule_departure_request(ctx);
         }
-        let pages = earlier_pages + 1;
-        if let Some(last) = page.departures.last().filter(|_| page.has_more && pages < MAX_PAGES) {
-            return send_request(peer, RequestCause::FullPage(pages, last.departure.node.clone()), ctx);
+        fetch.pages += 1;
+        if let Some(last) = page.departures.last().filter(|_| page.has_more && fetch.pages < MAX_PAGES) {
+            return send_request(fetch, RequestCause::FullPage(last.departure.node.clone()), ctx);
         }
-        ctx.table.members.record_departures_received();
-        if page.loss_age_ms.is_none() && supports_complete_lists(&peer, ctx) {
+        ctx.table.members.record_departures_received(fetch.began);
+        if page.loss_age_ms.is_none() && supports_complete_lists(&fetch.peer, ctx) {
             change_table(ctx, |members, _, effects| {
                 members.set_completeness(Completeness::Complete, effects)
             });
@@ -127,13 +133,13 @@ impl StreamProtocol {
     }
 }
 
-fn send_request(peer: NodeName, cause: RequestCause, ctx: &mut StreamContext) {
+fn send_request(fetch: DepartureFetch, cause: RequestCause, ctx: &mut StreamContext) {
     let members = &ctx.table.members;
-    let Some(row) = members.row(&peer).filter(|row| has_departures(row)) else { return };
+    let Some(row) = members.row(&fetch.peer).filter(|row| has_departures(row)) else { return };
     let invites_request = matches!(cause, RequestCause::Sync);
-    let (pages, after) = match cause {
-        RequestCause::Sync | RequestCause::Invitation => (0, None),
-        RequestCause::FullPage(pages, last) => (pages, Some(last)),
+    let after = match cause {
+        RequestCause::Sync | RequestCause::Invitation => None,
+        RequestCause::FullPage(last) => Some(last),
     };
     let mut salt = Salt::default();
     ctx.rng.fill(&mut salt);
@@ -142,7 +148,7 @@ fn send_request(peer: NodeName, cause: RequestCause, ctx: &mut StreamContext) {
     ctx.effects.push(StreamEffect::Connect {
         to: row.target(),
         message: StreamMessage::DepartureRequest(request),
-        purpose: StreamPurpose::Departures { peer, pages },
+        purpose: StreamPurpose::Departures(fetch),
     });
 }
 

@@ -71,8 +71,8 @@ pub enum StreamPurpose {
     },
     /// Delta sync with a known member.
     DeltaSync(OutboundSessionId),
-    /// Request for departures to the member `peer`, which has already sent this number of pages.
-    Departures { peer: NodeName, pages: u32 },
+    /// Request for a page of departures.
+    Departures(DepartureFetch),
     /// TCP ping for the prober, with its sequence number.
     Ping(u32),
     /// Query response that does not fit into a datagram.
@@ -205,4 +205,14 @@ impl StreamFailure {
         use StreamFailure::*;
         matches!(self, Unreadable(_) | RejectedByPeer(_) | RejectedLocally(_))
     }
+}
+
+/// Progress of fetching the departures of one member, page by page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DepartureFetch {
+    pub(super) peer: NodeName,
+    /// Time of the request for the first page.
+    pub(super) began: Moment,
+    /// Number of pages that have been received.
+    pub(super) pages: u32,
 }

@@ -1,7 +1,7 @@
 //! Handles streams that this agent has opened and that have failed: what is tried instead, and what is logged.
 
 use super::StreamProtocol;
-use super::effects::{DeltaSessionId, StreamContext, StreamFailure, StreamPurpose};
+use super::effects::{DeltaSessionId, DepartureFetch, StreamContext, StreamFailure, StreamPurpose};
 use crate::membership::{Members, ProbeRecord, TcpPingResult};
 use crate::model::NodeName;
 use crate::node::inputs::DatagramInput;
@@ -69,7 +69,7 @@ impl StreamProtocol {
             StreamPurpose::JoinAddress(display_name) => {
                 log::debug!(target: "serf", "{display_name} ({peer}) is unreachable: {error}")
             }
-            StreamPurpose::Departures { peer: node, .. } => {
+            StreamPurpose::Departures(DepartureFetch { peer: node, .. }) => {
                 log::debug!(target: "serf", "{node} ({peer}) has not sent its failed and left members: {error}");
                 self.is_departure_request_due = true;
             }

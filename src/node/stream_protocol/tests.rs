@@ -49,7 +49,7 @@ impl Peer {
 }
 
 fn is_departure_request(effect: &StreamEffect) -> bool {
-    matches!(effect, StreamEffect::Connect { purpose: StreamPurpose::Departures { .. }, .. })
+    matches!(effect, StreamEffect::Connect { purpose: StreamPurpose::Departures(_), .. })
 }
 
 fn peer_addr() -> SocketAddr {

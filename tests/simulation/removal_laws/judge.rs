@@ -5,7 +5,6 @@ use super::S;
 use super::fleet::{HOSTS, TIMEOUT, name};
 use crate::process::Pid;
 use crate::world::World;
-use serf::membership::Completeness;
 use serf::model::{LamportTime, MemberEventKind, Moment, Status};
 
 struct Prune {
@@ -125,9 +124,7 @@ impl Judge {
             if members.is_restoring() || listed.len() == 1 || !listed.iter().all(takes_part) {
                 continue;
             }
-            if members.completeness(world.processes[pids[host]].clock.local(world.now))
-                != Completeness::Complete
-            {
+            if members.may_lack_stopped_members(world.processes[pids[host]].clock.local(world.now)) {
                 world.tally.count("rotations that need -expect");
                 continue;
             }
