@@ -22,7 +22,7 @@ use crate::telemetry::RateLimit;
 use announcer::Announcer;
 pub(super) use listeners::check_listeners;
 pub(crate) use placement::check_places;
-use placement::{LinkLocalPlaces, Placement, place_addresses};
+use placement::{LinkLocalPlaces, Placement, Routing, place_addresses};
 use routes::Routes;
 use std::io;
 use std::net::IpAddr;
@@ -165,12 +165,15 @@ impl FloatingAddresses {
         let is_present = |placement: &Placement| {
             present
                 .iter()
-                .any(|it| (it.interface, it.network.ip) == (placement.interface, placement.address.ip))
+                .any(|it| (it.interface, it.network) == (placement.interface, placement.assigned_address()))
         };
         let was_missing = !placements.iter().all(is_present);
         let renews = renews || was_missing;
         let mut lifetime = Duration::ZERO;
         for placement @ Placement { address, interface, .. } in &placements {
+            if placement.routing == Routing::Prefix && netlink.enable_promote_secondaries(*interface)? {
+                log::info!(target: "agent", "Election '{election}': turned on promote_secondaries on the interface of {address}");
+            }
             // Read the clock as late as possible, because the lifetime counts from the request.
             lifetime = address_lifetime(held_until, self.clock.now());
             if lifetime.is_zero() {
@@ -178,8 +181,7 @@ impl FloatingAddresses {
             }
             self.link_local.insert(*address, config, *interface);
             if renews {
-                netlink
-                    .add_floating(*interface, address.ip, lifetime.as_secs() as u32)
+                assign_address(placement, lifetime, &present, netlink)
                     .map_err(with_context(&address.ip.to_string()))?;
             }
             self.routes.update(election, placement, netlink)?;
@@ -194,6 +196,24 @@ impl FloatingAddresses {
         }
         Ok(if renews { AddressResult::Held { lifetime, was_missing } } else { AddressResult::Done })
     }
+}
+
+/// Adds or renews an address. If it is `present` with another prefix, that entry is removed afterwards, so that the host
+/// has the address all the time.
+fn assign_address(
+    placement: &Placement,
+    lifetime: Duration,
+    present: &[&InterfaceAddress],
+    netlink: &mut Netlink,
+) -> io::Result<()> {
+    let Placement { interface, .. } = *placement;
+    let address = placement.assigned_address();
+    netlink.add_floating(interface, address, lifetime.as_secs() as u32)?;
+    let mut entries = present.iter().filter(|it| (it.interface, it.network.ip) == (interface, address.ip));
+    if let Some(outdated) = entries.find(|it| it.network != address) {
+        netlink.remove(interface, outdated.network)?;
+    }
+    Ok(())
 }
 
 /// Opens the socket for gratuitous ARP and neighbour advertisements, unless it is already open. Returns `None` if this

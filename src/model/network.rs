@@ -18,6 +18,10 @@ impl Network {
         Network { ip, prefix_len: if ip.is_ipv4() { 32 } else { 128 } }
     }
 
+    pub(crate) fn is_single(&self) -> bool {
+        *self == Network::single(self.ip)
+    }
+
     /// Parses an address with an optional prefix length.
     pub fn parse(text: &str) -> Option<Network> {
         let Some((ip, length)) = text.split_once('/') else { return text.parse().ok().map(Network::single) };

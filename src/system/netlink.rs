@@ -3,6 +3,7 @@
 //!
 //! The kernel has queued its reply when a request has been sent, so no function waits for one.
 
+use crate::election::address::MAX_ADDRESS_LIFETIME;
 use crate::model::{HardwareAddress, Network};
 use rustix::io::Errno;
 use std::io;
@@ -14,6 +15,7 @@ const NETLINK_ROUTE: u32 = 0;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 const RTM_GETLINK: u16 = 18;
+const RTM_SETLINK: u16 = 19;
 const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
@@ -31,14 +33,18 @@ const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
 const IFA_FLAGS: u16 = 8;
+const IFA_RT_PRIORITY: u16 = 9;
 /// Flag of a temporary IPv6 address. For IPv4, the same bit marks a secondary address.
 const IFA_F_TEMPORARY: u8 = 0x1;
 const IFA_F_NODAD: u32 = 0x2;
 const IFA_F_DEPRECATED: u8 = 0x20;
 const IFA_F_PERMANENT: u8 = 0x80;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
-// Attribute, type and flag of interfaces.
+// Attributes, type and flag of interfaces.
 const IFLA_ADDRESS: u16 = 1;
+/// Nested attributes that lead to the IPv4 sysctls of an interface: IFLA_AF_SPEC, AF_INET and IFLA_INET_CONF.
+const IPV4_SYSCTLS: [u16; 3] = [26, 2, 1];
+const IPV4_DEVCONF_PROMOTE_SECONDARIES: u16 = 20;
 const ARPHRD_ETHER: u16 = 1;
 const IFF_NOARP: u32 = 0x80;
 // Type and attributes of routes.
@@ -61,8 +67,8 @@ pub(crate) struct InterfaceAddress {
     /// Index of the interface.
     pub(crate) interface: u32,
     pub(crate) network: Network,
-    /// Whether the address has no network, expires and is not meant for new connections, like those of
-    /// [`Netlink::add_floating`].
+    /// Whether the address expires and is deprecated, like those of [`Netlink::add_floating`]. DHCP clients deprecate
+    /// old leases too, so an IPv4 address with a network also needs a lifetime of at most [`MAX_ADDRESS_LIFETIME`].
     pub(crate) is_floating: bool,
     /// Whether the lifetime of the address has ended, although the kernel has not removed the address yet.
     pub(crate) has_expired: bool,
@@ -163,15 +169,39 @@ impl Netlink {
 
     /// Adds or renews an address that expires after `seconds`.
     ///
-    /// The address gets a network of its own, without a route, and is deprecated from the start. So it is not chosen as
-    /// the source of connections, and no other address or route depends on it.
-    pub(crate) fn add_floating(&mut self, interface: u32, ip: IpAddr, seconds: u32) -> io::Result<()> {
-        let mut request = address_request(interface, Network::single(ip));
+    /// The address is deprecated from the start. As a [`Network::single`], it is not chosen as the source of
+    /// connections, and no other address or route depends on it. With a shorter prefix, an IPv4 address is the source
+    /// for its network, and the kernel keeps a route there; call [`Netlink::enable_promote_secondaries`] first.
+    pub(crate) fn add_floating(&mut self, interface: u32, address: Network, seconds: u32) -> io::Result<()> {
+        let mut request = address_request(interface, address);
+        if !address.is_single() {
+            push_attribute(&mut request, IFA_RT_PRIORITY, &ROUTE_METRIC.to_ne_bytes());
+        }
         push_attribute(&mut request, IFA_CACHEINFO, [0, seconds, 0, 0].map(u32::to_ne_bytes).as_flattened());
         // Duplicate address detection would make an IPv6 address unusable for a second.
-        let flags = if ip.is_ipv6() { IFA_F_NODAD | IFA_F_NOPREFIXROUTE } else { 0 };
+        let flags = if address.ip.is_ipv6() { IFA_F_NODAD | IFA_F_NOPREFIXROUTE } else { 0 };
         push_attribute(&mut request, IFA_FLAGS, &flags.to_ne_bytes());
         self.request(RTM_NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE, &request, &mut |_| ())
+    }
+
+    /// Turns on the sysctl `promote_secondaries` of an interface. Returns whether it was off.
+    ///
+    /// Without it, the first IPv4 address of a network takes all later ones with it when it is removed or expires.
+    /// Unlike a write to `/proc/sys`, this request works without root.
+    pub(crate) fn enable_promote_secondaries(&mut self, interface: u32) -> io::Result<bool> {
+        let link = [0, interface, 0, 0].map(u32::to_ne_bytes).concat();
+        let mut value = None;
+        self.get(RTM_GETLINK, &link, &mut |body| value = parse_promote_secondaries(body))?;
+        // Each change wakes all programs that watch the interfaces, even if the value stays the same.
+        if value.is_some_and(|value| value != 0) {
+            return Ok(false);
+        }
+        let mut nested = 1u32.to_ne_bytes().to_vec();
+        for kind in [IPV4_DEVCONF_PROMOTE_SECONDARIES].into_iter().chain(IPV4_SYSCTLS.into_iter().rev()) {
+            let value = std::mem::take(&mut nested);
+            push_attribute(&mut nested, kind, &value);
+        }
+        self.request(RTM_SETLINK, NLM_F_ACK, &[link, nested].concat(), &mut |_| ()).map(|()| true)
     }
 
     /// Removes an address. It is no error if the address has just expired.
@@ -283,6 +313,12 @@ fn parse_ethernet_address(body: &[u8]) -> Option<HardwareAddress> {
     read_at(find_attribute(attributes, IFLA_ADDRESS)?, 0).map(HardwareAddress)
 }
 
+fn parse_promote_secondaries(body: &[u8]) -> Option<u32> {
+    // In a reply, the sysctls are an array that begins with number 1.
+    let sysctls = IPV4_SYSCTLS.into_iter().try_fold(body.get(16..)?, find_attribute)?;
+    read_at(sysctls, 4 * usize::from(IPV4_DEVCONF_PROMOTE_SECONDARIES - 1)).map(u32::from_ne_bytes)
+}
+
 /// Returns the value of an attribute.
 fn find_attribute(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
     loop {
@@ -300,11 +336,14 @@ fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
     // If both attributes exist, IFA_ADDRESS can be the other end of a tunnel.
     let octets = find_attribute(attributes, IFA_LOCAL).or_else(|| find_attribute(attributes, IFA_ADDRESS))?;
     let ip = read_at::<16>(octets, 0).map(IpAddr::from).or(read_at::<4>(octets, 0).map(IpAddr::from))?;
-    let valid_seconds = find_attribute(attributes, IFA_CACHEINFO).and_then(|times| read_at(times, 4));
-    let has_expired = valid_seconds.map(u32::from_ne_bytes) == Some(0);
+    let valid_seconds =
+        find_attribute(attributes, IFA_CACHEINFO).and_then(|times| read_at(times, 4)).map(u32::from_ne_bytes);
+    let has_expired = valid_seconds == Some(0);
+    let expires_soon =
+        valid_seconds.is_some_and(|seconds| u64::from(seconds) <= MAX_ADDRESS_LIFETIME.as_secs());
     let network = Network { ip, prefix_len };
     let is_floating = flags & (IFA_F_DEPRECATED | IFA_F_PERMANENT) == IFA_F_DEPRECATED
-        && network == Network::single(network.ip);
+        && (network.is_single() || ip.is_ipv4() && expires_soon);
     let interface = u32::from_ne_bytes(read_at(body, 4)?);
     let is_temporary = network.ip.is_ipv6() && flags & IFA_F_TEMPORARY != 0;
     Some(InterfaceAddress { interface, network, is_floating, has_expired, is_temporary })

@@ -11,8 +11,26 @@ pub(super) struct Placement {
     pub(super) address: Network,
     /// Index of the interface.
     pub(super) interface: u32,
-    /// Whether the agent has to add a route to the network, because no other address of the interface provides one.
-    pub(super) needs_route: bool,
+    pub(super) routing: Routing,
+}
+
+/// The way in which this host reaches the network of a floating address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Routing {
+    /// Another address of the interface provides the route, or the address has no network.
+    Existing,
+    /// The agent adds a route, and the host sends from one of its own addresses.
+    AddedRoute,
+    /// The address is added with its prefix, so that the kernel adds the route and sends from this address. A router
+    /// needs that for its public address. A source on a route would not be enough, because masquerading ignores it.
+    Prefix,
+}
+
+impl Placement {
+    /// Returns the address with the prefix that it has on the interface.
+    pub(super) fn assigned_address(&self) -> Network {
+        if self.routing == Routing::Prefix { self.address } else { Network::single(self.address.ip) }
+    }
 }
 
 /// Link-local addresses that this process has added and not yet removed. A link-local address is specific to its
@@ -129,9 +147,14 @@ pub(super) fn place_addresses(
             )
         });
         let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
-        let has_route = best.is_some_and(|own| own.network.contains(address.ip));
-        let needs_route = !has_route && *address != Network::single(address.ip);
-        Ok(Placement { address: *address, interface, needs_route })
+        let routing = if address.is_single() || best.is_some_and(|own| own.network.contains(address.ip)) {
+            Routing::Existing
+        } else if best.is_none() && address.ip.is_ipv4() && config.own_interface(address.ip).is_some() {
+            Routing::Prefix
+        } else {
+            Routing::AddedRoute
+        };
+        Ok(Placement { address: *address, interface, routing })
     };
     config.addresses.iter().map(place).collect()
 }

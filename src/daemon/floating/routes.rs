@@ -1,7 +1,7 @@
 //! Routes to the networks of floating addresses. A route exists only while an address on this host needs it, because it
 //! takes the traffic for its whole network away from the router.
 
-use super::placement::{Placement, place_addresses};
+use super::placement::{Placement, Routing, place_addresses};
 use crate::election::address::AddressConfig;
 use crate::model::{Network, Text};
 use crate::system::netlink::{InterfaceAddress, Netlink};
@@ -41,7 +41,7 @@ impl Routes {
     ) -> io::Result<()> {
         let address = placement.address.ip;
         let old = self.take(election, address);
-        let new = placement.needs_route.then(|| Route::for_placement(placement));
+        let new = (placement.routing == Routing::AddedRoute).then(|| Route::for_placement(placement));
         self.0.extend(new.map(|route| Need { election: election.clone(), address, route }));
         old.into_iter().for_each(|route| self.remove_unless_needed(election, route, netlink));
         // The route can vanish while the address stays, for example if the interface is down for a moment.
