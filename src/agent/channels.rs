@@ -32,6 +32,7 @@ use crate::telemetry::counters;
 use crate::wire::EncodedMessage;
 use mio::Waker;
 use mio::net::{TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Maximum delay until `serf-events` handles events that are not urgent. With this delay, the thread wakes up only a
@@ -150,8 +151,8 @@ impl ToEvents {
 /// Messages to `serf-lifecycle`.
 pub(crate) enum ToLifecycle {
     StartRetryJoin,
-    /// The first ping of another member has arrived. It is sent only once.
-    Reached,
+    /// The first ping of another member has arrived since the agent began to advertise this address.
+    Reached(SocketAddr),
     SetRetryJoin(Vec<String>),
     /// An attempt of `retry_join` with these addresses has ended.
     RetryJoinFinished(Vec<String>, JoinResult),

@@ -21,6 +21,7 @@ use crate::node::{GracefulLeave, Rejoin};
 use crate::system::thread::{Actor, StopFlag, Thread, wait_for_events};
 use mio::{Events, Poll, Token};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ pub(super) struct LifecycleActor {
     pub(super) address: Option<AddressWatch>,
     /// `None` if the address is configured.
     pub(super) home: Option<Home>,
+    /// Address that the agent advertised when the latest ping of another member arrived.
+    pub(super) pinged_at: Option<SocketAddr>,
     /// State of the attempts to rejoin the members from the snapshot. `None` once an attempt has succeeded or all
     /// attempts have failed.
     pub(super) rejoin: Option<Rejoin>,
@@ -97,7 +100,10 @@ impl LifecycleActor {
                     leave.handle_broadcast_finished(notify_id, self.shared.now());
                 }
             }
-            ToLifecycle::Reached => self.address.iter_mut().for_each(AddressWatch::check_now),
+            ToLifecycle::Reached(addr) => {
+                self.pinged_at = Some(addr);
+                self.address.iter_mut().for_each(AddressWatch::check_now);
+            }
             ToLifecycle::ChangeKey { change, query } => self.change_key(&change, query),
         }
     }

@@ -241,6 +241,7 @@ impl<'a> PreparedMember<'a> {
         let actor = LifecycleActor {
             mdns: mdns.map_err(with_context("Error starting mDNS listener"))?,
             home: endpoints.chosen.clone().map(Home::new),
+            pinged_at: None,
             address: AddressWatch::start(endpoints, registry, lifecycle::ADDRESSES, shared.now()),
             poll: lifecycle_poll,
             messages: ends.lifecycle,

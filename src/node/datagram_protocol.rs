@@ -27,7 +27,7 @@ pub struct DatagramProtocol {
     /// Time by which [`DatagramProtocol::handle_inputs`] has to be called. If the call comes much later, the process
     /// was stalled.
     planned_tick: Moment,
-    has_been_reached: bool,
+    reached_at: Option<SocketAddr>,
 }
 
 /// Messages and results that change the membership table, and therefore need its write lock.
@@ -68,14 +68,14 @@ impl DatagramProtocol {
             user_events,
             clock_lookup: ClockLookup::default(),
             planned_tick: Moment::NEVER,
-            has_been_reached: false,
+            reached_at: None,
         }
     }
 
-    /// Returns whether this process has received a ping while it listed other active members. Such a ping proves that
-    /// the agent has joined a cluster, and that its advertised address works.
-    pub fn has_been_reached(&self) -> bool {
-        self.has_been_reached
+    /// Returns the address that this agent advertised when it last received a ping while it listed other active members.
+    /// Such a ping proves that the agent has joined a cluster, and that this address works.
+    pub fn reached_at(&self) -> Option<SocketAddr> {
+        self.reached_at
     }
 
     /// Returns when [`DatagramProtocol::handle_inputs`] has to be called next, even without new inputs.
@@ -150,8 +150,9 @@ impl DatagramProtocol {
                         handle_ping(&ping, from, members, &mut effects);
                         elections.handle_ping(&ping, now);
                         let me = members.local_name();
-                        self.has_been_reached |=
-                            ping.node == *me && ping.source.node != *me && members.num_active() > 1;
+                        if ping.node == *me && ping.source.node != *me && members.num_active() > 1 {
+                            self.reached_at = Some(members.local_row().addr);
+                        }
                         // The source of the datagram is not compared, because a member behind NAT or with several
                         // addresses sends from another address than the one that it advertises.
                         updates.settles_name |= ping.node == *me

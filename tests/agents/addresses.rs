@@ -221,8 +221,8 @@ fn agent_stays_on_the_cable_when_its_first_interface_joins_another_network() {
     wait_for("10.99.0.102:7946");
 }
 
-/// The peer is in another network, which the backup link does not reach. So the agent has no live member when its
-/// address returns, and the route follows without a notification.
+/// The peer is in another network, which the backup link does not reach. So the agent has no live member when it
+/// gets a new lease, and the route follows without a notification.
 #[test]
 fn agent_returns_from_a_backup_link_when_the_route_to_its_failed_members_is_back() {
     let Some(hosts) = Hosts::claim(2) else { return };
@@ -240,12 +240,12 @@ fn agent_returns_from_a_backup_link_when_the_route_to_its_failed_members_is_back
         check_alive_at(&[&n1], "n1", "10.64.0.2:7946")?;
         check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "failed")])
     });
-    change(&hosts, 1, "ip addr add 10.99.0.1/24 dev eth0");
+    change(&hosts, 1, "ip addr add 10.99.0.101/24 dev eth0");
     check_throughout(Duration::from_secs(1), "the agent waits for the route", || {
         check_alive_at(&[&n1], "n1", "10.64.0.2:7946")
     });
     change(&hosts, 1, "ip route add default dev eth0");
-    wait_until(soon(), "the agent returns", || check_alive_at(&[&n1, &n2], "n1", "10.99.0.1:7946"));
+    wait_until(soon(), "the agent returns", || check_alive_at(&[&n1, &n2], "n1", "10.99.0.101:7946"));
 }
 
 /// The default route arrives only after the agent has joined with the address of the bridge.

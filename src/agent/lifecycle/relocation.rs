@@ -14,7 +14,6 @@ use crate::membership::Row;
 use crate::system::sockets::source_address;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Maximum time that this thread waits for room in the channel of another thread.
@@ -56,8 +55,7 @@ impl LifecycleActor {
             let why = "the configuration names it";
             return if is_present { Ok(AddressState::Settled) } else { Err(io::Error::other(why)) };
         };
-        let has_new_ping =
-            self.shared.gauges.has_been_reached.load(Ordering::Relaxed) && !home.has_recorded_ping();
+        let has_new_ping = self.pinged_at == Some(endpoints.advertise) && !home.was_reached_at(current.ip);
         // Most notifications end here, without reading the routes.
         if is_present && home.is_final() && home.ip() == current.ip && !has_new_ping {
             return Ok(AddressState::Settled);

@@ -4,10 +4,13 @@
 //! of the same family that leads to other hosts. So a new lease from DHCP moves the agent, but it never falls back to
 //! the bridge of a container network, or from IPv4 to IPv6.
 //!
-//! **Away from home, an agent that a member has reached follows the *source*: the address from which the host sends to
-//! the members.** The home's interface may have joined another network, so an address there proves nothing. If no
-//! address is a source, the agent moves only to return home, or to replace an address that the host has lost. It never
-//! moves to a tunnel, unless it was first reached there: a VPN often takes all routes, but leads to no member.
+//! Away from home, the agent looks at the *sources*: the addresses from which the host sends to the members. **It leaves
+//! an address at which a member has reached it only to go back: to a source on the home's interface, or to a home that
+//! has worked before and has a default route again.** Any other address there may belong to a foreign network, and any
+//! other source may be behind NAT. Until a member has reached it at its new address, the agent prefers any source.
+//!
+//! A VPN often takes all routes without leading to a member. So a tunnel counts only if the members have reached the
+//! agent at home there, or as the replacement of a lost address, because a modem looks like a tunnel too.
 //!
 //! The home is the address with which the agent has started. But a host can start the agent before its real address has
 //! arrived, so the home can change until a member has reached the agent:
@@ -22,18 +25,19 @@ use std::net::IpAddr;
 #[derive(Debug)]
 pub(crate) struct Home {
     addr: InterfaceAddr,
-    evidence: Evidence,
+    standing: Standing,
+    /// Latest address at which a member has reached the agent.
+    reached_at: Option<IpAddr>,
 }
 
-/// Evidence that the agent has chosen a useful address.
-#[derive(Debug, PartialEq, Eq)]
-enum Evidence {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
     /// Another address can still become the home.
-    None,
-    /// The interface of the home has had a default route.
-    DefaultRoute,
-    /// A member has reached the agent, for the first time at an address of this interface.
-    Ping { interface: String },
+    Provisional,
+    /// The home has had a default route, or a ping has arrived that may have been meant for another address.
+    Final,
+    /// A member has reached the agent at home, while the host sent from that address.
+    Proven,
 }
 
 /// Facts on which the choice of an address depends.
@@ -72,16 +76,16 @@ impl Surroundings<'_> {
 
 impl Home {
     pub(crate) fn new(addr: InterfaceAddr) -> Home {
-        Home { addr, evidence: Evidence::None }
+        Home { addr, standing: Standing::Provisional, reached_at: None }
     }
 
     /// Returns whether no other address can become the home.
     pub(crate) fn is_final(&self) -> bool {
-        self.evidence != Evidence::None
+        self.standing != Standing::Provisional
     }
 
-    pub(crate) fn has_recorded_ping(&self) -> bool {
-        matches!(self.evidence, Evidence::Ping { .. })
+    pub(crate) fn was_reached_at(&self, ip: IpAddr) -> bool {
+        self.reached_at == Some(ip)
     }
 
     pub(crate) fn ip(&self) -> IpAddr {
@@ -91,14 +95,18 @@ impl Home {
     /// Records that a member has pinged the agent. Without `interface`, the socket also receives the pings for the
     /// address that the agent had before a reboot. The ping then proves only an address that leads to other hosts.
     pub(crate) fn record_ping(&mut self, current: &InterfaceAddr, around: &Surroundings) {
-        let is_proof = around.interface.is_some() || around.leads_to_other_hosts(current);
-        if self.has_recorded_ping() || !is_proof {
+        let standing = if around.interface.is_some() || around.is_source(current) {
+            Standing::Proven
+        } else if around.leads_to_other_hosts(current) {
+            Standing::Final
+        } else {
             return;
-        }
-        if !self.is_final() {
+        };
+        self.reached_at = Some(current.ip);
+        if !self.is_final() || current.ip == self.addr.ip {
             self.addr = current.clone();
+            self.standing = self.standing.max(standing);
         }
-        self.evidence = Evidence::Ping { interface: current.interface.clone() };
     }
 
     /// Returns the address that the agent should have now, which can be the `current` one. Returns `None` if the agent
@@ -119,21 +127,31 @@ impl Home {
         };
         candidates.retain(|it| it.ip == home.ip || it.ip == current || may_replace(it));
         let has_current = candidates.iter().any(|it| it.ip == current);
-        let is_at_home = has_current && current == home.ip;
-        if let Evidence::Ping { interface } = &self.evidence
-            && !is_at_home
-        {
-            candidates.retain(|it| it.ip == current || !it.is_tunnel || it.interface == *interface);
-            if candidates.iter().any(|it| around.is_source(it)) {
-                candidates.retain(|it| around.is_source(it));
-            } else if has_current {
-                candidates.retain(|it| it.ip == home.ip || it.ip == current);
-            }
+        if has_current && (current == home.ip || self.was_reached_at(current)) {
+            let is_way_back =
+                |it: &InterfaceAddr| self.is_on_home_link(it) && self.leads_to_members(it, around);
+            candidates.retain(|it| it.ip == current || is_way_back(it));
+        } else if self.reached_at.is_some() && candidates.iter().any(|it| self.leads_to_members(it, around)) {
+            candidates.retain(|it| self.leads_to_members(it, around));
         }
         // Among equal addresses, `min_by_key` returns the first one, which the agent would choose at its start.
         candidates
             .into_iter()
             .min_by_key(|it| (it.ip != home.ip, it.interface != home.interface, it.ip != current))
+    }
+
+    /// Returns whether an address is on the home's interface, or is the home. A VPN can return under another name.
+    fn is_on_home_link(&self, addr: &InterfaceAddr) -> bool {
+        addr.interface == self.addr.interface || addr.ip == self.addr.ip
+    }
+
+    fn leads_to_members(&self, addr: &InterfaceAddr, around: &Surroundings) -> bool {
+        let is_proven = self.standing == Standing::Proven;
+        if addr.is_tunnel {
+            return is_proven && self.is_on_home_link(addr) && around.is_source(addr);
+        }
+        // If all members have moved to a backup network, the home is no source until one of them returns.
+        around.is_source(addr) || is_proven && addr.ip == self.addr.ip && around.leads_to_other_hosts(addr)
     }
 
     /// Replaces a home that is not final by a clearly better address, if there is one.
@@ -143,7 +161,7 @@ impl Home {
         }
         // The default route vanishes together with the address, and that must not make a backup link the home.
         if self.addr.ip.is_ipv6() == around.wildcard.is_ipv6() && around.has_default_route(&self.addr) {
-            self.evidence = Evidence::DefaultRoute;
+            self.standing = Standing::Final;
         }
     }
 }

@@ -7,6 +7,8 @@ const VPN: &str = "tun0=10.8.0.2";
 const WIFI: &str = "wlan0=10.0.0.7";
 const GUEST_WIFI: &str = "wlan0=192.168.77.9";
 const BACKUP: &str = "wwan0=10.64.0.2";
+const BEHIND_NAT: &str = "usb0=192.168.8.2";
+const UNREACHABLE: [&str; 2] = [GUEST_WIFI, BEHIND_NAT];
 
 /// State of a host, and the address that its agent has to choose. The columns are: what has happened, the addresses,
 /// the interfaces with default routes, the sources, and the expected address.
@@ -20,13 +22,14 @@ fn addr(text: &str) -> InterfaceAddr {
         ip: ip.parse().unwrap(),
         up: name != "dead0",
         is_temporary: false,
-        is_tunnel: name == "tun0",
+        is_tunnel: name.starts_with("tun"),
     }
 }
 
 struct Agent {
     home: Home,
     current: InterfaceAddr,
+    /// Whether pings arrive while the agent has an address other than those in `UNREACHABLE`.
     is_pinged: bool,
     sources: Vec<IpAddr>,
 }
@@ -61,7 +64,10 @@ impl Agent {
         let default_routes = routes.iter().map(|name| name.to_string()).collect();
         let host = &Host { addrs, default_routes, ..Host::default() };
         let around = Surroundings { host, sources: &self.sources, wildcard: [0; 4].into(), interface: None };
-        if self.is_pinged {
+        if self.is_pinged
+            && !UNREACHABLE.map(addr).contains(&self.current)
+            && host.addrs.contains(&self.current)
+        {
             self.home.record_ping(&self.current, &around);
         }
         let chosen = self.home.choose(self.current.ip, &around);
@@ -108,11 +114,11 @@ fn laptop_follows_its_members_through_wifi_a_cable_and_a_vpn() {
         ("no member is listed", &[ETH, GUEST_WIFI], both, &[], Some(ETH)),
         ("the Wi-Fi becomes an access point", &[ETH, hotspot], &["eth0"], &[ETH], Some(ETH)),
         ("a VPN takes all routes", &[ETH, GUEST_WIFI, VPN], &["tun0"], &[VPN], Some(ETH)),
-        ("the cable is pulled, and the Wi-Fi is off", &[VPN], &["tun0"], &[VPN], None),
+        ("the cable is pulled, and the Wi-Fi is off", &[], &[], &[], None),
         ("only the guest network is there", &[GUEST_WIFI], &["wlan0"], &[GUEST_WIFI], Some(GUEST_WIFI)),
         ("the cable is back", &[GUEST_WIFI, ETH], both, &[ETH], Some(ETH)),
-        ("the Wi-Fi is at home, but not used", &[WIFI, ETH], both, &[ETH], Some(ETH)),
-        ("the cable is pulled", &[WIFI], &["wlan0"], &[WIFI], Some(WIFI)),
+        ("the Wi-Fi has its first address, but no route", &[WIFI, ETH], &["eth0"], &[ETH], Some(ETH)),
+        ("the Wi-Fi gets its default route", &[WIFI, ETH], both, &[ETH], Some(WIFI)),
         ("the Wi-Fi changes its network beside the cable", &[GUEST_WIFI, ETH], both, &[ETH], Some(ETH)),
     ]);
 }
@@ -129,22 +135,54 @@ fn reached_agent_returns_from_a_backup_link_with_the_route_to_its_members() {
 }
 
 #[test]
-fn reached_agent_returns_home_unless_only_another_address_is_a_source() {
-    for sources in [&[][..], &[VPN], &[ETH, BACKUP], &["dead0=10.1.0.5"]] {
-        Agent::reached_at(ETH).follow(&[
-            ("the cable is pulled", &[BACKUP], &["wwan0"], &[BACKUP], Some(BACKUP)),
-            ("the cable is back", &[ETH, BACKUP, VPN, "dead0=10.1.0.5"], &["wwan0"], sources, Some(ETH)),
-        ]);
-    }
+fn agent_returns_home_although_its_members_have_moved_to_the_backup_network() {
+    Agent::reached_at(ETH).follow(&[
+        ("all leases expire", &[BACKUP], &["wwan0"], &[BACKUP], Some(BACKUP)),
+        ("the address is back", &[ETH, BACKUP], &["eth0", "wwan0"], &[BACKUP], Some(ETH)),
+    ]);
+}
+
+#[test]
+fn source_behind_nat_neither_takes_nor_keeps_the_agent() {
+    let lease = "wlan0=10.0.0.8";
+    let both: &[&str] = &["usb0", "wlan0"];
+    Agent::reached_at(WIFI).follow(&[
+        ("the Wi-Fi drops", &[BEHIND_NAT], &["usb0"], &[BEHIND_NAT], Some(BEHIND_NAT)),
+        ("the Wi-Fi is back", &[BEHIND_NAT, WIFI], both, &[BEHIND_NAT], Some(WIFI)),
+        ("the Wi-Fi alone gets a new lease", &[lease], &["wlan0"], &[lease], Some(lease)),
+        ("the other link is back", &[BEHIND_NAT, lease], both, &[BEHIND_NAT], Some(lease)),
+    ]);
+}
+
+#[test]
+fn agent_does_not_return_to_an_uplink_at_which_it_was_never_reached() {
+    let mut agent = Agent { is_pinged: true, ..Agent::alone_at(BEHIND_NAT) };
+    agent.follow(&[
+        ("the uplink has the default route", &[BEHIND_NAT, ETH], &["usb0"], &[ETH], Some(BEHIND_NAT)),
+        ("the uplink is unplugged", &[ETH], &[], &[ETH], Some(ETH)),
+        ("the uplink is plugged in again", &[BEHIND_NAT, ETH], &["usb0"], &[ETH], Some(ETH)),
+    ]);
+}
+
+#[test]
+fn tunnel_replaces_a_lost_address_only_if_no_other_one_is_a_source() {
+    Agent::reached_at(ETH).follow(&[
+        ("the cable is pulled", &[VPN, WIFI], &["tun0", "wlan0"], &[VPN, WIFI], Some(WIFI)),
+        ("only a modem is left", &[VPN], &["tun0"], &[VPN], Some(VPN)),
+        ("the cable is back", &[VPN, ETH], &["tun0", "eth0"], &[VPN], Some(ETH)),
+    ]);
 }
 
 #[test]
 fn agent_returns_to_a_tunnel_only_if_it_was_reached_there() {
     let reconnected = "tun0=10.8.0.6";
+    let renamed = "tun1=10.8.0.2";
     Agent::reached_at(VPN).follow(&[
         ("the VPN ends", &[ETH], &["eth0"], &[ETH], Some(ETH)),
         ("the VPN leads to no member", &[ETH, VPN], &["tun0"], &[ETH], Some(ETH)),
         ("the VPN leads to the members", &[ETH, reconnected], &["tun0"], &[reconnected], Some(reconnected)),
+        ("the VPN ends again", &[ETH], &["eth0"], &[ETH], Some(ETH)),
+        ("the VPN returns under another name", &[ETH, renamed], &["eth0"], &[renamed], Some(renamed)),
     ]);
 
     let mut agent = Agent::alone_at(VPN);
