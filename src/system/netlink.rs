@@ -26,6 +26,7 @@ const RTM_GETROUTE: u16 = 26;
 const NLM_F_REQUEST: u16 = 0x1;
 const NLM_F_ACK: u16 = 0x4;
 const NLM_F_REPLACE: u16 = 0x100;
+const NLM_F_EXCL: u16 = 0x200;
 const NLM_F_DUMP: u16 = 0x300;
 const NLM_F_CREATE: u16 = 0x400;
 // Attributes and flags of addresses.
@@ -47,11 +48,14 @@ const IPV4_SYSCTLS: [u16; 3] = [26, 2, 1];
 const IPV4_DEVCONF_PROMOTE_SECONDARIES: u16 = 20;
 const ARPHRD_ETHER: u16 = 1;
 const IFF_NOARP: u32 = 0x80;
-// Type and attributes of routes.
+// Type, origins and attributes of routes.
 const RTN_UNICAST: u8 = 1;
+const RTPROT_KERNEL: u8 = 2;
+const RTPROT_STATIC: u8 = 4;
 const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
 const RTA_PRIORITY: u16 = 6;
+const RTA_PREFSRC: u16 = 7;
 /// Flag of an interface that is up and has a link.
 const IFF_LOWER_UP: u32 = 0x1_0000;
 
@@ -212,14 +216,23 @@ impl Netlink {
 
     /// Adds a route to a network on the link of an interface, unless it exists. Returns whether the route is new.
     pub(crate) fn add_route(&mut self, interface: u32, network: Network) -> io::Result<bool> {
-        let request = route_request(interface, network);
+        let request = route_request(interface, network, RTPROT_STATIC);
         let added = self.request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE, &request, &mut |_| ());
+        ignore(io::ErrorKind::AlreadyExists, added)
+    }
+
+    /// Adds the route that the kernel has created for a floating address with a prefix, if it has been deleted. The
+    /// kernel still removes it together with the address. Returns whether the route was missing.
+    pub(crate) fn restore_prefix_route(&mut self, interface: u32, address: Network) -> io::Result<bool> {
+        let mut request = route_request(interface, address, RTPROT_KERNEL);
+        push_attribute(&mut request, RTA_PREFSRC, &octets(address.ip));
+        let added = self.request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, &request, &mut |_| ());
         ignore(io::ErrorKind::AlreadyExists, added)
     }
 
     /// Removes a route of [`Netlink::add_route`]. Other routes to the network have another metric, and stay.
     pub(crate) fn remove_route(&mut self, interface: u32, network: Network) -> io::Result<()> {
-        self.request(RTM_DELROUTE, NLM_F_ACK, &route_request(interface, network), &mut |_| ())
+        self.request(RTM_DELROUTE, NLM_F_ACK, &route_request(interface, network, RTPROT_STATIC), &mut |_| ())
     }
 
     /// Sends a request, and passes the body of each reply to `handle`.
@@ -294,11 +307,10 @@ fn address_request(interface: u32, Network { ip, prefix_len }: Network) -> Vec<u
     request
 }
 
-fn route_request(interface: u32, network: Network) -> Vec<u8> {
+fn route_request(interface: u32, network: Network, origin: u8) -> Vec<u8> {
     let main_table = 254;
-    let static_protocol = 4;
     let link_scope = 253;
-    let kind = [main_table, static_protocol, link_scope, RTN_UNICAST];
+    let kind = [main_table, origin, link_scope, RTN_UNICAST];
     let mut request = [[family(network.ip), network.prefix_len, 0, 0], kind, [0; 4]].concat();
     push_attribute(&mut request, RTA_DST, &octets(network.first()));
     push_attribute(&mut request, RTA_OIF, &interface.to_ne_bytes());

@@ -147,9 +147,13 @@ pub(super) fn place_addresses(
             )
         });
         let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
+        // With a prefix on the loopback interface, this host would take every address of the network for its own.
+        let is_loopback = all.iter().any(|own| own.interface == interface && own.network.ip.is_loopback());
+        let may_be_source =
+            address.ip.is_ipv4() && config.own_interface(address.ip).is_some() && !is_loopback;
         let routing = if address.is_single() || best.is_some_and(|own| own.network.contains(address.ip)) {
             Routing::Existing
-        } else if best.is_none() && address.ip.is_ipv4() && config.own_interface(address.ip).is_some() {
+        } else if best.is_none() && may_be_source {
             Routing::Prefix
         } else {
             Routing::AddedRoute

@@ -45,9 +45,13 @@ impl Routes {
         self.0.extend(new.map(|route| Need { election: election.clone(), address, route }));
         old.into_iter().for_each(|route| self.remove_unless_needed(election, route, netlink));
         // The route can vanish while the address stays, for example if the interface is down for a moment.
-        if let Some(Route { interface, network }) = new
-            && netlink.add_route(interface, network)?
-        {
+        let Route { interface, network } = Route::for_placement(placement);
+        let was_missing = match placement.routing {
+            Routing::Existing => false,
+            Routing::AddedRoute => netlink.add_route(interface, network)?,
+            Routing::Prefix => netlink.restore_prefix_route(interface, placement.address)?,
+        };
+        if was_missing {
             log::info!(target: "agent", "Election '{election}': added a route to {network}");
         }
         Ok(())

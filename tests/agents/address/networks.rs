@@ -94,6 +94,8 @@ fn router_and_its_masqueraded_lan_send_from_the_public_address() {
     reload(&router, &[("web", r#""address": "192.0.2.101/25 dev eth1""#)]);
     wait_for_addresses(&router, &["10.255.0.1/30", "192.0.2.101/25"]);
     wait_for_added_routes(&router, &["192.0.2.0/25"]);
+    router.run("ip route flush dev eth1");
+    wait_for_success(&router, "ip route get 192.0.2.1 | grep 'dev eth1 src 192.0.2.101'");
     reload(&router, &[]);
     wait_for_addresses(&router, &["10.255.0.1/30"]);
     wait_for_added_routes(&router, &[]);
@@ -132,6 +134,16 @@ fn address_with_a_prefix_takes_no_other_address_with_it() {
     machine.run(ADD_OWN);
     wait_for_addresses(&machine, &["192.0.2.7/24"]);
     machine.run("ip route get 10.70.0.1 | grep 'via 192.0.2.1 dev eth1 src 192.0.2.7'");
+}
+
+#[test]
+fn address_on_the_loopback_interface_does_not_make_its_network_local() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = boot(&hosts);
+    configure(&machine, &[("vip", r#""address": "10.99.0.100/24 dev lo""#)]);
+    let agent = start(&hosts, &machine);
+    wait_for_state(&agent, "active");
+    machine.run("ip addr show lo | grep 10.99.0.100/32; ip route get 10.99.0.2 | grep 'dev eth0'");
 }
 
 #[test]
