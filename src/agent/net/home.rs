@@ -5,9 +5,10 @@
 //! the bridge of a container network, or from IPv4 to IPv6.
 //!
 //! Away from home, the agent looks at the *sources*: the addresses from which the host sends to the members. **It leaves
-//! an address at which a member has reached it only to go back: to a source on the home's interface, or to a home that
-//! has worked before and has a default route again.** Any other address there may belong to a foreign network, and any
-//! other source may be behind NAT. Until a member has reached it at its new address, the agent prefers any source.
+//! an address at which a member has reached it only to go back to a home that has worked: to a source on that interface,
+//! or to the same address with a default route.** Any other address there may belong to a foreign network, and any other
+//! source may be behind NAT. Until a member has reached it at its new address, the agent prefers the sources, and the
+//! address at which it was reached before.
 //!
 //! A VPN often takes all routes without leading to a member. So a tunnel counts only if the members have reached the
 //! agent at home there, or as the replacement of a lost address, because a modem looks like a tunnel too.
@@ -93,8 +94,13 @@ impl Home {
     }
 
     /// Records that a member has pinged the agent. Without `interface`, the socket also receives the pings for the
-    /// address that the agent had before a reboot. The ping then proves only an address that leads to other hosts.
+    /// address that the agent had before a reboot or a move. So the ping proves only an address that leads to other
+    /// hosts, and away from home it proves nothing while the host has the previous address.
     pub(crate) fn record_ping(&mut self, current: &InterfaceAddr, around: &Surroundings) {
+        let is_previous = |it: &InterfaceAddr| it.up && it.ip != current.ip && self.was_reached_at(it.ip);
+        if current.ip != self.addr.ip && around.host.addrs.iter().any(is_previous) {
+            return;
+        }
         let standing = if around.interface.is_some() || around.is_source(current) {
             Standing::Proven
         } else if around.leads_to_other_hosts(current) {
@@ -128,30 +134,34 @@ impl Home {
         candidates.retain(|it| it.ip == home.ip || it.ip == current || may_replace(it));
         let has_current = candidates.iter().any(|it| it.ip == current);
         if has_current && (current == home.ip || self.was_reached_at(current)) {
-            let is_way_back =
-                |it: &InterfaceAddr| self.is_on_home_link(it) && self.leads_to_members(it, around);
-            candidates.retain(|it| it.ip == current || is_way_back(it));
+            candidates.retain(|it| {
+                it.ip == current || self.is_on_proven_link(it) && self.leads_to_members(it, around)
+            });
         } else if self.reached_at.is_some() && candidates.iter().any(|it| self.leads_to_members(it, around)) {
             candidates.retain(|it| self.leads_to_members(it, around));
         }
         // Among equal addresses, `min_by_key` returns the first one, which the agent would choose at its start.
-        candidates
-            .into_iter()
-            .min_by_key(|it| (it.ip != home.ip, it.interface != home.interface, it.ip != current))
+        candidates.into_iter().min_by_key(|it| {
+            (it.ip != home.ip, it.interface != home.interface, !self.was_reached_at(it.ip), it.ip != current)
+        })
     }
 
-    /// Returns whether an address is on the home's interface, or is the home. A VPN can return under another name.
-    fn is_on_home_link(&self, addr: &InterfaceAddr) -> bool {
-        addr.interface == self.addr.interface || addr.ip == self.addr.ip
+    /// Returns whether the home is proven, and `addr` is on its interface. A VPN can return under another name, so the
+    /// same IP address counts too.
+    fn is_on_proven_link(&self, addr: &InterfaceAddr) -> bool {
+        self.standing == Standing::Proven
+            && (addr.interface == self.addr.interface || addr.ip == self.addr.ip)
     }
 
     fn leads_to_members(&self, addr: &InterfaceAddr, around: &Surroundings) -> bool {
-        let is_proven = self.standing == Standing::Proven;
         if addr.is_tunnel {
-            return is_proven && self.is_on_home_link(addr) && around.is_source(addr);
+            return self.is_on_proven_link(addr) && around.is_source(addr);
         }
-        // If all members have moved to a backup network, the home is no source until one of them returns.
-        around.is_source(addr) || is_proven && addr.ip == self.addr.ip && around.leads_to_other_hosts(addr)
+        // An address that has worked need not be a source: all members may have moved to a backup network, or the best
+        // default route may lead through NAT.
+        let has_worked =
+            self.was_reached_at(addr.ip) || self.standing == Standing::Proven && addr.ip == self.addr.ip;
+        around.is_source(addr) || has_worked && around.leads_to_other_hosts(addr)
     }
 
     /// Replaces a home that is not final by a clearly better address, if there is one.

@@ -151,6 +151,8 @@ fn source_behind_nat_neither_takes_nor_keeps_the_agent() {
         ("the Wi-Fi is back", &[BEHIND_NAT, WIFI], both, &[BEHIND_NAT], Some(WIFI)),
         ("the Wi-Fi alone gets a new lease", &[lease], &["wlan0"], &[lease], Some(lease)),
         ("the other link is back", &[BEHIND_NAT, lease], both, &[BEHIND_NAT], Some(lease)),
+        ("the Wi-Fi drops again", &[BEHIND_NAT], &["usb0"], &[BEHIND_NAT], Some(BEHIND_NAT)),
+        ("the new lease is back", &[BEHIND_NAT, lease], both, &[BEHIND_NAT], Some(lease)),
     ]);
 }
 
@@ -161,6 +163,19 @@ fn agent_does_not_return_to_an_uplink_at_which_it_was_never_reached() {
         ("the uplink has the default route", &[BEHIND_NAT, ETH], &["usb0"], &[ETH], Some(BEHIND_NAT)),
         ("the uplink is unplugged", &[ETH], &[], &[ETH], Some(ETH)),
         ("the uplink is plugged in again", &[BEHIND_NAT, ETH], &["usb0"], &[ETH], Some(ETH)),
+        ("the members are behind a router", &[BEHIND_NAT, ETH], &["usb0"], &[BEHIND_NAT], Some(ETH)),
+    ]);
+}
+
+#[test]
+fn ping_for_the_previous_address_does_not_prove_the_current_one() {
+    let other = "wlan0=192.168.1.9";
+    Agent::reached_at(WIFI).follow(&[
+        ("the Wi-Fi is switched off", &[ETH], &["eth0"], &[ETH], Some(ETH)),
+        ("the Wi-Fi joins another network", &[ETH, other], &["eth0", "wlan0"], &[ETH], Some(ETH)),
+        ("the cable drops", &[other], &["wlan0"], &[other], Some(other)),
+        ("a ping arrives at the cable before its route", &[ETH, other], &["wlan0"], &[other], Some(other)),
+        ("the route is back", &[ETH, other], &["eth0", "wlan0"], &[ETH], Some(ETH)),
     ]);
 }
 
