@@ -21,7 +21,7 @@ const WATCH_TIME: Duration = Duration::from_secs(3);
 pub struct Check {
     /// Key of the tag with the result.
     pub name: Text,
-    /// Command that is passed to `/bin/sh -c`.
+    /// Command that is passed to the shell.
     pub script: Text,
     pub interval: Duration,
     /// Maximum run time of the script.

@@ -1,6 +1,7 @@
 //! Checks: what their scripts do wrong, and what operators do with their tags.
 
 use crate::harness::hanging_disk::HangingDisk;
+use crate::harness::peers::tool;
 use crate::harness::{Agent, Network, Scratch, check_throughout, soon, wait_until};
 use std::fs;
 use std::time::Duration;
@@ -81,4 +82,27 @@ fn a_plugin_of_nagios_is_shown_by_its_summary() {
     let agent = net.agent("n1", 1).flag(format!("-check=disk=cat {output}")).start();
     wait_until(soon(), "it passes", || has_tags(&agent, "disk=passing"));
     assert_eq!(agent.info("checks", "disk").unwrap(), "passing: DISK OK - free: / 3326 MB (56%);");
+}
+
+/// The `;` keeps the shell in memory, also if it would replace itself with its last command.
+#[test]
+fn scripts_that_search_the_processes_do_not_find_their_own_shell() {
+    let Some(_) = tool("pgrep") else { return };
+    let net = Network::claim();
+    let directory = Scratch::new("own-shell");
+    let at = directory.path().display();
+    let search =
+        |name: &str| format!("pgrep -f {at}/no-server; echo $? $(env | grep -c no-server) > {at}/{name}");
+    let config = serde_json::json!({
+        "checks": {"web": {"script": search("check")}},
+        "leader": {"job": {"voters": 1, "start": search("start"), "stop": search("stop")}},
+    });
+    let _agent = net.agent("n1", 1).settings(&directory, &config.to_string()).start();
+    for name in ["check", "stop", "start"] {
+        let result = wait_until(soon(), name, || {
+            let text = fs::read_to_string(directory.path().join(name)).unwrap_or_default();
+            if text.ends_with('\n') { Ok(text) } else { Err(text) }
+        });
+        assert_eq!(result, "1 0\n", "{name} finds no process and no variable with its text");
+    }
 }

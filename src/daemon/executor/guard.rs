@@ -2,7 +2,7 @@
 //! dead agent could end after the `stop` script of the next one.
 
 use crate::model::Text;
-use crate::system::shell::{ShellProcess, shell_command};
+use crate::system::shell::{ShellProcess, shell_command, unlisted_shell_command};
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -23,7 +23,7 @@ impl Guard {
 
     /// Returns the command that runs `script` as soon as it has read [`Guard::READY`].
     pub(super) fn guarded_command(script: &Text) -> Command {
-        shell_command(&[AWAIT_GUARD, script.as_bytes()].concat().into())
+        unlisted_shell_command(&[AWAIT_GUARD, script.as_bytes()].concat().into())
     }
 
     /// Starts a guard in the process group of a script.

@@ -6,7 +6,7 @@ use super::job_files::JobFiles;
 use super::kind::Kind;
 use crate::model::{JobRecord, Member, Moment, Protection, Text};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
-use crate::system::shell::shell_command;
+use crate::system::shell::{shell_command, unlisted_shell_command};
 use crate::tasks::{ElectionScript, Launch, ScriptId};
 use std::process::Command;
 use std::time::Duration;
@@ -55,6 +55,7 @@ impl Invocation {
         let mut command = match keeper {
             Some(keeper) => keeper,
             None if kind.rules().is_guarded => Guard::guarded_command(&launch.command),
+            None if matches!(kind, Kind::Check | Kind::Stop) => unlisted_shell_command(&launch.command),
             None => shell_command(&launch.command),
         };
         set_environment(&mut command, launch, context);
