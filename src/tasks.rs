@@ -52,6 +52,8 @@ pub use event_names::EventSummary;
 pub use execution::{
     Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Launch, ScriptId, StartError, StartErrorKind,
 };
+#[cfg(feature = "programs")]
+pub(crate) use execution::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
 use fastrand::Rng;
 use handlers::HandlerQueues;
 #[cfg(feature = "internals")]
@@ -90,6 +92,8 @@ pub enum ScriptInput {
     DrainsWritten(DrainWrite),
     /// An operator has deleted the tag of this check.
     EndDrain(Text),
+    /// An operator has reloaded the configuration, whether it has changed or not.
+    Reloaded,
 }
 
 /// State of all scripts.
@@ -208,6 +212,7 @@ impl Scripts {
             ScriptInput::Job(JobEvent::Logged(id)) => self.jobs.handle_logged(id, &mut self.actions),
             ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
+            ScriptInput::Reloaded => self.elections.values_mut().for_each(ElectionSchedule::handle_reload),
         }
     }
 
@@ -395,6 +400,12 @@ impl Scripts {
     /// requests it, announces the tags, and then reports the write with [`ScriptInput::DrainsWritten`].
     pub fn drains(&self) -> &DrainMap {
         self.jobs.drains()
+    }
+
+    /// Returns the elections whose `stop` script has failed in a way that the operator has to know.
+    pub fn failed_stops(&self) -> Vec<Text> {
+        let failed = self.elections.iter().filter(|(_, election)| election.has_failed_stop());
+        failed.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the state and the last output of each check, as text.

@@ -39,6 +39,8 @@ impl Daemon {
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
+        // This input precedes the new configuration, so that it cannot clear the failure of a new `stop` script.
+        self.services.executor.sender.send_input(ScriptInput::Reloaded);
         // Reconfigure the scripts first, so that they lose access to `serf as-root` before the new settings can open
         // RPC to other users.
         self.configure_scripts();

@@ -74,8 +74,8 @@ use running::{RunningScripts, SIGCHLD_TOKEN};
 pub(super) use sender::MAX_EVENT_BYTES;
 use sender::{EVENTS_CAPACITY, channel};
 pub(crate) use sender::{ExecutorSender, STOP_TIMEOUT};
-use status::ScriptResults;
 pub(crate) use status::ScriptStatus;
+use status::{Diagnosis, ScriptResults};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -386,7 +386,11 @@ impl ExecutorActor {
         let tags = self.scripts.tags();
         let drains = self.scripts.drains().clone();
         let results = ScriptResults { tags, drains, has_elections: self.has_elections };
-        if self.sender.status().publish_results(&self.config, results, self.scripts.check_descriptions()) {
+        let diagnosis = Diagnosis {
+            checks: self.scripts.check_descriptions(),
+            failed_stops: self.scripts.failed_stops(),
+        };
+        if self.sender.status().publish_results(&self.config, results, diagnosis) {
             (self.settings.on_results)();
         }
     }

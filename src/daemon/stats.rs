@@ -131,7 +131,10 @@ impl StatsSource {
             out.add_text(filters.join(","), shown(&handler.script.to_lossy()));
         }
         out.end_group_unless_empty("broken_handlers");
-        for (name, text) in &self.checks.check_descriptions() {
+        let diagnosis = self.checks.diagnosis();
+        diagnosis.failed_stops.iter().for_each(|election| out.add_formatted(election, true));
+        out.end_group_unless_empty("failed_stops");
+        for (name, text) in &diagnosis.checks {
             out.add_text(name, shown(&text.to_lossy()));
         }
         out.end_group_unless_empty("checks");

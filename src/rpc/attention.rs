@@ -245,6 +245,12 @@ impl Concerns {
             let message = "The last reload of this agent has failed, so it may not start again";
             self.add(ConcernKind::FailedReload, message, advice);
         }
+        for (name, _) in agent.group("failed_stops") {
+            let message = format!("The script 'stop' of {name} has failed, so this host may act as a leader");
+            let advice = "Undo 'start' by hand, correct the error that the agent has logged, and reload the agent. If \
+                          'stop' had nothing to undo, end it with: || true";
+            self.add(ConcernKind::FailedStop, message, advice);
+        }
         for (filter, _) in agent.group("broken_handlers") {
             // The agent writes a colon also after a filter without a name.
             let filter = filter.to_lossy().replace(":,", ",");

@@ -1,6 +1,8 @@
 //! Runs the scripts of an election. The `start` script runs while this member holds the lease and is healthy. The
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
+mod effect;
+
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
 use crate::election::address::{
     AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, Segments, Tenure,
@@ -9,6 +11,7 @@ use crate::election::address::{
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
+use effect::{StartEffect, StopOutcome};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,6 +87,7 @@ pub(super) struct ElectionSchedule {
     /// Whether the election was removed from the configuration. It is dropped once its `stop` script has ended.
     is_removed: bool,
     phase: TermPhase,
+    effect: StartEffect,
     execution: ExecutionState,
     address: AddressSchedule,
     tenure: Tenure,
@@ -130,6 +134,7 @@ impl ElectionSchedule {
             } else {
                 TermPhase::Stopping(Reason::AgentStarted)
             },
+            effect: StartEffect::default(),
             address: AddressSchedule::new(config.address.clone()),
             tenure: Tenure::default(),
             questions: None,
@@ -169,6 +174,15 @@ impl ElectionSchedule {
             self.phase = TermPhase::Stopping(Reason::ConfigChanged);
         }
         self.due = if new.start == old.start { self.due.min(now + new.interval) } else { now };
+    }
+
+    pub(super) fn handle_reload(&mut self) {
+        self.effect = self.effect.after_reload();
+    }
+
+    /// Returns whether the `stop` script has failed in a way that the operator has to know.
+    pub(super) fn has_failed_stop(&self) -> bool {
+        self.effect == StartEffect::Stuck
     }
 
     /// Returns the rules that apply now. A `stop` script from before a reload keeps its times.
@@ -361,7 +375,10 @@ impl ElectionSchedule {
             _ => return None,
         };
         if command.is_empty() {
-            self.record_end(script, true, now);
+            match script {
+                ElectionScript::Start => self.finish_start(true, now),
+                ElectionScript::Stop => self.finish_stop(StopOutcome::Succeeded, now),
+            }
             return self.next_execution(now);
         }
         self.overdue = warn_after.map(|time| (now + time, script));
@@ -421,26 +438,34 @@ impl ElectionSchedule {
         if has_failed {
             log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {}", script.as_str(), end.summary);
         }
-        self.record_end(script, !has_failed, now);
+        match script {
+            ElectionScript::Start => self.finish_start(!has_failed, now),
+            ElectionScript::Stop if end.lacks_program() => self.finish_stop(StopOutcome::Broken, now),
+            ElectionScript::Stop if has_failed => self.finish_stop(StopOutcome::Failed, now),
+            ElectionScript::Stop => self.finish_stop(StopOutcome::Succeeded, now),
+        }
     }
 
-    fn record_end(&mut self, script: ElectionScript, has_succeeded: bool, now: Moment) {
-        match (script, self.phase) {
-            // The other members wait until `stop` has ended, whether it succeeds or not.
-            (ElectionScript::Stop, phase) => {
-                self.old_stop = None;
-                self.stop_retry = None;
-                self.due = now;
-                if let TermPhase::Stopping(reason) = phase {
-                    self.phase = TermPhase::Clearing(reason);
-                }
-            }
-            (ElectionScript::Start, TermPhase::Starting | TermPhase::Active) if has_succeeded => {
-                self.phase = TermPhase::Active;
-                self.failure = None;
-                self.has_start_failed = false;
-            }
-            (ElectionScript::Start, _) => self.fail(Reason::StartFailed, now),
+    fn finish_start(&mut self, has_succeeded: bool, now: Moment) {
+        if !has_succeeded {
+            return self.fail(Reason::StartFailed, now);
+        }
+        self.effect = StartEffect::Present;
+        if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
+            self.phase = TermPhase::Active;
+            self.failure = None;
+            self.has_start_failed = false;
+        }
+    }
+
+    /// Records the end of `stop`. The other members wait until then, whether the script succeeds or not.
+    fn finish_stop(&mut self, outcome: StopOutcome, now: Moment) {
+        self.effect = self.effect.after_stop(outcome);
+        self.old_stop = None;
+        self.stop_retry = None;
+        self.due = now;
+        if let TermPhase::Stopping(reason) = self.phase {
+            self.phase = TermPhase::Clearing(reason);
         }
     }
 

@@ -6,6 +6,11 @@ use crate::model::{
 };
 use std::sync::Arc;
 
+/// Exit code of a shell if it has no permission to run a command.
+pub(crate) const EXIT_NOT_EXECUTABLE: i32 = 126;
+/// Exit code of a shell if it does not find a command, or the interpreter of a script.
+pub(crate) const EXIT_NOT_FOUND: i32 = 127;
+
 /// Script of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionScript {
@@ -130,6 +135,11 @@ impl ExecutionEnd {
             summary: why,
             has_not_started: true,
         }
+    }
+
+    /// Returns whether the exit status of the shell means that it could not start a program.
+    pub(crate) fn lacks_program(&self) -> bool {
+        matches!(self.outcome.exit_status.map(i32::from), Some(EXIT_NOT_EXECUTABLE | EXIT_NOT_FOUND))
     }
 
     /// Returns the result of a check or an election script, if it has one.

@@ -5,6 +5,7 @@ mod drops;
 mod jobs;
 mod progress;
 mod retries;
+mod stops;
 
 use super::*;
 use crate::election::VotingRules;
@@ -104,8 +105,13 @@ impl Bench {
 
     /// Ends the oldest run, and returns the following actions.
     fn finish(&mut self, state: CheckState) -> String {
-        let result = if state == Passing { JobResult::Ok } else { JobResult::Failed };
-        let outcome = JobOutcome { exit_status: Some(state as u8), ..result.with_message("") };
+        self.exit(state as u8)
+    }
+
+    /// Ends the oldest run with an exit status, and returns the following actions.
+    fn exit(&mut self, status: u8) -> String {
+        let result = if status == 0 { JobResult::Ok } else { JobResult::Failed };
+        let outcome = JobOutcome { exit_status: Some(status), ..result.with_message("") };
         self.scripts.finish_execution(
             &self.running.remove(0),
             ExecutionEnd { outcome, summary: "said".into(), has_not_started: false },

@@ -121,6 +121,23 @@ fn failed_reload_is_a_concern_until_a_reload_succeeds() {
 }
 
 #[test]
+fn failed_stop_is_a_concern_until_the_agent_reloads() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-stop");
+    let config = r#"{"leader": {"db": {"voters": 1, "start": "true", "stop": "false"}}}"#;
+    let mut agent = net.agent("n1", 1).settings(&scratch, config).start();
+    wait_for_status(&agent, ALL_CLEAR);
+    agent.ctl(&["tags", "-set=db=maintenance"]).expect_success();
+    let concern = "The script 'stop' of db has failed";
+    assert!(wait_for_status(&agent, concern).1.contains("|| true"));
+    agent.send_signal("HUP");
+    wait_until(soon(), "the concern has ended", || match agent.ctl(&["status"]).stdout {
+        report if report.contains("db is in maintenance") && !report.contains(concern) => Ok(()),
+        report => Err(report),
+    });
+}
+
+#[test]
 fn missing_program_of_a_handler_is_a_concern_until_it_runs_or_the_agent_reloads() {
     let net = Network::claim();
     let scratch = Scratch::new("status-handler");

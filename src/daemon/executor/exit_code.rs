@@ -1,12 +1,8 @@
 //! Hints for a failed script, because the shell and the programs only report "not found" or "permission denied".
 
 use crate::system::privileges::is_root;
+use crate::tasks::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
 use std::process::ExitStatus;
-
-/// Exit code of a shell if it has no permission to run a command.
-const EXIT_NOT_EXECUTABLE: i32 = 126;
-/// Exit code of a shell if it does not find a command, or the interpreter of a script.
-const EXIT_NOT_FOUND: i32 = 127;
 
 /// Errors that the C library, `sudo` and `systemctl` print if the user or the sandbox of the service forbids something.
 const DENIALS: [&str; 6] = [
@@ -17,11 +13,6 @@ const DENIALS: [&str; 6] = [
     "Access denied",
     "Interactive authentication required",
 ];
-
-/// Returns whether this exit status of a shell means that it could not start a program.
-pub(super) fn is_start_failure(code: u8) -> bool {
-    [EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND].contains(&code.into())
-}
 
 /// Returns a hint at the likely causes of a failure, or an empty text. This function looks at no file, because its
 /// thread has to be able to run the `stop` script of an election while a disk hangs.

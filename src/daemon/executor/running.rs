@@ -1,7 +1,6 @@
 //! All child processes of `serf-handlers`: the running executions, and the processes that finished ones leave behind.
 
 use super::execution::{Children, Execution, ExecutionProgress};
-use super::exit_code::is_start_failure;
 use super::invocation::Invocation;
 use super::kind::AtExit;
 use super::orphans::{self, SigchldSignals, register_sigchld};
@@ -104,8 +103,7 @@ impl RunningScripts {
         let finished: Vec<Entry> = self.running.extract_if(.., has_finished).collect();
         for mut entry in finished {
             let end = entry.execution.finish(now);
-            let has_started = !end.outcome.exit_status.is_some_and(is_start_failure);
-            status.record_run(&entry.id, &entry.execution.script, has_started);
+            status.record_run(&entry.id, &entry.execution.script, !end.lacks_program());
             scripts.finish_execution(&entry.id, end, now);
             self.guards.extend(entry.execution.dismiss_guard());
             if entry.execution.may_be_hanging() {

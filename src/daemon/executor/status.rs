@@ -15,7 +15,7 @@ struct Inner {
     config: Arc<ScriptConfig>,
     /// Results of the scripts, or `None` until `serf-handlers` has applied the configuration.
     results: Option<ScriptResults>,
-    check_descriptions: BTreeMap<Text, Text>,
+    diagnosis: Diagnosis,
     /// Time at which an event handler last missed an event.
     last_drop: Option<Moment>,
     /// Commands of the event handlers whose last run could not start the program.
@@ -28,7 +28,7 @@ impl Default for Inner {
         Inner {
             config: Arc::default(),
             results: Some(ScriptResults::default()),
-            check_descriptions: BTreeMap::new(),
+            diagnosis: Diagnosis::default(),
             last_drop: None,
             broken_commands: BTreeSet::new(),
         }
@@ -45,6 +45,15 @@ pub(crate) struct ScriptResults {
     /// Whether this member still takes part in any election. After an election is removed from the configuration, it
     /// still counts until its `stop` script has ended and its votes have been released.
     pub(crate) has_elections: bool,
+}
+
+/// Details about checks and elections that only the operator needs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Diagnosis {
+    /// State and last output of each check, as text.
+    pub(crate) checks: BTreeMap<Text, Text>,
+    /// Elections whose `stop` script has failed.
+    pub(crate) failed_stops: Vec<Text>,
 }
 
 impl ScriptStatus {
@@ -69,10 +78,10 @@ impl ScriptStatus {
         &self,
         config: &Arc<ScriptConfig>,
         results: ScriptResults,
-        check_descriptions: BTreeMap<Text, Text>,
+        diagnosis: Diagnosis,
     ) -> bool {
         let mut inner = self.0.lock();
-        inner.check_descriptions = check_descriptions;
+        inner.diagnosis = diagnosis;
         let is_new = Arc::ptr_eq(config, &inner.config) && inner.results.as_ref() != Some(&results);
         if is_new {
             inner.results = Some(results);
@@ -85,9 +94,8 @@ impl ScriptStatus {
         self.0.lock().results.clone()
     }
 
-    /// Returns the state and the last output of each check, as text.
-    pub(crate) fn check_descriptions(&self) -> BTreeMap<Text, Text> {
-        self.0.lock().check_descriptions.clone()
+    pub(crate) fn diagnosis(&self) -> Diagnosis {
+        self.0.lock().diagnosis.clone()
     }
 
     pub(super) fn record_drop(&self, now: Moment) {
@@ -98,7 +106,7 @@ impl ScriptStatus {
         self.0.lock().last_drop
     }
 
-    /// Records whether a run of a script has started its program. Checks and elections show a failure in their tags.
+    /// Records whether a run of a script has started its program. Checks and elections track their own failures.
     pub(super) fn record_run(&self, id: &ScriptId, command: &Text, has_started: bool) {
         if let ScriptId::Handler(_) | ScriptId::Job(..) = id {
             let broken = &mut self.0.lock().broken_commands;

@@ -182,7 +182,7 @@ impl Router {
             events.retain(RecentEvent::is_member_event);
             agent.group("checks").map(|(name, hidden)| (name.clone(), hidden.clone())).collect_map()
         } else {
-            self.stats.checks.check_descriptions()
+            self.stats.checks.diagnosis().checks
         };
         let overview = Overview { me, version, trouble, score, is_restricted, checks, events };
         let handle = self.handle.clone();

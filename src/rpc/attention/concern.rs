@@ -11,6 +11,7 @@ pub(crate) enum ConcernKind {
     Isolated,
     ContestedName,
     Leader,
+    FailedStop,
     FailedMember,
     TooFewMembers,
     CriticalCheck,

@@ -1,0 +1,37 @@
+//! Tracks whether the task of a leader may be active on this host, in order to report a `stop` script that fails.
+
+/// Outcome of a `stop` script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StopOutcome {
+    Succeeded,
+    Failed,
+    /// The shell could not find or start a program.
+    Broken,
+}
+
+/// State of the effect of an election's `start` script on this host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum StartEffect {
+    /// No `start` has succeeded since the last `stop`.
+    #[default]
+    Absent,
+    Present,
+    /// The `stop` script has failed, so this host may act as the leader beside another one.
+    Stuck,
+}
+
+impl StartEffect {
+    /// Returns the state after a `stop` script. Many scripts fail if they have nothing to undo, so without an earlier
+    /// `start`, only a broken script counts.
+    pub(super) fn after_stop(self, outcome: StopOutcome) -> StartEffect {
+        match (outcome, self) {
+            (StopOutcome::Succeeded, _) | (StopOutcome::Failed, StartEffect::Absent) => StartEffect::Absent,
+            (StopOutcome::Failed | StopOutcome::Broken, _) => StartEffect::Stuck,
+        }
+    }
+
+    /// Returns the state after a reload, with which the operator confirms that a failed `stop` has been dealt with.
+    pub(super) fn after_reload(self) -> StartEffect {
+        if self == StartEffect::Stuck { StartEffect::Absent } else { self }
+    }
+}
