@@ -163,6 +163,7 @@ impl Election {
             lease_until: if self.stage == ContestStage::Leader { self.term_end() } else { Moment::ZERO },
             held_until: self.holds.until,
             reunions: self.group.reunions,
+            has_other_leader: self.stage == ContestStage::Standby && self.leader(now).is_some(),
             role: self.role_and_reason(now).0,
             grants_votes: self.can_vote && !self.withholds_vote,
             reach: (self.reach.valid_from >= since).then_some(reach),
@@ -170,7 +171,8 @@ impl Election {
             questioning: self.watch.questioning.clone(),
         };
         let summary = |result: &ElectionResult| {
-            let for_address = self.candidacy.address_expires.and(Some((result.held_until, result.reunions)));
+            let for_address = (result.held_until, result.reunions, result.has_other_leader);
+            let for_address = self.candidacy.address_expires.and(Some(for_address));
             let for_seat = (result.grants_votes, result.reach);
             (result.term, result.lease_until == Moment::ZERO, result.role, for_seat, for_address)
         };

@@ -234,6 +234,8 @@ pub struct ElectionResult {
     pub held_until: Moment,
     /// Number of times that a voter has responded again after an interruption, as when a partition heals.
     pub reunions: u32,
+    /// Whether another member is known to be the leader. Only an election with an address is notified of a change.
+    pub has_other_leader: bool,
     /// Role to publish in the tag of the election.
     pub role: Role,
     /// Whether this member grants votes, which it does only after a delay at the start of the agent. `role` does not

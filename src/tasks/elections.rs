@@ -8,7 +8,9 @@ use crate::election::address::{
     AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, Segments, Tenure,
     WatchResult, WatchTask,
 };
-use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
+use crate::election::{
+    AddressObstacle, Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules,
+};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 use effect::{StartEffect, StopOutcome};
@@ -274,7 +276,21 @@ impl ElectionSchedule {
             Readiness::Excluded(reason) => Some(reason),
             _ => (now >= votes.lease_until).then_some(Reason::NoQuorum),
         };
+        let is_taken = self.address.obstacle == Some(AddressObstacle::TakenByProgram);
         match (self.phase, reason_to_stop) {
+            // The first `stop` would end the service of a program such as keepalived, which still has the clients.
+            (TermPhase::Stopping(reason @ (Reason::AgentStarted | Reason::ConfigChanged)), _)
+                if is_taken && self.execution == ExecutionState::None && self.old_stop.is_none() =>
+            {
+                self.effect = StartEffect::Foreign;
+                self.stop_retry = None;
+                self.phase = TermPhase::Clearing(reason);
+            }
+            (TermPhase::Idle, _)
+                if self.effect == StartEffect::Foreign && votes.has_other_leader && !is_taken =>
+            {
+                self.phase = TermPhase::Stopping(Reason::AnotherLeader);
+            }
             (TermPhase::Idle, Some(_)) => self.finished_term = votes.term,
             (TermPhase::Idle, None) if votes.term > self.finished_term => {
                 self.phase = TermPhase::Starting;

@@ -2,6 +2,7 @@
 
 mod networks;
 mod release;
+mod services;
 mod watch;
 
 use crate::harness::netns::{AddressHolders, Hosts};

@@ -1,4 +1,5 @@
-//! Tracks whether the task of a leader may be active on this host, in order to report a `stop` script that fails.
+//! Tracks whether the task of a leader may be active on this host. That decides whether a failed `stop` script is
+//! reported, and whether a postponed one still has to run.
 
 /// Outcome of a `stop` script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +16,9 @@ pub(super) enum StartEffect {
     /// No `start` has succeeded since the last `stop`.
     #[default]
     Absent,
+    /// The first `stop` has been postponed, because another program had the address. That program may have started the
+    /// task, and leaves it running when it ends.
+    Foreign,
     Present,
     /// The `stop` script has failed, so this host may act as the leader beside another one.
     Stuck,
@@ -25,7 +29,8 @@ impl StartEffect {
     /// `start`, only a broken script counts.
     pub(super) fn after_stop(self, outcome: StopOutcome) -> StartEffect {
         match (outcome, self) {
-            (StopOutcome::Succeeded, _) | (StopOutcome::Failed, StartEffect::Absent) => StartEffect::Absent,
+            (StopOutcome::Succeeded, _) => StartEffect::Absent,
+            (StopOutcome::Failed, StartEffect::Absent | StartEffect::Foreign) => StartEffect::Absent,
             (StopOutcome::Failed | StopOutcome::Broken, _) => StartEffect::Stuck,
         }
     }

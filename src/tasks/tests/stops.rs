@@ -1,6 +1,9 @@
-//! Tests of the failures of `stop` that the operator has to know.
+//! Tests of a `stop` that fails, or that has to wait for another program.
 
 use super::*;
+use crate::election::AddressObstacle;
+use crate::election::address::{AddressConfig, AddressStep};
+use crate::model::Network;
 
 fn is_reported(bench: &Bench) -> bool {
     bench.scripts.failed_stops() == ["vip"]
@@ -50,4 +53,40 @@ fn stop_that_fails_after_start_is_reported_until_a_script_succeeds_or_the_agent_
     end_term(&mut bench, 1);
     bench.scripts.handle_input(ScriptInput::Reloaded, bench.now);
     assert!(!is_reported(&bench));
+}
+
+/// Lets two seconds pass on a host whose inspections of the address have this result. Returns the number of scripts
+/// that have started.
+fn inspect(bench: &mut Bench, result: AddressResult) -> usize {
+    let mut started = 0;
+    for _ in 0..20 {
+        bench.now += MS(100);
+        let Bench { scripts, election_result, now, .. } = bench;
+        for action in scripts.tick(std::slice::from_ref(election_result), *now, &mut Rng::with_seed(1)) {
+            match action {
+                Action::Address(task) if task.step == AddressStep::Inspect => {
+                    scripts.finish_address_step(&task, result, *now)
+                }
+                Action::Address(task) => scripts.finish_address_step(&task, AddressResult::Done, *now),
+                Action::Start(_) => started += 1,
+                _ => {}
+            }
+        }
+    }
+    started
+}
+
+#[test]
+fn first_stop_runs_only_when_another_program_has_lost_the_address_to_another_member() {
+    let taken = AddressResult::Unfit(AddressObstacle::TakenByProgram);
+    let addresses = vec![Network::parse("10.0.0.100/24").unwrap()];
+    let address = Some(Arc::new(AddressConfig { addresses, ..AddressConfig::default() }));
+    let mut bench =
+        Bench::new(|config| config.elections.push(ElectionConfig { address, ..election_with_scripts() }));
+    assert_eq!(inspect(&mut bench, taken), 0);
+    assert_eq!(inspect(&mut bench, AddressResult::Done), 0, "this member may become the leader itself");
+    assert_eq!(inspect(&mut bench, taken), 0);
+    bench.election_result.has_other_leader = true;
+    assert_eq!(inspect(&mut bench, taken), 0, "the other program still has the address");
+    assert_eq!(inspect(&mut bench, AddressResult::Done), 1);
 }

@@ -1,0 +1,22 @@
+//! What a floating address does to the services on its hosts, and to other programs that manage the address.
+
+use super::{start_agents, wait_for_holder, wait_for_state, wait_for_success};
+use crate::harness::netns::Hosts;
+use crate::harness::virtual_host::{Machine, boot};
+
+#[test]
+fn first_stop_waits_until_the_address_of_another_program_has_moved() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let machines: [Machine; 2] = boot(&hosts);
+    machines[0].run("ip addr add 10.99.0.100/24 dev eth0; touch /run/service");
+    let config = r#"{"leader": {"vip": {"pair": true, "address": "10.99.0.100/24",
+        "start": "touch /run/service", "stop": "rm -f /run/service"}}}"#;
+    let holders = hosts.watch_address(hosts.ip(100));
+    let agents = start_agents(&hosts, &machines, config);
+    wait_for_state(&agents[0], "failed: 2 of 2 voters respond: another program");
+    agents[0].ctl(&["tags", "-set=vip=maintenance"]).expect_success();
+    wait_for_state(&agents[0], "maintenance: ");
+    machines[0].run("test -e /run/service; ip addr del 10.99.0.100/24 dev eth0");
+    wait_for_holder(&holders, &[2]);
+    wait_for_success(&machines[0], "test ! -e /run/service");
+}
