@@ -498,7 +498,8 @@ fn begin_release(election: &mut Election, now: Moment) {
     // candidates that cannot win would keep proposing each other.
     let is_better = |(_, priority): &(_, u32)| ends_term || *priority > election.candidacy.rules.priority;
     let best = election.group.highest_priority_offer(since, has_yielded).filter(is_better);
-    let successor = best.map(|(peer, _)| peer.name.clone());
+    // The successor in a pair would take the address without asking for it, although another program has it here.
+    let successor = best.filter(|_| !pair::abstains(&election.candidacy)).map(|(peer, _)| peer.name.clone());
     election.release = Some(Release { successor, ends_term, since: now, next: now });
 }
 
