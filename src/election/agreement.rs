@@ -43,8 +43,8 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
             "{size} members vote, but \"voters\" is {voters}, which can lead to two leaders; raise it on all of them"
         )),
         Voters::Pair if size > 2 => warnings.push(format!(
-            "{size} members vote, but a pair has two hosts; remove the election from the others, or replace \"pair\" \
-             with \"voters\": {size} on all of them"
+            "{size} members vote, but a pair has two hosts; give the election of each pair its own name, or replace \
+             \"pair\" with \"voters\": {size} on all of them"
         )),
         Voters::Unset | Voters::Count(_) | Voters::Pair => {}
     }
@@ -68,12 +68,15 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     });
     if let Some((name, other)) = differing {
         let differs_only_in_address = SharedSettings { address_digest: own.address_digest, ..other } == own;
-        let difference = if differs_only_in_address {
-            "another \"address\" than this member".to_string()
+        warnings.push(if differs_only_in_address {
+            format!(
+                "'{name}' has another \"address\" than this member; configure all of them alike, or give the election \
+                 of each group its own name"
+            )
         } else {
-            format!("{}, but this member has {}", describe(other), describe(own))
-        };
-        warnings.push(format!("'{name}' has {difference}; configure all of them alike"));
+            let [other, own] = [other, own].map(describe);
+            format!("'{name}' has {other}, but this member has {own}; configure all of them alike")
+        });
     }
     if let Some(pair) = &election.pair {
         pair.add_warnings(&election.candidacy, &mut warnings);

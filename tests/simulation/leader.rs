@@ -543,6 +543,7 @@ fn members_with_different_addresses_warn() {
     contest.reload(other, |host| config(host).address = None);
     contest.run_for(S(6));
     for at in [leader, other] {
-        assert!(contest.status(at).unwrap().warnings[0].contains("has another \"address\""));
+        let warning = contest.status(at).unwrap().warnings.remove(0);
+        assert!(warning.contains("has another \"address\"") && warning.contains("its own name"), "{warning}");
     }
 }

@@ -225,11 +225,8 @@ fn third_member_and_other_settings_get_a_warning() {
     pair.contest.add_host("c", third, |host| host.seeds = vec![seed]);
     assert_holder(&mut pair, 0, Duration::ZERO);
     for at in 0..3 {
-        assert!(
-            warnings(&pair, at).contains(r#"replace "pair" with "voters": 3"#),
-            "{}",
-            warnings(&pair, at)
-        );
+        let advice = r#"each pair its own name, or replace "pair" with "voters": 3"#;
+        assert!(warnings(&pair, at).contains(advice), "{}", warnings(&pair, at));
     }
 
     let mut pair = Pair::settled(0, 0);
