@@ -9,6 +9,7 @@ pub(crate) mod capabilities;
 #[cfg(feature = "programs")]
 pub(crate) mod children;
 pub(crate) mod clock;
+pub(crate) mod connections;
 pub(crate) mod getent;
 pub(crate) mod links;
 pub(crate) mod netlink;

@@ -16,6 +16,7 @@ use crate::election::address::{
 };
 use crate::model::{Network, Text};
 use crate::system::clock::Clock;
+use crate::system::connections::close_local_connections;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
 use crate::telemetry::RateLimit;
@@ -87,6 +88,12 @@ impl FloatingAddresses {
         task: &AddressTask,
         is_member_address: &IsMemberAddress,
     ) -> AddressResult {
+        if task.step == AddressStep::Disconnect {
+            if let Err(why) = self.disconnect(task) {
+                self.log_error(&task.election, "close the local connections to", &why);
+            }
+            return AddressResult::Done;
+        }
         if let Err(why) = self.prepare_sweeper(task) {
             self.log_error(&task.election, "start the sweeper for", &why);
             return AddressResult::Unfit(AddressObstacle::NoSweeper);
@@ -101,11 +108,24 @@ impl FloatingAddresses {
         })
     }
 
+    /// Closes the local connections to those addresses of the task that this host does not have.
+    fn disconnect(&mut self, AddressTask { election, config, .. }: &AddressTask) -> io::Result<()> {
+        // An agent that could not open this socket has never had the addresses.
+        let Some(netlink) = &mut self.netlink else { return Ok(()) };
+        let all = netlink.addresses()?;
+        let addresses = config.addresses.iter().map(|address| address.ip);
+        let gone: Vec<_> = addresses.filter(|ip| all.iter().all(|own| own.network.ip != *ip)).collect();
+        if !gone.is_empty() && close_local_connections(&gone)? > 0 {
+            log::info!(target: "agent", "Election '{election}': closed the connections of this host to its former address");
+        }
+        Ok(())
+    }
+
     /// Makes sure that IPv6 addresses are removed in time if the agent is killed or frozen after this task.
     fn prepare_sweeper(&mut self, task: &AddressTask) -> io::Result<()> {
         match task.step {
             _ if task.config.addresses.iter().all(|address| address.ip.is_ipv4()) => Ok(()),
-            AddressStep::Remove => Ok(()),
+            AddressStep::Remove | AddressStep::Disconnect => Ok(()),
             AddressStep::Inspect => self.sweeper.start().map(drop),
             AddressStep::Hold { .. } => self.sweeper.activate(),
         }

@@ -111,9 +111,14 @@ impl Netlink {
         self.request(kind, NLM_F_ACK, body, handle)
     }
 
+    /// Requests all objects of a kind, and passes each of them to `handle`.
+    pub(super) fn dump(&mut self, kind: u16, body: &[u8], handle: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        self.request(kind, NLM_F_DUMP, body, handle)
+    }
+
     pub(crate) fn addresses(&mut self) -> io::Result<Vec<InterfaceAddress>> {
         let mut addresses = Vec::new();
-        self.request(RTM_GETADDR, NLM_F_DUMP, &[0; 8], &mut |body| addresses.extend(parse_address(body)))?;
+        self.dump(RTM_GETADDR, &[0; 8], &mut |body| addresses.extend(parse_address(body)))?;
         Ok(addresses)
     }
 

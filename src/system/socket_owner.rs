@@ -1,14 +1,11 @@
 //! Finds the user at the other end of a connection from this host.
 
+use super::connections::{IPPROTO_TCP, NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY};
 use super::netlink::{Netlink, family, octets, read_at};
 use crate::model::canonical_addr;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
-
-const NETLINK_SOCK_DIAG: u32 = 4;
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const IPPROTO_TCP: u8 = 6;
 
 /// Record of the kernel about a TCP socket.
 struct SocketFacts {

@@ -238,8 +238,8 @@ impl ElectionSchedule {
             let before = self.phase;
             self.condition = self.current_condition(check, in_maintenance, now);
             self.advance_phase(now);
-            let action =
-                self.next_address_task(budget, now).map(Action::Address).or_else(|| self.next_execution(now));
+            let task = self.next_disconnection().or_else(|| self.next_address_task(budget, now));
+            let action = task.map(Action::Address).or_else(|| self.next_execution(now));
             if action.is_some() || self.phase == before {
                 return action;
             }
@@ -319,6 +319,23 @@ impl ElectionSchedule {
             }
             _ => {}
         }
+    }
+
+    /// Returns the task that closes the local connections to removed addresses, once these are gone for good. After a
+    /// lapse or a restart, the addresses may return to this host, and the connections would then go on.
+    fn next_disconnection(&mut self) -> Option<AddressTask> {
+        let has_withdrawn = matches!(
+            self.condition.readiness,
+            Readiness::Excluded(Reason::Excluded | Reason::CheckNotPassing)
+        );
+        let is_final = match self.phase {
+            TermPhase::Idle => has_withdrawn || self.election_result.has_other_leader,
+            // A reload may have dropped some of the addresses.
+            TermPhase::Active => self.address.holds(self.config.address.as_ref()),
+            TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
+        };
+        let config = self.address.removed.take_if(|_| is_final)?;
+        Some(AddressTask { election: self.config.name.clone(), config, step: AddressStep::Disconnect })
     }
 
     fn next_address_task(&mut self, budget: &ArpBudget, now: Moment) -> Option<AddressTask> {

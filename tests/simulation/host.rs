@@ -210,6 +210,7 @@ impl Host {
     ) -> AddressResult {
         match step {
             AddressStep::Remove => self.address_until = Moment::ZERO,
+            AddressStep::Disconnect => {}
             _ if !self.has_link => return AddressResult::Unfit(AddressObstacle::NoLink),
             AddressStep::Inspect => {}
             AddressStep::Hold { renews: false, announces, .. } if now < self.address_until => {

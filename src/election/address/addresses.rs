@@ -88,6 +88,9 @@ pub enum AddressStep {
         announces: bool,
     },
     Remove,
+    /// Close the connections that have one of the addresses at both ends, unless this host still has that address. Such
+    /// a connection cannot send without its source address, so its program would wait for a quarter of an hour.
+    Disconnect,
 }
 
 /// Request to the owner, who has to execute it at once and pass the result to `Scripts::finish_address_step`.
@@ -101,8 +104,8 @@ pub struct AddressTask {
 /// Result of an [`AddressTask`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressResult {
-    /// The inspection or the removal has succeeded, or the addresses were not renewed because no renewal was needed or
-    /// the votes expire too soon.
+    /// The step has succeeded without a renewal of the addresses. After [`AddressStep::Hold`], no renewal was needed,
+    /// or the votes expire too soon.
     Done,
     Held {
         lifetime: Duration,
@@ -131,7 +134,9 @@ fn last_renewal_time(held_until: Moment) -> Moment {
 pub(crate) struct AddressSchedule {
     /// Addresses that may be on this host, and have to be removed before the votes are released.
     pub(crate) present: Option<Arc<AddressConfig>>,
-    /// Time by which the kernel has removed them, even if the agent cannot.
+    /// Addresses of the last removal, until their connections have been closed.
+    pub(crate) removed: Option<Arc<AddressConfig>>,
+    /// Time by which the kernel has removed the present addresses, even if the agent cannot.
     gone_at: Moment,
     /// End of the lifetime of the addresses. `None` unless the last renewal has succeeded.
     pub(crate) expires: Option<Moment>,
@@ -260,6 +265,7 @@ impl AddressSchedule {
         match (task.step, result) {
             (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
                 self.present = self.present.take().and_then(|all| all.without(&task.config));
+                self.removed = Some(Arc::clone(&task.config));
                 self.due = now;
                 self.expires = self.expires.filter(|_| self.present.is_some());
             }
@@ -279,7 +285,7 @@ impl AddressSchedule {
                 }
             }
             (AddressStep::Inspect, _) => self.obstacle = None,
-            (AddressStep::Hold { .. }, _) => {}
+            (AddressStep::Hold { .. } | AddressStep::Disconnect, _) => {}
         }
     }
 }

@@ -5,13 +5,15 @@ use crate::election::address::{AddressConfig, AddressStep, Arrivals, Asker, Watc
 use crate::election::{Asking, Questioning};
 use crate::model::{HardwareAddress, Network, NodeName};
 
-/// Host whose agent has the votes all the time.
 struct Host {
     bench: Bench,
+    has_votes: bool,
     hardware: HardwareAddress,
     has_address: bool,
     /// Whether the kernel refuses all changes of the address, except its removal.
     is_refusing: bool,
+    /// Whether a program on this host has a connection to the address.
+    has_connection: bool,
 }
 
 impl Host {
@@ -32,8 +34,14 @@ impl Host {
             candidates: 3,
             rank: 0,
         });
-        let mut host =
-            Host { bench, hardware: HardwareAddress([2; 6]), has_address: false, is_refusing: false };
+        let mut host = Host {
+            bench,
+            has_votes: true,
+            hardware: HardwareAddress([2; 6]),
+            has_address: false,
+            is_refusing: false,
+            has_connection: false,
+        };
         host.run(S(1));
         host.bench.election_result.term = 1;
         host.run(S(70));
@@ -49,7 +57,7 @@ impl Host {
         while self.bench.now < end {
             self.bench.now += MS(50);
             let Bench { scripts, election_result, now, .. } = &mut self.bench;
-            election_result.lease_until = *now + S(2);
+            election_result.lease_until = if self.has_votes { *now + S(2) } else { Moment::ZERO };
             election_result.held_until = *now + S(5);
             for action in scripts.tick(std::slice::from_ref(election_result), *now, &mut Rng::with_seed(1)) {
                 match action {
@@ -69,6 +77,10 @@ impl Host {
             AddressStep::Inspect => (AddressResult::Done, false),
             AddressStep::Remove => {
                 self.has_address = false;
+                (AddressResult::Done, false)
+            }
+            AddressStep::Disconnect => {
+                self.has_connection &= self.has_address;
                 (AddressResult::Done, false)
             }
             AddressStep::Hold { .. } if self.is_refusing => (AddressResult::Refused, false),
@@ -119,4 +131,29 @@ fn leader_steps_down_at_once_if_the_kernel_refuses_the_address() {
     host.run(MS(500));
     let candidacy = host.bench.scripts.candidacies().remove(0);
     assert_eq!((candidacy.role, candidacy.finished_term), (crate::model::Role::Failed, 1));
+}
+
+#[test]
+fn local_connection_is_closed_when_the_address_is_gone_for_good() {
+    let survives = |change: fn(&mut Host)| {
+        let mut host = Host::settled_leader();
+        host.has_connection = true;
+        change(&mut host);
+        host.run(S(2));
+        host.has_connection
+    };
+    assert!(!survives(|host| host.bench.reload(|config| config.maintenance = ["vip".into()].into())));
+    assert!(!survives(|host| host.bench.reload(|config| config.is_stopping = true)));
+    assert!(!survives(|host| host.bench.reload(|config| config.elections[0].address = None)));
+    assert!(!survives(|host| {
+        host.has_votes = false;
+        host.bench.election_result.has_other_leader = true;
+    }));
+    assert!(survives(|host| {
+        host.has_votes = false;
+        host.run(S(2));
+        assert!(!host.has_address);
+        host.has_votes = true;
+        host.bench.election_result.term += 1;
+    }));
 }

@@ -1,0 +1,65 @@
+//! Closes TCP connections of other programs on this host, as `ss -K` does (sock_diag(7)).
+
+use super::netlink::{Netlink, read_at};
+use std::io;
+use std::net::IpAddr;
+
+pub(super) const NETLINK_SOCK_DIAG: u32 = 4;
+pub(super) const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
+pub(super) const IPPROTO_TCP: u8 = 6;
+const AF_INET: u8 = 2;
+const AF_INET6: u8 = 10;
+
+/// Bit mask of the TCP states in which a program can wait for the other end: ESTABLISHED, SYN_SENT, FIN_WAIT1, FIN_WAIT2
+/// and CLOSE_WAIT.
+const WAITING_STATES: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5 | 1 << 8;
+
+/// Identity of a socket (`struct inet_diag_sockid`): its two ports, its two addresses, an interface and a cookie.
+type SocketId = [u8; 48];
+
+/// Closes the connections that have one of these addresses at both ends. Returns the number of closed sockets.
+///
+/// This needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY.
+pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize> {
+    let mut netlink = Netlink::open_protocol(NETLINK_SOCK_DIAG)?;
+    let mut closed = 0;
+    // An IPv6 socket can also have IPv4 addresses.
+    for family in [AF_INET, AF_INET6] {
+        let is_local = |id: &SocketId| {
+            [4, 20]
+                .into_iter()
+                .all(|at| read_address(id, at, family).is_some_and(|ip| addresses.contains(&ip)))
+        };
+        let mut found = Vec::new();
+        netlink.dump(SOCK_DIAG_BY_FAMILY, &build_request(family, &[0; 48]), &mut |body| {
+            found.extend(read_at(body, 4).filter(is_local));
+        })?;
+        for id in found {
+            match netlink.get(SOCK_DESTROY, &build_request(family, &id), &mut |_| ()) {
+                Ok(()) => closed += 1,
+                // The socket has been closed since it was listed. The kernel may then find a listener with another
+                // cookie.
+                Err(why)
+                    if matches!(
+                        why.kind(),
+                        io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle
+                    ) => {}
+                Err(why) => return Err(why),
+            }
+        }
+    }
+    Ok(closed)
+}
+
+fn build_request(family: u8, id: &SocketId) -> Vec<u8> {
+    [&[family, IPPROTO_TCP, 0, 0][..], &WAITING_STATES.to_ne_bytes(), id].concat()
+}
+
+fn read_address(id: &SocketId, at: usize, family: u8) -> Option<IpAddr> {
+    if family == AF_INET {
+        read_at::<4>(id, at).map(IpAddr::from)
+    } else {
+        read_at::<16>(id, at).map(|octets| IpAddr::from(octets).to_canonical())
+    }
+}
