@@ -161,6 +161,7 @@ impl Election {
             term: self.term,
             lease,
             lease_until: if self.stage == ContestStage::Leader { self.term_end() } else { Moment::ZERO },
+            resignation: if let ContestStage::Resigning(reason) = self.stage { Some(reason) } else { None },
             held_until: self.holds.until,
             reunions: self.group.reunions,
             has_other_leader: self.stage == ContestStage::Standby && self.leader(now).is_some(),

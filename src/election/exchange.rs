@@ -230,6 +230,8 @@ pub struct ElectionResult {
     /// election without an address, a renewal of the lease sends no notification, so fetch the current value before
     /// acting on it.
     pub lease_until: Moment,
+    /// Reason for which the votes have ended the current term, until its `stop` script has ended.
+    pub resignation: Option<Reason>,
     /// Time until which the votes rule out another leader. Whatever the leader sets up has to expire by then.
     pub held_until: Moment,
     /// Number of times that a voter has responded again after an interruption, as when a partition heals.

@@ -274,7 +274,7 @@ impl ElectionSchedule {
         let votes = &self.election_result;
         let reason_to_stop = match self.condition.readiness {
             Readiness::Excluded(reason) => Some(reason),
-            _ => (now >= votes.lease_until).then_some(Reason::NoQuorum),
+            _ => (now >= votes.lease_until).then_some(votes.resignation.unwrap_or(Reason::NoQuorum)),
         };
         let is_taken = self.address.obstacle == Some(AddressObstacle::TakenByProgram);
         match (self.phase, reason_to_stop) {
@@ -352,7 +352,7 @@ impl ElectionSchedule {
             let is_voluntary = match self.phase {
                 TermPhase::Starting | TermPhase::Active => false,
                 TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
-                    !matches!(reason, Reason::NoQuorum | Reason::LateVotes)
+                    !matches!(reason, Reason::NoQuorum | Reason::LateVotes | Reason::AnotherLeader)
                 }
                 TermPhase::Idle => true,
             };

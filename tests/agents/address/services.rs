@@ -89,3 +89,22 @@ fn other_host_of_a_pair_leaves_the_address_to_a_program_on_the_former_leader() {
         machines[1].try_run("! ip addr | grep 10.99.0.100/").map(drop)
     });
 }
+
+#[test]
+fn handover_for_a_higher_priority_is_no_lapse() {
+    let Some(_) = tool("curl") else { return };
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let machines: [Machine; 2] = boot(&hosts);
+    let config = PAIR.replace(r#"{"leader""#, r#"{"http_addr": "127.0.0.1:7374", "leader""#);
+    let agents = start_agents(&hosts, &machines, &config);
+    let holders = hosts.watch_address(hosts.ip(100));
+    wait_for_state(&agents[0], "2 of 2 voters respond");
+    move_to_first_host(&agents, &holders);
+    let count_lapses =
+        || machines[0].run("curl -s 127.0.0.1:7374/metrics | grep ^serf_election_address_lapses");
+    let before = count_lapses();
+    machines[1].write("etc/serf/vip.json", &config.replace(r#""pair""#, r#""priority": 1, "pair""#));
+    machines[1].run("kill -HUP $(pidof serf)");
+    wait_for_state(&agents[1], "active: ");
+    assert_eq!(count_lapses(), before);
+}
