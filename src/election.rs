@@ -494,9 +494,9 @@ fn begin_release(election: &mut Election, now: Moment) {
     // The responses to the latest requests may still be on their way.
     let since =
         Moment::from_start(election.last_requests.since_start().saturating_sub(election.result.lease / 3));
-    // A candidate that has not won proposes a successor only if the successor has a higher priority. Otherwise two
+    // A candidate that has not won proposes a successor only if the successor outranks it. Otherwise two
     // candidates that cannot win would keep proposing each other.
-    let is_better = |(_, priority): &(_, u32)| ends_term || *priority > election.candidacy.rules.priority;
+    let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);
     let best = election.group.highest_priority_offer(since, has_yielded).filter(is_better);
     // The successor in a pair would take the address without asking for it, although another program has it here.
     let successor = best.filter(|_| !pair::abstains(&election.candidacy)).map(|(peer, _)| peer.name.clone());

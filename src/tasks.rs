@@ -46,7 +46,7 @@ pub use checks::Check;
 use checks::CheckSchedule;
 pub use drains::DrainMap;
 use drop_log::DropReason;
-pub use elections::ElectionConfig;
+pub use elections::{ElectionConfig, IfCheckFails};
 use elections::{ElectionSchedule, RequiredCheck};
 pub use event_names::EventSummary;
 pub use execution::{
@@ -325,12 +325,13 @@ impl Scripts {
             let check = match election.required_check() {
                 None => RequiredCheck::NotConfigured,
                 Some(check) if self.maintenance.contains(check) || self.jobs.is_drained(check) => {
-                    RequiredCheck::Result(CheckState::Critical)
+                    RequiredCheck::OutOfService
                 }
-                Some(check) => {
-                    let state = self.checks.get(check).and_then(CheckSchedule::state);
-                    state.map_or(RequiredCheck::NoResultYet, RequiredCheck::Result)
-                }
+                Some(check) => match self.checks.get(check).and_then(CheckSchedule::state) {
+                    None => RequiredCheck::NoResultYet,
+                    Some(CheckState::Passing) => RequiredCheck::Passing,
+                    Some(CheckState::Warning | CheckState::Critical) => RequiredCheck::Failing,
+                },
             };
             let in_maintenance = self.maintenance.contains(name);
             actions.extend(election.tick(election_result, check, in_maintenance, &self.arp_budget, now));

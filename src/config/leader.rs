@@ -11,7 +11,7 @@ use crate::election::address::{AddressConfig, MAX_ADDRESSES};
 use crate::election::{DEFAULT_SPARE_TIME, MAX_STOP_TIME, Voters, VotingRules};
 use crate::model::compact::CollectMap;
 use crate::model::{Network, Problem, ResultTag, Role, Tags, Text, is_unicast, problem};
-use crate::tasks::{Check, ElectionConfig};
+use crate::tasks::{Check, ElectionConfig, IfCheckFails};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +111,7 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
         "address",
         "interface",
         "check",
+        "last_resort",
         "priority",
         "stop_time",
         "interval",
@@ -158,11 +159,18 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
             "check: there is no check '{check}' (expected the name of an entry of `checks`)"
         ));
     }
+    let if_check_fails = match values.parse_value("last_resort", BOOLEAN, |json| json.parse().ok())? {
+        Some(true) if check.is_some() => IfCheckFails::LeadAsLastResort,
+        Some(true) if !is_witness => {
+            return Err("last_resort has no effect without check; name a check, or remove last_resort".into());
+        }
+        _ => IfCheckFails::Withdraw,
+    };
     let name = name.clone();
     let start = script("start")?;
     let stop = script("stop")?;
     let interval = values.duration_or_default("interval", second * 5, second)?;
-    Ok(ElectionConfig { name, start, stop, interval, address, check, is_witness, rules })
+    Ok(ElectionConfig { name, start, stop, interval, address, check, if_check_fails, is_witness, rules })
 }
 
 /// Returns an address that occurs twice. A link-local address may occur once for each interface.
@@ -262,6 +270,7 @@ mod tests {
             interval: Duration::from_secs(5),
             address: None,
             check: None,
+            if_check_fails: IfCheckFails::Withdraw,
             is_witness: false,
             rules: VotingRules {
                 voters: Voters::Unset,
@@ -286,6 +295,9 @@ mod tests {
             read("vip", all),
             Ok((vec![ElectionConfig { check: Some("web".into()), rules, ..expected }], vec![]))
         );
+        let last_resort = read("vip", r#"{"check": "web", "last_resort": true}"#).unwrap().0;
+        assert_eq!(last_resort[0].if_check_fails, IfCheckFails::LeadAsLastResort);
+        assert!(read("vip", r#"{"witness": true, "check": "web", "last_resort": true}"#).is_ok());
         let slow = read("vip", r#"{"start": "a", "stop": "b", "stop_time": "20s"}"#).unwrap().0;
         assert_eq!(slow[0].rules.timeout, Duration::from_secs(20));
         let (witness, warnings) = read("vip", r#"{"witness": true}"#).unwrap();
@@ -353,6 +365,8 @@ mod tests {
             ("vip", r#"{"stop_time": "1h"}"#, "stop_time is too long (expected 120s or less)"),
             ("vip", r#"{"stop_time": "9s", "timeout": "8s"}"#, "timeout is shorter than stop_time"),
             ("vip", r#"{"check": "www"}"#, "there is no check 'www'"),
+            ("vip", r#"{"last_resort": true}"#, "last_resort has no effect without check"),
+            ("vip", r#"{"check": "web", "last_resort": 1}"#, "last_resort: 1 (expected true or false"),
             ("web", scripts, "a tag or a check with this name exists already"),
             ("role", scripts, "a tag or a check with this name exists already"),
             ("", scripts, "it has no name"),

@@ -34,6 +34,10 @@ const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
 /// and no leader would be elected.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Replacement for [`HANDOVER_INTERVAL`] on a member that leads only as the last resort. It is shorter, because the
+/// clients of such a leader get errors.
+const LAST_RESORT_HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be `starting`.
 fn is_waiting(peer: &Peer) -> bool {
     matches!(peer.role, Role::Standby | Role::Starting)
@@ -98,8 +102,8 @@ pub(super) struct Election {
     is_successor: bool,
     /// Whether too few voters have responded in the last round.
     lacks_contact: bool,
-    /// Earliest time at which this member yields to a member with a higher priority.
-    next_handover: Moment,
+    /// Time at which this member last yielded to an offer. `None` once another member has led since then.
+    yielded: Option<Moment>,
     /// Time since which this member has been ready to become the leader.
     ready_since: Option<Moment>,
     /// Time since which a majority has responded to this member without an interruption.
@@ -144,7 +148,7 @@ impl Election {
             next_try: Moment::ZERO,
             is_successor: false,
             lacks_contact: false,
-            next_handover: Moment::ZERO,
+            yielded: None,
             ready_since: None,
             vacant_since: None,
             rival_since: None,
@@ -241,7 +245,7 @@ impl Election {
         self.confirmed = self.confirmed.max(Some(confirmed));
         self.leader = self.confirmed.map(|at| (name.clone(), at + hold));
         if self.stage != ContestStage::Leader {
-            self.next_handover = Moment::ZERO;
+            self.yielded = None;
             self.lacks_contact = false;
         }
     }
@@ -399,14 +403,13 @@ impl Election {
 
     /// Returns the number of candidates whose turn comes before the turn of this member.
     fn candidate_rank(&self, ctx: &StepContext<'_>, last_holder: Option<&NodeName>) -> u32 {
-        let is_last_resort = self.candidacy.readiness == Readiness::LastResort || self.watch.is_passed_over();
+        let goes_last = matches!(self.candidacy.readiness, Readiness::Penalized | Readiness::LastResort)
+            || self.watch.is_passed_over();
         let precedes = |peer: &&Peer| {
             let is_candidate = is_waiting(peer) && Some(&peer.name) != last_holder;
-            is_candidate
-                && (is_last_resort || peer.name < *ctx.members.local_name())
-                && !ctx.is_suspected(peer)
+            is_candidate && (goes_last || peer.name < *ctx.members.local_name()) && !ctx.is_suspected(peer)
         };
-        let earlier = self.group.voters().filter(precedes).count() + if is_last_resort { 5 } else { 0 };
+        let earlier = self.group.voters().filter(precedes).count() + if goes_last { 5 } else { 0 };
         u32::try_from(earlier).unwrap_or(u32::MAX)
     }
 
@@ -443,23 +446,32 @@ impl Election {
         ctx.has_passed(self.next_try.max(free_at.max(vacant_since) + delay + TURN_MARGIN))
     }
 
-    /// Returns whether this member has to yield to a member with a higher priority. If so, priorities are ignored for
-    /// the next [`HANDOVER_INTERVAL`].
-    fn yields_to_higher_priority(&mut self, ctx: &StepContext<'_>, must_be_steady: bool) -> bool {
-        let best = self.group.highest_priority_offer(self.last_requests, must_be_steady);
-        let yields_to_higher_priority = best.is_some_and(|(_, best)| best > self.candidacy.rules.priority)
-            && ctx.now >= self.next_handover;
-        if yields_to_higher_priority {
-            self.next_handover = ctx.now + HANDOVER_INTERVAL;
+    /// Returns whether a member that offers to lead with this priority takes precedence over this member.
+    pub(super) fn is_outranked_by(&self, priority: u32) -> bool {
+        self.candidacy.readiness == Readiness::LastResort || priority > self.candidacy.rules.priority
+    }
+
+    /// Returns the reason why this member has to yield to the offer of another member, if there is one. Further offers
+    /// are then ignored for some time. `must_be_steady` applies only to an offer that is better by its priority.
+    fn yield_to_better_offer(&mut self, ctx: &StepContext<'_>, must_be_steady: bool) -> Option<Reason> {
+        let (reason, must_be_steady, interval) = if self.candidacy.readiness == Readiness::LastResort {
+            (Reason::CheckNotPassing, false, LAST_RESORT_HANDOVER_INTERVAL)
+        } else {
+            (Reason::HigherPriority, must_be_steady, HANDOVER_INTERVAL)
+        };
+        let (_, priority) = self.group.highest_priority_offer(self.last_requests, must_be_steady)?;
+        if !self.is_outranked_by(priority) || self.yielded.is_some_and(|at| ctx.now < at + interval) {
+            return None;
         }
-        yields_to_higher_priority
+        self.yielded = Some(ctx.now);
+        Some(reason)
     }
 
     fn advance_candidacy(&mut self, ctx: &StepContext<'_>, voter: &Voter) -> ContestStage {
         if self.ineligibility_reason(ctx, voter).is_some() {
             return ContestStage::Standby;
         }
-        // Wait briefly for the remaining standby members, because one of them may have a higher priority.
+        // Wait briefly for the remaining standby members, because one of them may make a better offer.
         let may_respond = |peer: &Peer| {
             let is_candidate = peer.can_vote && is_waiting(peer) && !ctx.is_suspected(peer);
             is_candidate && peer.record.responded < Some(self.round_since)
@@ -468,7 +480,7 @@ impl Election {
             return self.stage;
         }
         // A leader that has stepped down for this member has already passed over those that are not steady.
-        if self.yields_to_higher_priority(ctx, self.is_successor) {
+        if self.yield_to_better_offer(ctx, self.is_successor).is_some() {
             return ContestStage::Standby;
         }
         if self.has_majority_of_votes(ctx) {
@@ -511,8 +523,10 @@ impl Election {
         self.rival_since = patience.map(|_| self.rival_since.unwrap_or(ctx.now));
         if self.rival_since.zip(patience).is_some_and(|(since, patience)| ctx.has_passed(since + patience)) {
             ContestStage::Resigning(Reason::AnotherLeader)
-        } else if self.is_active(ctx.now) && self.yields_to_higher_priority(ctx, true) {
-            ContestStage::Resigning(Reason::HigherPriority)
+        } else if self.is_active(ctx.now)
+            && let Some(reason) = self.yield_to_better_offer(ctx, true)
+        {
+            ContestStage::Resigning(reason)
         } else {
             ContestStage::Leader
         }

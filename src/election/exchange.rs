@@ -73,6 +73,9 @@ pub enum TermLimit {
 pub enum Readiness {
     Ready,
     /// The member has failed as the leader recently, so all other candidates get their turn first.
+    Penalized,
+    /// The member's check fails, and the election has the setting `last_resort`. The member makes no offer, takes the
+    /// last turn, and yields to any offer.
     LastResort,
     /// The member must not become the leader, for this reason.
     Excluded(Reason),

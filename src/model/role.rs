@@ -17,7 +17,7 @@ pub enum Role {
     /// The member would be `Standby` or `Witness`, but does not reach a majority of the voters.
     Isolated,
     /// The election's `start` script has failed recently, its health check is not passing, or the host cannot hold the
-    /// address.
+    /// address. After a failed `start`, or with the setting `last_resort`, the member still leads if no other can.
     Failed,
     /// The member votes, but never becomes the leader.
     Witness,

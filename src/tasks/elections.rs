@@ -40,19 +40,31 @@ pub struct ElectionConfig {
     pub stop: Text,
     pub interval: Duration,
     pub address: Option<Arc<AddressConfig>>,
-    /// Name of a health check that has to pass for this member to be the leader.
+    /// Name of the health check of the leader's service.
     pub check: Option<Text>,
+    pub if_check_fails: IfCheckFails,
     /// Whether this member only votes, and never becomes the leader.
     pub is_witness: bool,
     pub rules: VotingRules,
 }
 
-/// State of the health check that a member has to pass in order to lead.
+/// Consequence of a failed check for this member: the setting `last_resort`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfCheckFails {
+    Withdraw,
+    /// The member leads only while no member with a passing check can.
+    LeadAsLastResort,
+}
+
+/// State of the health check of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequiredCheck {
     NotConfigured,
     NoResultYet,
-    Result(CheckState),
+    Passing,
+    Failing,
+    /// The check is in maintenance or drained, which excludes the member whatever the result is.
+    OutOfService,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,7 +226,7 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns the name of the check that has to be passing.
+    /// Returns the name of the election's check.
     pub(super) fn required_check(&self) -> Option<&Text> {
         self.config.check.as_ref()
     }
@@ -247,6 +259,8 @@ impl ElectionSchedule {
     }
 
     fn current_condition(&self, check: RequiredCheck, in_maintenance: bool, now: Moment) -> Condition {
+        let is_excluded_by_check = check == RequiredCheck::OutOfService
+            || check == RequiredCheck::Failing && self.config.if_check_fails == IfCheckFails::Withdraw;
         match (check, self.address.obstacle, self.failure) {
             _ if in_maintenance => Condition::excluded(Role::Maintenance, Reason::Excluded),
             _ if self.config.is_witness || self.is_removed => {
@@ -256,16 +270,17 @@ impl ElectionSchedule {
             _ if self.election_result.is_unreachable => {
                 Condition::excluded(Role::Failed, Reason::Unreachable)
             }
-            (RequiredCheck::Result(CheckState::Warning | CheckState::Critical), ..) => {
-                Condition::excluded(Role::Failed, Reason::CheckNotPassing)
-            }
+            _ if is_excluded_by_check => Condition::excluded(Role::Failed, Reason::CheckNotPassing),
             // Wait for the first result of the health check only if this member is not the leader. That way, a reload
             // that adds a check does not make the leader step down.
             (RequiredCheck::NoResultYet, ..) if self.phase == TermPhase::Idle => {
                 Condition::excluded(Role::Standby, Reason::WaitsForCheck)
             }
             (.., Some((at, reason))) if now < at + RETRY_DELAY => Condition::excluded(Role::Failed, reason),
-            (.., Some(_)) => Condition { role: Role::Failed, readiness: Readiness::LastResort },
+            (RequiredCheck::Failing, ..) => {
+                Condition { role: Role::Failed, readiness: Readiness::LastResort }
+            }
+            (.., Some(_)) => Condition { role: Role::Failed, readiness: Readiness::Penalized },
             (.., None) => Condition { role: Role::Standby, readiness: Readiness::Ready },
         }
     }

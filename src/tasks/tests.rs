@@ -148,7 +148,17 @@ fn election_with_scripts() -> ElectionConfig {
     let name = "vip".into();
     let start = "start".into();
     let stop = "stop".into();
-    ElectionConfig { name, start, stop, interval: S(5), address: None, check: None, is_witness: false, rules }
+    ElectionConfig {
+        name,
+        start,
+        stop,
+        interval: S(5),
+        address: None,
+        check: None,
+        if_check_fails: IfCheckFails::Withdraw,
+        is_witness: false,
+        rules,
+    }
 }
 
 fn user_event(name: &str, size: usize) -> Event {

@@ -16,7 +16,8 @@ impl Election {
         }
         let own_reason = match self.candidacy.readiness {
             Readiness::Excluded(reason) => Some(reason),
-            Readiness::Ready | Readiness::LastResort => None,
+            Readiness::LastResort => Some(Reason::CheckNotPassing),
+            Readiness::Ready | Readiness::Penalized => None,
         };
         let (role, reason) = match (self.stage, self.candidacy.role) {
             (ContestStage::Resigning(reason), _) => (Role::Changing, reason),

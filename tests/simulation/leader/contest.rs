@@ -8,7 +8,7 @@ use serf::election::address::AddressConfig;
 use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, Voters, VotingRules};
 use serf::membership::Config;
 use serf::model::Network;
-use serf::tasks::ElectionConfig;
+use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
         interval: S(5),
         address: None,
         check: Some(CHECK.into()),
+        if_check_fails: IfCheckFails::Withdraw,
         is_witness: false,
         rules,
     }
@@ -59,10 +60,12 @@ pub(crate) fn set_stop_time(config: &mut ElectionConfig, stop_time: Duration) {
 impl Host {
     /// Returns whether nothing on this host keeps it from being the leader.
     pub(crate) fn is_healthy(&self) -> bool {
-        let is_candidate = self.election.as_ref().is_some_and(|election| !election.is_witness);
-        is_candidate
+        let may_lead = |election: &ElectionConfig| {
+            !election.is_witness
+                && (!self.is_service_down || election.if_check_fails == IfCheckFails::LeadAsLastResort)
+        };
+        self.election.as_ref().is_some_and(may_lead)
             && self.maintenance.is_none()
-            && !self.is_service_down
             && !self.start_fails
             && !self.cannot_launch
             && self.has_link

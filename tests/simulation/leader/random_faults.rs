@@ -4,7 +4,8 @@
 //! * A leader steps down only for a member that then leads, unless a further fault occurs ([`Run::check_handover`]).
 //! * There is a leader within [`MAX_VACANCY`] whenever a majority is connected and one of its members is healthy.
 //!
-//! In a third of the runs, some agents behave like release 1.2.0. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+//! In a third of the runs, some agents behave like release 1.2.0. In half of them, most hosts have `last_resort`, and the
+//! others behave like release 1.5.0. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
 use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time};
 use crate::chaos::run;
@@ -18,7 +19,7 @@ use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::Reason;
 use serf::model::{Moment, Role, Status};
-use serf::tasks::ElectionConfig;
+use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::time::Duration;
 
 const MAX_VACANCY: Duration = Duration::from_secs(6);
@@ -60,8 +61,13 @@ impl Run {
         let has_address = rng.bool();
         let has_scripts = rng.bool();
         let is_upgrading = rng.u8(..3) == 0;
+        let has_last_resort = rng.bool();
         for number in 0..n {
             let mut config = election(Some(n));
+            let release = if is_upgrading && rng.bool() { Release::WithoutStamps } else { Release::Current };
+            if has_last_resort && release == Release::Current && rng.u8(..4) > 0 {
+                config.if_check_fails = IfCheckFails::LeadAsLastResort;
+            }
             config.rules.priority = pick(&mut rng, &[0, 0, 0, 1, 2]);
             config.rules.stop_time =
                 MS(if has_long_stop_time { 1500 } else { pick(&mut rng, &[300, 1000, 1000]) });
@@ -80,9 +86,8 @@ impl Run {
             elections.push(config.clone());
             contest.add_host(&format!("m{number}"), Some(config), |host| {
                 host.settings = lan().with_detection_time(detection_time);
-                if is_upgrading && rng.bool() {
-                    host.release = Release::WithoutStamps;
-                }
+                host.release = release;
+                host.is_service_down = has_last_resort && rng.bool();
                 host.drift = pick(&mut rng, &[-0.01, 0.0, 0.01]);
                 host.start_takes = MS(pick(&mut rng, &[10, 100, 1500]));
                 host.stop_takes = pick(&mut rng, &[STEP, longest_stop, longest_stop]);

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use serf::election::{Voters, VotingRules};
 use serf::model::JobResult::{Failed, Ok, Skipped, Timeout};
 use serf::runs::{BatchSize, RunParams};
-use serf::tasks::ElectionConfig;
+use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::time::Duration;
 
 /// Host that starts the runs. The hosts before it are the possible targets.
@@ -28,6 +28,7 @@ pub(crate) fn election() -> ElectionConfig {
         interval: S(5),
         address: None,
         check: Some(CHECK.into()),
+        if_check_fails: IfCheckFails::Withdraw,
         is_witness: false,
         rules: VotingRules {
             voters: Voters::Count(3),

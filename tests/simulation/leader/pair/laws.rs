@@ -17,6 +17,7 @@ use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::Asking;
 use serf::model::{Role, Status};
+use serf::tasks::IfCheckFails;
 use std::time::Duration;
 
 /// Time for which a way has to be open before the first law counts a host as receiving. It is the longest that a host
@@ -40,6 +41,7 @@ impl Run {
         let mut pair = Pair::switched_off(seed, |host| {
             let config = host.election.as_mut().expect("the host takes part");
             config.rules.priority = pick(&mut rng, &[0, 0, 1]);
+            config.if_check_fails = pick(&mut rng, &[IfCheckFails::Withdraw, IfCheckFails::LeadAsLastResort]);
             if has_scripts {
                 config.start = "start".into();
                 config.stop = "stop".into();
