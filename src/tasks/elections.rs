@@ -1,6 +1,7 @@
 //! Runs the scripts of an election. The `start` script runs while this member holds the lease and is healthy. The
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
+mod condition;
 mod effect;
 
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
@@ -13,6 +14,8 @@ use crate::election::{
 };
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
+use condition::Condition;
+pub(super) use condition::RequiredCheck;
 use effect::{StartEffect, StopOutcome};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,17 +59,6 @@ pub enum IfCheckFails {
     LeadAsLastResort,
 }
 
-/// State of the health check of an election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RequiredCheck {
-    NotConfigured,
-    NoResultYet,
-    Passing,
-    Failing,
-    /// The check is in maintenance or drained, which excludes the member whatever the result is.
-    OutOfService,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TermPhase {
     /// The `start` script has not run, or the `stop` script has undone its effects.
@@ -78,21 +70,6 @@ enum TermPhase {
     Stopping(Reason),
     /// The `stop` script has ended, and the addresses have to be removed.
     Clearing(Reason),
-}
-
-/// Role and readiness based on the configuration, the health check and recent failures. The role applies only in the
-/// idle phase.
-#[derive(Clone, Copy, Debug)]
-struct Condition {
-    role: Role,
-    readiness: Readiness,
-}
-
-impl Condition {
-    /// Returns the condition of a member that must not become the leader.
-    fn excluded(role: Role, reason: Reason) -> Condition {
-        Condition { role, readiness: Readiness::Excluded(reason) }
-    }
 }
 
 #[derive(Debug)]
@@ -255,33 +232,6 @@ impl ElectionSchedule {
             if action.is_some() || self.phase == before {
                 return action;
             }
-        }
-    }
-
-    fn current_condition(&self, check: RequiredCheck, in_maintenance: bool, now: Moment) -> Condition {
-        let is_excluded_by_check = check == RequiredCheck::OutOfService
-            || check == RequiredCheck::Failing && self.config.if_check_fails == IfCheckFails::Withdraw;
-        match (check, self.address.obstacle, self.failure) {
-            _ if in_maintenance => Condition::excluded(Role::Maintenance, Reason::Excluded),
-            _ if self.config.is_witness || self.is_removed => {
-                Condition::excluded(Role::Witness, Reason::Excluded)
-            }
-            (_, Some(obstacle), _) => Condition::excluded(Role::Failed, Reason::Address(obstacle)),
-            _ if self.election_result.is_unreachable => {
-                Condition::excluded(Role::Failed, Reason::Unreachable)
-            }
-            _ if is_excluded_by_check => Condition::excluded(Role::Failed, Reason::CheckNotPassing),
-            // Wait for the first result of the health check only if this member is not the leader. That way, a reload
-            // that adds a check does not make the leader step down.
-            (RequiredCheck::NoResultYet, ..) if self.phase == TermPhase::Idle => {
-                Condition::excluded(Role::Standby, Reason::WaitsForCheck)
-            }
-            (.., Some((at, reason))) if now < at + RETRY_DELAY => Condition::excluded(Role::Failed, reason),
-            (RequiredCheck::Failing, ..) => {
-                Condition { role: Role::Failed, readiness: Readiness::LastResort }
-            }
-            (.., Some(_)) => Condition { role: Role::Failed, readiness: Readiness::Penalized },
-            (.., None) => Condition { role: Role::Standby, readiness: Readiness::Ready },
         }
     }
 
