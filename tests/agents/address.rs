@@ -71,8 +71,6 @@ fn address_of_the_readme_leaves_a_host_whose_web_server_stops() {
     let machines: [Machine; 3] = boot(&hosts);
     let mut paragraphs = include_str!("../../README.md").split("\n\n");
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
-    // The check would otherwise run only every ten seconds.
-    let config = config.replace(r#""pidof nginx""#, r#""pidof nginx", "interval": "1s""#);
     for machine in &machines {
         machine.run("cp /bin/sleep /run/nginx; /run/nginx 1000 > /dev/null 2>&1 &");
     }

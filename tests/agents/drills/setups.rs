@@ -66,8 +66,6 @@ pub(super) const STOP_WEB_SERVER: &str = "echo 1 > /proc/sys/net/ipv4/icmp_echo_
 pub(super) fn follow_readme(site: &Site) {
     let mut paragraphs = include_str!("../../../README.md").split("\n\n");
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
-    // The check would otherwise run only every ten seconds.
-    let config = config.replace(r#""pidof nginx""#, r#""pidof nginx", "interval": "1s""#);
     let is_pair = site.servers().eq(PAIR);
     let config = if is_pair { config.replace(r#""voters": 3"#, r#""pair": true"#) } else { config };
     init_cluster(site);
