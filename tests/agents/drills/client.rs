@@ -27,11 +27,11 @@ impl Client {
         self.replies().last().is_some_and(|at| at.elapsed() < MIN_OUTAGE)
     }
 
-    /// Returns the total length of the outages since `start`.
-    pub(super) fn outage_since(&self, start: Instant) -> Duration {
+    /// Returns the length of each outage since `start`.
+    pub(super) fn outages_since(&self, start: Instant) -> Vec<Duration> {
         let mut times = vec![start];
         times.extend(self.replies().into_iter().filter(|at| *at > start));
         times.push(Instant::now());
-        times.windows(2).map(|pair| pair[1] - pair[0]).filter(|gap| *gap >= MIN_OUTAGE).sum()
+        times.windows(2).map(|pair| pair[1] - pair[0]).filter(|gap| *gap >= MIN_OUTAGE).collect()
     }
 }

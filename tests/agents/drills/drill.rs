@@ -50,7 +50,9 @@ impl Outage {
 /// Result of a drill.
 pub(super) struct Record {
     pub(super) outage: Outage,
+    /// Total length of all outages.
     pub(super) outage_time: Duration,
+    pub(super) longest_outage: Duration,
     pub(super) time_with_two_holders: Duration,
     /// Time from the repair until the cluster was whole, or what was still wrong after [`MAX_RECOVERY_TIME`].
     pub(super) recovery: Result<Duration, String>,
@@ -62,6 +64,7 @@ pub(super) struct Record {
 impl Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "outage: {:<7} {:5.1} s   ", self.outage.as_str(), self.outage_time.as_secs_f64())?;
+        write!(f, "longest: {:4.1} s   ", self.longest_outage.as_secs_f64())?;
         write!(f, "two holders: {:4.1} s   ", self.time_with_two_holders.as_secs_f64())?;
         match self.recovery {
             Ok(time) => write!(f, "recovery: {:4.1} s", time.as_secs_f64()),
@@ -145,7 +148,8 @@ impl Drill {
         let recovery = observer.await_recovery();
         let status = status.and_then(|()| before.await_same(&site, MAX_RECOVERY_TIME));
 
-        let outage_time = observer.client.outage_since(start);
+        let outages = observer.client.outages_since(start);
+        let outage_time = outages.iter().sum();
         let outage = match outage_time {
             _ if is_lasting => Outage::Lasting,
             Duration::ZERO => Outage::None,
@@ -156,6 +160,7 @@ impl Drill {
         Some(Record {
             outage,
             outage_time,
+            longest_outage: outages.into_iter().max().unwrap_or_default(),
             time_with_two_holders,
             recovery,
             status,

@@ -4,13 +4,15 @@ use super::drill::{Drill, Outage, Record, Victim};
 use super::site::PAIR;
 use std::time::Duration;
 
+const EXPECTED: &str = include_str!("expected.md");
+
 /// Row of the table.
 struct Row {
     setup: &'static str,
     trouble: &'static str,
     on_leader: Vec<Outage>,
     on_standby: Vec<Outage>,
-    reason: &'static str,
+    reasons: Vec<&'static str>,
 }
 
 fn parse_cell(cell: &str) -> Vec<Outage> {
@@ -20,15 +22,24 @@ fn parse_cell(cell: &str) -> Vec<Outage> {
     words.map(|word| parse(word).unwrap_or_else(|| panic!("expected.md: '{word}' is no result"))).collect()
 }
 
+/// Returns the maximum length of a short outage that has this reason.
+pub(super) fn max_outage(reason: &str) -> Duration {
+    let rest = EXPECTED.lines().find_map(|line| line.strip_prefix(&format!("* *{reason}*, ")));
+    let seconds = rest.and_then(|rest| rest.split_once(" s: ")?.0.parse().ok());
+    Duration::from_secs(
+        seconds.unwrap_or_else(|| panic!("expected.md: the reason '{reason}' has no maximum")),
+    )
+}
+
 fn read_rows() -> Vec<Row> {
-    let lines = include_str!("expected.md").lines().filter(|line| line.starts_with('|'));
+    let lines = EXPECTED.lines().filter(|line| line.starts_with('|'));
     let parse = |line: &'static str| match line.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         ["", setup, trouble, on_leader, on_standby, reason, ""] => Row {
             setup,
             trouble,
             on_leader: parse_cell(on_leader),
             on_standby: parse_cell(on_standby),
-            reason,
+            reasons: reason.split_terminator(", ").collect(),
         },
         _ => panic!("expected.md: a row needs five cells: {line}"),
     };
@@ -47,6 +58,7 @@ pub(super) fn has_forbidden_overlap(drill: &Drill, record: &Record) -> bool {
 pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
     let is_for_drill = |row: &Row| (row.setup, row.trouble) == (drill.setup.name, drill.trouble.name);
     let row = read_rows().into_iter().find(is_for_drill).ok_or("expected.md has no row for this drill")?;
+    let limit = row.reasons.iter().map(|reason| max_outage(reason)).max().unwrap_or(Duration::MAX);
     let allowed = match drill.victim {
         Victim::Leader => row.on_leader,
         Victim::Standby => row.on_standby,
@@ -54,6 +66,9 @@ pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
     let fault = match &record.recovery {
         Err(why) => format!("the cluster has not recovered: {why}"),
         Ok(_) if has_forbidden_overlap(drill, record) => "two hosts have had the address".into(),
+        Ok(_) if record.outage == Outage::Short && record.longest_outage > limit => {
+            format!("an outage has lasted {:.1?}, but its reason allows {limit:?}", record.longest_outage)
+        }
         Ok(_) if allowed.contains(&record.outage) => match &record.status {
             Ok(()) => return Ok(()),
             Err(why) => format!("serf status is wrong: {why}"),
@@ -70,9 +85,29 @@ fn table_has_one_row_for_each_drill_and_a_reason_for_each_outage() {
         Drill::all().iter().map(|drill| (drill.setup.name, drill.trouble.name)).collect();
     drills.dedup();
     assert_eq!(rows.iter().map(|row| (row.setup, row.trouble)).collect::<Vec<_>>(), drills);
-    for Row { setup, trouble, on_leader, on_standby, reason } in rows {
+    for Row { setup, trouble, on_leader, on_standby, reasons } in rows {
         let is_harmless = on_leader == [Outage::None] && on_standby == [Outage::None];
-        assert!(is_harmless || !reason.is_empty(), "{setup}/{trouble} has no reason");
+        assert!(is_harmless || !reasons.is_empty(), "{setup}/{trouble} has no reason");
+        assert!(reasons.iter().all(|reason| !max_outage(reason).is_zero()));
         assert!(on_leader.len() <= 2 && on_standby.len() <= 2, "{setup}/{trouble} allows every result");
     }
+}
+
+#[test]
+fn short_outage_must_not_outlast_its_reason() {
+    let drill = Drill::all().into_iter().find(|drill| drill.name() == "readme/power/leader").unwrap();
+    let compare_outage = |seconds| {
+        let record = Record {
+            outage: Outage::Short,
+            outage_time: Duration::from_secs(seconds),
+            longest_outage: Duration::from_secs(seconds),
+            time_with_two_holders: Duration::ZERO,
+            recovery: Ok(Duration::ZERO),
+            status: Ok(()),
+            logs: Default::default(),
+        };
+        compare(&drill, &record)
+    };
+    assert_eq!(compare_outage(3), Ok(()));
+    assert!(compare_outage(25).unwrap_err().contains("allows 6s"));
 }

@@ -2,8 +2,10 @@
 
 use super::client::Client;
 use super::concerns::Concerns;
+use super::expected::max_outage;
 use super::setups::init_cluster;
 use super::site::{CLIENT, Lan, PAIR, Site};
+use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::netns::AddressHolders;
 use crate::harness::notes::note;
 use crate::harness::peers::tool;
@@ -42,6 +44,7 @@ struct Switch {
 impl Switch {
     fn prepare(name: &str) -> Option<Switch> {
         tool("ping").and(tool("pgrep")).and(tool("keepalived"))?;
+        start_stall_detector();
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills").join(name);
         let site = Site::build(&PAIR, Lan::First, &serf(), logs)?;
         let printed = examples("elections", "Switch from keepalived (VRRP)");
@@ -87,6 +90,14 @@ impl Switch {
         });
     }
 
+    /// Asserts that no outage since `start` was longer than `expected.md` allows, unless the machine has stalled.
+    fn assert_outages_are_short(&self, reason: &str, start: Instant) {
+        let outages = self.client.outages_since(start);
+        note(&format!("keepalived, {reason}: outages of {outages:.1?}"));
+        let is_short = outages.iter().all(|outage| *outage <= max_outage(reason));
+        assert!(is_short || stall_since(start).is_some(), "{reason}: {outages:?}");
+    }
+
     /// Asserts that the former master gets the address back for its priority, and that it never was on two hosts.
     fn assert_is_complete(&self) {
         wait_until(soon(), "the master leads", || self.site.server(MASTER).try_run("serf leader -self vip"));
@@ -115,7 +126,7 @@ fn steps_keep_the_address_on_one_host_and_the_client_served() {
         switch.run(host, &switch.stop_keepalived);
     }
     switch.assert_is_complete();
-    note(&format!("switch from keepalived: outage of {:?}", switch.client.outage_since(start)));
+    switch.assert_outages_are_short("switch", start);
 }
 
 #[test]
