@@ -1,12 +1,13 @@
-//! Drills: everyday troubles of hosts and networks in common setups, judged by what a client of the floating address
-//! sees, and by what `serf status` reports. `drills/expected.md` lists and explains the expected results.
+//! Drills: everyday troubles of hosts, networks and services in common setups, judged by what a client of the floating
+//! address sees, and by what `serf status` reports. `drills/expected.md` lists and explains the expected results.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `setups`, `troubles` | the lists whose combinations are the drills; each needs a row in `expected.md` |
 //! | `drill` | the course of one drill |
 //! | `site` | the hosts, their services and their switch ports |
-//! | `client` | the client, and the outages that it sees |
+//! | `web` | a real web server with a check and scripts, beside agents without root |
+//! | `client` | the clients, and the outages that they see |
 //! | `concerns` | what `serf status` reports |
 //! | `expected` | the reader of the table |
 //! | `keepalived` | the switch from keepalived, by the steps in the manual |
@@ -22,6 +23,7 @@ mod keepalived;
 mod setups;
 mod site;
 mod troubles;
+mod web;
 
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::notes::note;
@@ -93,6 +95,11 @@ fn leader_of_a_pair_loses_power() {
 #[test]
 fn firewall_separates_a_pair_with_ipv6() {
     assert_drill("pair-ipv6/firewall/standby");
+}
+
+#[test]
+fn web_server_of_the_leader_hangs() {
+    assert_drill("web-pair/hang/leader");
 }
 
 /// Control for the assertions about `serf status`.

@@ -1,10 +1,11 @@
 //! The course of a drill: start a setup, cause a trouble, wait, repair it, and see whether the cluster recovers.
 
-use super::client::Client;
+use super::client::{Client, Traffic};
 use super::concerns::{Concerns, MAX_NOTICE_TIME};
 use super::setups::{Exposure, SETUPS, Setup};
 use super::site::{CLIENT, Lan, Site};
 use super::troubles::{Kind, TROUBLES, Trouble};
+use super::web;
 use crate::harness::netns::AddressHolders;
 use crate::harness::peers::{earlier_release, tool};
 use crate::harness::{poll_until, serf, soon, wait_until};
@@ -84,6 +85,8 @@ impl Drill {
         let mut drills = Vec::new();
         for setup in SETUPS {
             let applies = |trouble: &&Trouble| match trouble.kind {
+                Kind::Service => setup.exposure == Exposure::ServiceTroubles,
+                _ if setup.exposure == Exposure::ServiceTroubles => matches!(trouble.name, "power" | "stop"),
                 Kind::Host => setup.exposure != Exposure::NetworkTroubles,
                 Kind::Upgrade => setup.exposure == Exposure::AllTroubles,
                 Kind::Network | Kind::HiddenInNetwork => true,
@@ -111,10 +114,14 @@ impl Drill {
     pub(super) fn run(&self) -> Option<Record> {
         let Drill { setup, trouble, victim } = self;
         tool("ping").and(tool("nft"))?;
+        let has_service = setup.exposure == Exposure::ServiceTroubles;
+        if has_service {
+            web::require_programs()?;
+        }
         let program = if trouble.kind == Kind::Upgrade { earlier_release()? } else { serf() };
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills").join(self.name());
         let site = Site::build(setup.servers, setup.lan, &program, logs)?;
-        let observer = Observer::start(&site);
+        let observer = Observer::start(&site, if has_service { Traffic::Requests } else { Traffic::Pings });
         (setup.start)(&site);
         let leader = observer.wait_until_settled();
         let victim = match victim {
@@ -173,18 +180,24 @@ impl Drill {
 struct Observer<'a> {
     site: &'a Site,
     client: Client,
+    /// For each server, a client on that host that keeps a connection open. Empty without a real service.
+    applications: Vec<Client>,
     holders: AddressHolders,
     /// Routes of each server before its agent has started.
     routes: Vec<String>,
 }
 
 impl Observer<'_> {
-    fn start(site: &Site) -> Observer<'_> {
+    fn start(site: &Site, traffic: Traffic) -> Observer<'_> {
         let address = site.lan.floating_address();
+        let hosts = site.servers().filter(|_| traffic == Traffic::Requests);
         Observer {
             site,
             holders: site.hosts.watch_address(address),
-            client: Client::start(&site.hosts, CLIENT, address),
+            client: Client::start(&site.hosts, CLIENT, address, traffic),
+            applications: hosts
+                .map(|host| Client::start(&site.hosts, host, address, Traffic::OpenConnection))
+                .collect(),
             routes: site.servers().map(|host| read_routes(site, host)).collect(),
         }
     }
@@ -239,12 +252,15 @@ impl Observer<'_> {
         await_whole().and(Ok(time))
     }
 
-    /// Checks that one server has the floating address and serves the client, that the others have no additional route,
+    /// Checks that one server has the floating address and serves all clients, that the others have no additional route,
     /// and that all list each other as alive at their addresses. Returns the holder.
     fn check_is_whole(&self) -> Result<u8, String> {
         let holder = self.holder().ok_or("no server has the address, or several have it")?;
         if !self.client.is_served() {
             return Err(format!("the client does not reach the address on n{holder}"));
+        }
+        if let Some((host, _)) = self.site.servers().zip(&self.applications).find(|(_, it)| !it.is_served()) {
+            return Err(format!("the application on n{host} gets no replies from n{holder}"));
         }
         for host in self.site.servers() {
             let members = self.site.server(host).try_run("serf members -status=alive")?;

@@ -15,6 +15,14 @@ struct Row {
     reasons: Vec<&'static str>,
 }
 
+impl Row {
+    /// Returns the maximum length of a short outage, or `None` if the row allows no such outage.
+    fn max_short_outage(&self) -> Option<Duration> {
+        let is_allowed = self.on_leader.contains(&Outage::Short) || self.on_standby.contains(&Outage::Short);
+        self.reasons.iter().filter(|_| is_allowed).map(|reason| max_outage(reason)).max()
+    }
+}
+
 fn parse_cell(cell: &str) -> Vec<Outage> {
     let parse =
         |word| [Outage::None, Outage::Short, Outage::Lasting].into_iter().find(|it| it.as_str() == word);
@@ -58,7 +66,7 @@ pub(super) fn has_forbidden_overlap(drill: &Drill, record: &Record) -> bool {
 pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
     let is_for_drill = |row: &Row| (row.setup, row.trouble) == (drill.setup.name, drill.trouble.name);
     let row = read_rows().into_iter().find(is_for_drill).ok_or("expected.md has no row for this drill")?;
-    let limit = row.reasons.iter().map(|reason| max_outage(reason)).max().unwrap_or(Duration::MAX);
+    let limit = row.max_short_outage().unwrap_or(Duration::MAX);
     let allowed = match drill.victim {
         Victim::Leader => row.on_leader,
         Victim::Standby => row.on_standby,
@@ -85,10 +93,11 @@ fn table_has_one_row_for_each_drill_and_a_reason_for_each_outage() {
         Drill::all().iter().map(|drill| (drill.setup.name, drill.trouble.name)).collect();
     drills.dedup();
     assert_eq!(rows.iter().map(|row| (row.setup, row.trouble)).collect::<Vec<_>>(), drills);
-    for Row { setup, trouble, on_leader, on_standby, reasons } in rows {
+    for row in rows {
+        assert_ne!(row.max_short_outage(), Some(Duration::ZERO));
+        let Row { setup, trouble, on_leader, on_standby, reasons } = row;
         let is_harmless = on_leader == [Outage::None] && on_standby == [Outage::None];
         assert!(is_harmless || !reasons.is_empty(), "{setup}/{trouble} has no reason");
-        assert!(reasons.iter().all(|reason| !max_outage(reason).is_zero()));
         assert!(on_leader.len() <= 2 && on_standby.len() <= 2, "{setup}/{trouble} allows every result");
     }
 }

@@ -1,10 +1,10 @@
 //! The section "Switch from keepalived" of the manual, followed as printed.
 
-use super::client::Client;
+use super::client::{Client, Traffic};
 use super::concerns::Concerns;
 use super::expected::max_outage;
-use super::setups::init_cluster;
 use super::site::{CLIENT, Lan, PAIR, Site};
+use super::web;
 use crate::harness::machine::{stall_since, start_stall_detector};
 use crate::harness::netns::AddressHolders;
 use crate::harness::notes::note;
@@ -43,7 +43,7 @@ struct Switch {
 
 impl Switch {
     fn prepare(name: &str) -> Option<Switch> {
-        tool("ping").and(tool("pgrep")).and(tool("keepalived"))?;
+        web::require_programs().and(tool("keepalived"))?;
         start_stall_detector();
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills").join(name);
         let site = Site::build(&PAIR, Lan::First, &serf(), logs)?;
@@ -52,8 +52,8 @@ impl Switch {
         let [old_config, config, reload, list_standby, stop_keepalived] =
             printed.try_into().expect("the section has five examples");
         let holders = site.hosts.watch_address(site.lan.floating_address());
-        let client = Client::start(&site.hosts, CLIENT, site.lan.floating_address());
-        init_cluster(&site);
+        let client = Client::start(&site.hosts, CLIENT, site.lan.floating_address(), Traffic::Requests);
+        web::start_hosts(&site);
         let switch = Switch { site, client, holders, config, reload, list_standby, stop_keepalived };
         for host in PAIR {
             switch.site.server(host).write("etc/keepalived.conf", &for_host(host, &old_config));

@@ -1,6 +1,7 @@
 //! The ways in which people set up a floating address.
 
 use super::site::{Lan, PAIR, SERVERS, Site};
+use super::web;
 use crate::harness::{soon, wait_until};
 use serde_json::{Value, json};
 
@@ -12,6 +13,8 @@ pub(super) enum Exposure {
     AllButUpgrade,
     /// Only the troubles of the network. The effect of a host's troubles depends little on the setup.
     NetworkTroubles,
+    /// The troubles of a real service and of its scripts, a loss of power, and an agent that stops.
+    ServiceTroubles,
 }
 
 pub(super) struct Setup {
@@ -55,6 +58,12 @@ pub(super) const SETUPS: &[Setup] = &[
             )
         })
     },
+    Setup { exposure: Exposure::ServiceTroubles, ..setup("web", Lan::First, web::start) },
+    Setup {
+        servers: &PAIR,
+        exposure: Exposure::ServiceTroubles,
+        ..setup("web-pair", Lan::First, web::start)
+    },
 ];
 
 /// Starts the stand-in for the web server that the README's check looks for. The client's pings are its requests.
@@ -70,16 +79,16 @@ pub(super) fn follow_readme(site: &Site) {
     let config = if is_pair { config.replace(r#""voters": 3"#, r#""pair": true"#) } else { config };
     init_cluster(site);
     for host in site.servers() {
+        site.run(host, START_WEB_SERVER);
         site.configure(host, "web.json", &config);
         site.service(host, "restart");
     }
 }
 
-/// Starts the web servers and the agents of the package, and connects the agents with `serf init`.
+/// Starts the agents of the package, and connects them with `serf init`.
 pub(super) fn init_cluster(site: &Site) {
     for host in site.servers() {
         site.configure(host, "agent.json", include_str!("../../../scripts/packaging/agent.json"));
-        site.run(host, START_WEB_SERVER);
         site.service(host, "start");
         wait_until(soon(), "the agent of the package runs", || site.server(host).try_run("serf members"));
     }

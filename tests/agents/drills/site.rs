@@ -21,6 +21,17 @@ fi
 [ "$1" = stop ] || exec setsid -f sh -c 'echo $$ > /run/serf.pid; exec serf agent -config-dir=/etc/serf' >> /var/log/serf 2>&1
 "#;
 
+/// Adds the user of the package, makes the program reachable for it, and starts the listener of `serf as-root`.
+const ADD_USER: &str = r#"touch /usr/local/bin/serf; mount --bind "$(command -v serf)" /usr/local/bin/serf
+[ ! -S /dev/log ] || mount --bind /dev/null /dev/log
+chmod 755 /etc /run /etc/serf; mkdir -m 755 /etc/serf/root
+sed -i '/^_*serf:/d' /etc/passwd; echo serf:x:64990:64990::/: >> /etc/passwd; chown serf /var/lib/serf
+serf as-root -listen -user=serf > /dev/null 2>&1 &"#;
+
+/// Command prefix with the user and the capabilities that the service has after `serf leader -allow-addresses`.
+const AS_USER: &str = "setpriv --reuid=serf --regid=64990 --clear-groups --no-new-privs \
+    --inh-caps=+net_admin,+net_raw --ambient-caps=+net_admin,+net_raw env PATH=/usr/local/bin:/usr/bin:/bin";
+
 /// Network that has the floating address. The agents always talk through the first one.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Lan {
@@ -127,6 +138,13 @@ impl Site {
     pub(super) fn install(&self, host: u8, program: &Path) {
         let link = self.server(host).files.path().join("bin/serf");
         fs::remove_file(&link).and_then(|()| std::os::unix::fs::symlink(program, link)).unwrap();
+    }
+
+    /// Makes the service of a server run without root, as the package does. Call this before the agent starts.
+    pub(super) fn drop_root(&self, host: u8) {
+        self.run(host, ADD_USER);
+        let script = INIT_SCRIPT.replace("exec serf agent", &format!("exec {AS_USER} serf agent"));
+        self.server(host).write("etc/init.d/serf", &script);
     }
 
     pub(super) fn configure(&self, host: u8, file: &str, json: &str) {

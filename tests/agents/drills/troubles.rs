@@ -1,8 +1,10 @@
-//! The everyday troubles of a server and of its network.
+//! The everyday troubles of a server, of its network and of its service.
 
 use super::setups::{START_WEB_SERVER, STOP_WEB_SERVER};
 use super::site::{Lan, Site};
+use super::web::{self, CHECK_PROGRAM, START_NGINX, START_PROGRAM, STOP_PROGRAM};
 use crate::harness::{serf, soon, wait_until};
+use serde_json::json;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
@@ -12,6 +14,8 @@ pub(super) enum Kind {
     Network,
     /// A trouble of the network that the host does not show, so that an operator tries a restart of the leader's agent.
     HiddenInNetwork,
+    /// A trouble of a real web server, or of the scripts around it.
+    Service,
 }
 
 pub(super) struct Trouble {
@@ -141,6 +145,74 @@ pub(super) const TROUBLES: &[Trouble] = &[
         signs: &[],
         cause: apply_network_configuration,
         repair: |_, _| (),
+    },
+    Trouble {
+        name: "crash",
+        kind: Kind::Service,
+        signs: &["web is critical on HOST"],
+        cause: |site, host| drop(site.run(host, "pkill -KILL nginx")),
+        repair: |site, host| drop(site.run(host, START_NGINX)),
+    },
+    Trouble {
+        name: "hang",
+        kind: Kind::Service,
+        signs: &["web is critical on HOST"],
+        cause: |site, host| drop(site.run(host, "pkill -STOP nginx")),
+        repair: |site, host| drop(site.run(host, "pkill -CONT nginx")),
+    },
+    Trouble {
+        name: "database",
+        kind: Kind::Service,
+        signs: &["web is critical on"],
+        cause: web::stop_database,
+        repair: |site, _| web::start_database(site),
+    },
+    Trouble {
+        name: "database-last-resort",
+        kind: Kind::Service,
+        signs: &["web is critical on"],
+        cause: |site, first| {
+            site.servers().for_each(|host| web::configure(site, host, json!({"last_resort": true})));
+            web::stop_database(site, first);
+        },
+        repair: |site, _| web::start_database(site),
+    },
+    Trouble {
+        name: "no-check",
+        kind: Kind::Service,
+        signs: &["web is critical on HOST"],
+        cause: |site, host| web::remove_program(site, host, CHECK_PROGRAM),
+        repair: |site, host| web::restore_program(site, host, CHECK_PROGRAM),
+    },
+    Trouble {
+        name: "no-start",
+        kind: Kind::Service,
+        signs: &["cannot be led on HOST"],
+        cause: |site, host| {
+            web::remove_program(site, host, START_PROGRAM);
+            web::provoke_start(site, host);
+        },
+        repair: |site, host| web::restore_program(site, host, START_PROGRAM),
+    },
+    Trouble {
+        name: "no-stop",
+        kind: Kind::Service,
+        signs: &["'stop' of vip has failed"],
+        cause: |site, host| {
+            web::remove_program(site, host, STOP_PROGRAM);
+            site.service(host, "restart");
+        },
+        repair: |site, host| web::restore_program(site, host, STOP_PROGRAM),
+    },
+    Trouble {
+        name: "slow-start",
+        kind: Kind::Service,
+        signs: &["cannot be led on HOST"],
+        cause: |site, host| {
+            site.run(host, "touch /run/start-is-slow");
+            web::provoke_start(site, host);
+        },
+        repair: |site, host| drop(site.run(host, "rm /run/start-is-slow")),
     },
 ];
 
