@@ -19,9 +19,14 @@ const MASTER: u8 = 1;
 const BACKUP: u8 = 2;
 
 /// Stand-ins for the commands of a host with systemd.
-const SHELL_FUNCTIONS: &str = r#"sudo() { "$@"; }
+const SHELL_FUNCTIONS: &str = r#"sudo() {
+    [ "$1" != -u ] || { user=$2; shift 2; set -- setpriv --reuid="$user" env PATH=/usr/local/bin "$@"; }
+    "$@"
+}
+time() { "$@"; }
 systemctl() {
     case "$*" in
+        'enable --now keepalived') keepalived -f /etc/keepalived.conf -p /run/keepalived.pid ;;
         'disable --now keepalived')
             read pid < /run/keepalived.pid; kill $pid
             timeout 30 sh -c "while [ -e /proc/$pid/exe ]; do sleep 0.05; done" ;;
@@ -30,34 +35,70 @@ systemctl() {
     esac
 }"#;
 
+/// Lines of `keepalived.conf` with which nginx serves the client only on the master.
+const NOTIFY_LINES: &str =
+    "notify_master /etc/keepalived/master.sh\nnotify_backup /etc/keepalived/backup.sh\n";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Notify {
+    Nothing,
+    RootScripts,
+}
+
 /// Two hosts on which keepalived and the agents run, while a client uses the address of keepalived.
 struct Switch {
     site: Site,
     client: Client,
     holders: AddressHolders,
     config: String,
+    try_scripts: String,
     reload: String,
     list_standby: String,
     stop_keepalived: String,
+    way_back: String,
 }
 
 impl Switch {
-    fn prepare(name: &str) -> Option<Switch> {
+    fn prepare(name: &str, notify: Notify) -> Option<Switch> {
         web::require_programs().and(tool("keepalived"))?;
         start_stall_detector();
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills").join(name);
         let site = Site::build(&PAIR, Lan::First, &serf(), logs)?;
         let printed = examples("elections", "Switch from keepalived (VRRP)");
         let printed: Vec<_> = printed.iter().map(|text| text.replace("10.0.0.", "10.99.0.")).collect();
-        let [old_config, config, reload, list_standby, stop_keepalived] =
-            printed.try_into().expect("the section has five examples");
+        let [
+            mut old_config,
+            mut config,
+            try_scripts,
+            script_lines,
+            reload,
+            list_standby,
+            stop_keepalived,
+            way_back,
+        ] = printed.try_into().expect("the section has eight examples");
+        if notify == Notify::RootScripts {
+            old_config = old_config.replace("track_script", &format!("{NOTIFY_LINES}track_script"));
+            config = config.replace(r#""pair""#, &format!(r#"{script_lines}"pair""#));
+        }
         let holders = site.hosts.watch_address(site.lan.floating_address());
         let client = Client::start(&site.hosts, CLIENT, site.lan.floating_address(), Traffic::Requests);
         web::start_hosts(&site);
-        let switch = Switch { site, client, holders, config, reload, list_standby, stop_keepalived };
+        let switch = Switch {
+            site,
+            client,
+            holders,
+            config,
+            try_scripts,
+            reload,
+            list_standby,
+            stop_keepalived,
+            way_back,
+        };
         for host in PAIR {
+            web::install_script(&switch.site, host, "/etc/keepalived/master.sh", web::BECOME_PRIMARY);
+            web::install_script(&switch.site, host, "/etc/keepalived/backup.sh", web::BECOME_STANDBY);
             switch.site.server(host).write("etc/keepalived.conf", &for_host(host, &old_config));
-            switch.site.run(host, "keepalived -f /etc/keepalived.conf -p /run/keepalived.pid");
+            switch.run(host, "systemctl enable --now keepalived");
             switch.await_service(MASTER);
         }
         Some(switch)
@@ -72,6 +113,16 @@ impl Switch {
 
     fn run(&self, host: u8, commands: &str) -> String {
         self.site.run(host, &format!("{SHELL_FUNCTIONS}\n{commands}"))
+    }
+
+    /// Runs each line of an example on the host that its prompt names. The master is the leader after the switch.
+    fn follow(&self, example: &str) -> String {
+        let run_line = |line: &str| match line.trim().split_once("$ ") {
+            Some(("master" | "leader", command)) => self.run(MASTER, command),
+            Some(("backup" | "standby", command)) => self.run(BACKUP, command),
+            _ => panic!("'{line}' has no known prompt"),
+        };
+        example.lines().map(run_line).collect()
     }
 
     fn configure(&self, host: u8, config: &str) {
@@ -103,8 +154,13 @@ impl Switch {
         wait_until(soon(), "the master leads", || self.site.server(MASTER).try_run("serf leader -self vip"));
         self.await_service(MASTER);
         Concerns::await_healthy(&self.site);
+        self.check_single_holder().unwrap();
+    }
+
+    /// Checks that the address has never been on two hosts.
+    fn check_single_holder(&self) -> Result<(), String> {
         let history = self.holders.history();
-        assert!(history.iter().all(|holders| holders.len() < 2), "{history:?}");
+        if history.iter().all(|holders| holders.len() < 2) { Ok(()) } else { Err(format!("{history:?}")) }
     }
 }
 
@@ -114,24 +170,43 @@ fn for_host(host: u8, text: &str) -> String {
 }
 
 #[test]
-fn steps_keep_the_address_on_one_host_and_the_client_served() {
-    let Some(switch) = Switch::prepare("keepalived") else { return };
+fn switch_and_way_back_keep_the_address_on_one_host_and_the_client_served() {
+    let Some(switch) = Switch::prepare("keepalived", Notify::RootScripts) else { return };
     let start = Instant::now();
+    assert_eq!(switch.follow(&switch.try_scripts), "ok\nok\n");
     for host in [MASTER, BACKUP] {
         switch.configure(host, &switch.config);
     }
     wait_until(soon(), "the backup is listed", || switch.check_backup_is_listed());
     switch.assert_backup_waits();
+    // The first `stop` must not have ended the service of keepalived.
+    switch.run(MASTER, "test ! -e /run/standby");
     for host in [BACKUP, MASTER] {
         switch.run(host, &switch.stop_keepalived);
     }
     switch.assert_is_complete();
+    wait_until(soon(), "only the leader serves", || {
+        switch.site.server(BACKUP).try_run("test -e /run/standby")
+    });
     switch.assert_outages_are_short("switch", start);
+
+    let start = Instant::now();
+    switch.follow(&switch.way_back);
+    wait_until(soon(), "the agent has left the election", || {
+        switch.site.server(MASTER).try_run("! serf members | grep vip=")
+    });
+    switch.run(MASTER, "/etc/keepalived/master.sh");
+    switch.await_service(MASTER);
+    check_throughout(Duration::from_secs(4), "the backup leaves the address to the master", || {
+        switch.check_single_holder()
+    });
+    switch.await_service(MASTER);
+    switch.assert_outages_are_short("way back", start);
 }
 
 #[test]
 fn failing_check_stops_the_switch_before_keepalived_ends() {
-    let Some(switch) = Switch::prepare("keepalived-check") else { return };
+    let Some(switch) = Switch::prepare("keepalived-check", Notify::Nothing) else { return };
     for host in [MASTER, BACKUP] {
         switch.configure(host, &switch.config.replace("pgrep nginx", "false"));
     }
@@ -143,7 +218,7 @@ fn failing_check_stops_the_switch_before_keepalived_ends() {
 
 #[test]
 fn backup_that_is_switched_first_waits_for_the_master() {
-    let Some(switch) = Switch::prepare("keepalived-backup") else { return };
+    let Some(switch) = Switch::prepare("keepalived-backup", Notify::Nothing) else { return };
     switch.run(BACKUP, &switch.stop_keepalived);
     switch.configure(BACKUP, &switch.config);
     switch.assert_backup_waits();
@@ -155,7 +230,7 @@ fn backup_that_is_switched_first_waits_for_the_master() {
 #[test]
 fn backup_that_cannot_send_arp_requests_waits_while_the_master_has_the_address() {
     const FOREIGN: &str = "192.0.2.100/24 dev eth0";
-    let Some(switch) = Switch::prepare("keepalived-foreign") else { return };
+    let Some(switch) = Switch::prepare("keepalived-foreign", Notify::Nothing) else { return };
     switch.run(MASTER, &format!("ip addr add {FOREIGN}"));
     for host in [MASTER, BACKUP] {
         switch.configure(host, &switch.config.replace("10.99.0.100/24", FOREIGN));

@@ -261,16 +261,25 @@ impl AddressHolders {
 
     /// Returns the time of each change, and the holders after it.
     pub(crate) fn changes(&self) -> Vec<(Instant, BTreeSet<u8>)> {
+        // A host can have the address twice, with different prefixes.
+        let mut entries = BTreeSet::new();
         let mut holders = BTreeSet::new();
         let mut changes = Vec::new();
         // A line looks like `[nsid 3]Deleted 2: eth0    inet 10.99.0.100/32 scope global eth0`.
         for (at, line) in self.monitor.timed_lines().iter().filter(|(_, line)| line.contains(&self.marker)) {
             let parts = line.strip_prefix("[nsid ").and_then(|rest| rest.split_once(']'));
             let (host, change) = parts.unwrap_or_else(|| panic!("unexpected output of ip: {line}"));
-            let host = host.parse().expect("the id of a namespace is the number of its host");
-            let has_changed =
-                if change.starts_with("Deleted") { holders.remove(&host) } else { holders.insert(host) };
-            if has_changed {
+            let host: u8 = host.parse().expect("the id of a namespace is the number of its host");
+            let prefix = change.split_once(&self.marker).and_then(|(_, rest)| rest.split(' ').next());
+            let entry = (host, prefix.map(String::from));
+            if change.starts_with("Deleted") {
+                entries.remove(&entry);
+            } else {
+                entries.insert(entry);
+            }
+            let current: BTreeSet<u8> = entries.iter().map(|(host, _)| *host).collect();
+            if current != holders {
+                holders = current;
                 changes.push((*at, holders.clone()));
             }
         }
