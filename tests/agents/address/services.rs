@@ -59,10 +59,10 @@ fn local_connections_to_the_address_end_after_a_handover_and_after_a_pause() {
 fn first_stop_waits_until_the_address_of_another_program_has_moved() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let machines: [Machine; 2] = boot(&hosts);
+    let holders = hosts.watch_address(hosts.ip(100));
     machines[0].run("ip addr add 10.99.0.100/24 dev eth0; touch /run/service");
     let config = r#"{"leader": {"vip": {"pair": true, "address": "10.99.0.100/24",
         "start": "touch /run/service", "stop": "rm -f /run/service"}}}"#;
-    let holders = hosts.watch_address(hosts.ip(100));
     let agents = start_agents(&hosts, &machines, config);
     wait_for_state(&agents[0], "failed: 2 of 2 voters respond: another program");
     agents[0].ctl(&["tags", "-set=vip=maintenance"]).expect_success();
@@ -76,9 +76,9 @@ fn first_stop_waits_until_the_address_of_another_program_has_moved() {
 fn other_host_of_a_pair_leaves_the_address_to_a_program_on_the_former_leader() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let machines: [Machine; 2] = boot(&hosts);
+    let holders = hosts.watch_address(hosts.ip(100));
     let agents = start_agents(&hosts, &machines, PAIR);
-    wait_for_state(&agents[0], "2 of 2 voters respond");
-    move_to_first_host(&agents, &hosts.watch_address(hosts.ip(100)));
+    move_to_first_host(&agents, &holders);
     wait_for_success(
         &machines[0],
         &format!("serf members -rpc-addr={} -tag vip=standby | grep n2", agents[0].rpc()),
@@ -96,9 +96,8 @@ fn handover_for_a_higher_priority_is_no_lapse() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let machines: [Machine; 2] = boot(&hosts);
     let config = PAIR.replace(r#"{"leader""#, r#"{"http_addr": "127.0.0.1:7374", "leader""#);
-    let agents = start_agents(&hosts, &machines, &config);
     let holders = hosts.watch_address(hosts.ip(100));
-    wait_for_state(&agents[0], "2 of 2 voters respond");
+    let agents = start_agents(&hosts, &machines, &config);
     move_to_first_host(&agents, &holders);
     let count_lapses =
         || machines[0].run("curl -s 127.0.0.1:7374/metrics | grep ^serf_election_address_lapses");
