@@ -9,9 +9,7 @@ use crate::election::address::{
     AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, Segments, Tenure,
     WatchResult, WatchTask,
 };
-use crate::election::{
-    AddressObstacle, Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules,
-};
+use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 use condition::Condition;
@@ -241,7 +239,7 @@ impl ElectionSchedule {
             Readiness::Excluded(reason) => Some(reason),
             _ => (now >= votes.lease_until).then_some(votes.resignation.unwrap_or(Reason::NoQuorum)),
         };
-        let is_taken = self.address.obstacle == Some(AddressObstacle::TakenByProgram);
+        let is_taken = self.address.is_taken();
         match (self.phase, reason_to_stop) {
             // The first `stop` would end the service of a program such as keepalived, which still has the clients.
             (TermPhase::Stopping(reason @ (Reason::AgentStarted | Reason::ConfigChanged)), _)
@@ -278,6 +276,8 @@ impl ElectionSchedule {
                 self.phase = TermPhase::Stopping(Reason::LateVotes);
                 self.failure = Some((now, Reason::LateVotes));
             }
+            // The votes are kept meanwhile, so that the other host of a pair does not find the address vacant.
+            (TermPhase::Clearing(Reason::Address(_)), _) if self.address.is_settling(now) => {}
             (TermPhase::Clearing(_), _) if self.address.is_clear() => {
                 self.phase = TermPhase::Idle;
                 self.finished_term = votes.term;

@@ -32,6 +32,9 @@ pub(crate) const MAX_ADDRESS_LIFETIME: Duration = Duration::from_secs(10);
 const LAST_RENEWAL_MARGIN: Duration = Duration::from_millis(25);
 /// Interval at which the other members check that they could hold the addresses.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between the removal of an address that another program has added too, and the next inspection. keepalived takes
+/// the removal for that of its own address, and gives the address up for almost a second.
+const OTHER_PROGRAM_DELAY: Duration = Duration::from_secs(2);
 /// Maximum interval between two announcements. After a takeover, the interval doubles until it reaches this value.
 const MAX_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -174,6 +177,16 @@ impl AddressSchedule {
         self.present.is_none()
     }
 
+    /// Returns whether another program has put one of the addresses on this host.
+    pub(crate) fn is_taken(&self) -> bool {
+        self.obstacle == Some(AddressObstacle::TakenByProgram)
+    }
+
+    /// Returns whether another program may still be reacting to the removal of the addresses.
+    pub(crate) fn is_settling(&self, now: Moment) -> bool {
+        self.is_taken() && now < self.due
+    }
+
     /// Begins a new series of announcements with the leader's next check.
     pub(crate) fn restart_announcements(&mut self, now: Moment) {
         self.announcements = (now, now);
@@ -266,7 +279,7 @@ impl AddressSchedule {
             (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
                 self.present = self.present.take().and_then(|all| all.without(&task.config));
                 self.removed = Some(Arc::clone(&task.config));
-                self.due = now;
+                self.due = if self.is_taken() { now + OTHER_PROGRAM_DELAY } else { now };
                 self.expires = self.expires.filter(|_| self.present.is_some());
             }
             (AddressStep::Remove, _) => self.removal_due = now + CHECK_INTERVAL,

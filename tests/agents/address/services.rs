@@ -83,7 +83,12 @@ fn other_host_of_a_pair_leaves_the_address_to_a_program_on_the_former_leader() {
         &machines[0],
         &format!("serf members -rpc-addr={} -tag vip=standby | grep n2", agents[0].rpc()),
     );
-    machines[0].run("ip addr add 10.99.0.100/24 dev eth0");
+    // keepalived reacts in this way when the agent removes its own entry of the address.
+    machines[0].run(
+        "ip addr add 10.99.0.100/24 dev eth0
+        while ip addr | grep -q 10.99.0.100/32; do sleep 0.01; done
+        ip addr del 10.99.0.100/24 dev eth0; sleep 0.8; ip addr add 10.99.0.100/24 dev eth0",
+    );
     wait_for_state(&agents[0], "failed: 2 of 2 voters respond: another program");
     check_throughout(Duration::from_secs(3), "the second host lacks the address", || {
         machines[1].try_run("! ip addr | grep 10.99.0.100/").map(drop)
