@@ -438,9 +438,7 @@ impl ElectionSchedule {
         }
         match script {
             ElectionScript::Start => self.finish_start(!has_failed, now),
-            ElectionScript::Stop if end.lacks_program() => self.finish_stop(StopOutcome::Broken, now),
-            ElectionScript::Stop if has_failed => self.finish_stop(StopOutcome::Failed, now),
-            ElectionScript::Stop => self.finish_stop(StopOutcome::Succeeded, now),
+            ElectionScript::Stop => self.finish_stop((&end).into(), now),
         }
     }
 

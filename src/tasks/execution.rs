@@ -123,6 +123,8 @@ pub struct ExecutionEnd {
     pub outcome: JobOutcome,
     /// For checks and elections: one line with the output, and the reason if the script has failed.
     pub summary: String,
+    /// Whether the script has failed, and has printed that it lacks a permission.
+    pub is_denied: bool,
     /// Whether the script is known not to have started.
     pub has_not_started: bool,
 }
@@ -133,6 +135,7 @@ impl ExecutionEnd {
         ExecutionEnd {
             outcome: JobResult::Failed.with_message(format!("the script could not start: {why}")),
             summary: why,
+            is_denied: false,
             has_not_started: true,
         }
     }

@@ -114,7 +114,7 @@ impl Bench {
         let outcome = JobOutcome { exit_status: Some(status), ..result.with_message("") };
         self.scripts.finish_execution(
             &self.running.remove(0),
-            ExecutionEnd { outcome, summary: "said".into(), has_not_started: false },
+            ExecutionEnd { outcome, summary: "said".into(), ..ExecutionEnd::default() },
             self.now,
         );
         self.tick()

@@ -137,6 +137,21 @@ fn failed_stop_is_a_concern_until_the_agent_reloads() {
     });
 }
 
+/// The previous agent may have been the leader, so such a failure must not pass for a `stop` with nothing to undo.
+#[test]
+fn first_stop_is_a_concern_if_it_lacks_a_permission_or_times_out() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-first-stop");
+    let config = r#"{"leader": {
+        "denied": {"voters": 3, "start": "true", "stop": "echo Failed to stop db: Access denied; exit 1"},
+        "slow": {"voters": 3, "start": "true", "stop": "sleep 60", "timeout": "1s"},
+        "idle": {"voters": 3, "start": "true", "stop": "echo no such process; exit 1"}}}"#;
+    let agent = net.agent("n1", 1).settings(&scratch, config).start();
+    agent.wait_logged(1, "Election 'idle': the script 'stop' has failed");
+    wait_for_status(&agent, "'stop' of denied has failed");
+    assert!(!wait_for_status(&agent, "'stop' of slow has failed").1.contains("'stop' of idle"));
+}
+
 #[test]
 fn missing_program_of_a_handler_is_a_concern_until_it_runs_or_the_agent_reloads() {
     let net = Network::claim();

@@ -10,7 +10,7 @@
 //! glibc starts. A script does not run in the foreground process group of the terminal, so Ctrl-C reaches only the
 //! agent.
 
-use super::exit_code::choose_hint;
+use super::exit_code::{choose_hint, shows_denial};
 use super::guard::Guard;
 use super::invocation::Invocation;
 use super::job_files::JobFiles;
@@ -214,7 +214,13 @@ impl Execution {
         // Report "not started" only if the keeper has exited successfully. A keeper that was killed may have started
         // the script before it could print `JobFiles::STARTED`.
         let has_exited = self.process.exit_status().is_some_and(|status| status.success());
-        ExecutionEnd { outcome, summary, has_not_started: has_exited && !self.has_script_started() }
+        let is_denied = outcome.result == JobResult::Failed && shows_denial(&outcome.output);
+        ExecutionEnd {
+            outcome,
+            summary,
+            is_denied,
+            has_not_started: has_exited && !self.has_script_started(),
+        }
     }
 
     fn outcome_of_process(&self) -> JobOutcome {

@@ -1,13 +1,27 @@
 //! Tracks whether the task of a leader may be active on this host. That decides whether a failed `stop` script is
 //! reported, and whether a postponed one still has to run.
 
+use crate::model::JobResult;
+use crate::tasks::ExecutionEnd;
+
 /// Outcome of a `stop` script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopOutcome {
     Succeeded,
+    /// The script has failed, possibly because it had nothing to undo.
     Failed,
-    /// The shell could not find or start a program.
+    /// The script has timed out, or lacks a program or a permission.
     Broken,
+}
+
+impl From<&ExecutionEnd> for StopOutcome {
+    fn from(end: &ExecutionEnd) -> StopOutcome {
+        match end.outcome.result {
+            JobResult::Ok | JobResult::Lost => StopOutcome::Succeeded,
+            JobResult::Failed if !end.lacks_program() && !end.is_denied => StopOutcome::Failed,
+            _ => StopOutcome::Broken,
+        }
+    }
 }
 
 /// State of the effect of an election's `start` script on this host.
