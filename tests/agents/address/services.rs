@@ -1,4 +1,4 @@
-//! What a floating address does to the services on its hosts, and to other programs that manage the address.
+//! Effects of a floating address on the services of its hosts, and on other programs that manage the address.
 
 use super::{move_to_first_host, start_agents, wait_for_holder, wait_for_state, wait_for_success};
 use crate::harness::netns::Hosts;

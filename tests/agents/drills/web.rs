@@ -6,7 +6,7 @@ use crate::harness::peers::tool;
 use crate::harness::{soon, wait_until};
 use serde_json::json;
 
-/// The page `/` needs the effect of `start`. The page `/health` needs a database, and so tells nothing about the role.
+/// The page `/` needs the effect of `start`. The page `/health` needs a database, but works in both roles.
 const NGINX_CONF: &str = "pid /run/nginx.pid;
 events {}
 http {

@@ -239,3 +239,17 @@ fn third_member_and_other_settings_get_a_warning() {
     assert_holder(&mut pair, 0, Duration::ZERO);
     assert!(warnings(&pair, 0).contains(r#"'b' has no "voters""#), "{}", warnings(&pair, 0));
 }
+
+/// The manual advises this way for three hosts that come from keepalived.
+#[test]
+fn pair_becomes_three_voters_without_an_outage() {
+    for_each_leader(|pair, leader, _| {
+        for at in BOTH {
+            pair.contest.reload(at, |host| host.election.as_mut().unwrap().rules.voters = Voters::Count(3));
+            assert_holder(pair, leader, Duration::ZERO);
+        }
+        let third = pair.contest.world.hosts[0].election.clone();
+        pair.contest.add_host("c", third, |_| ());
+        assert_holder(pair, leader, Duration::ZERO);
+    });
+}
