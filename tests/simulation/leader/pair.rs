@@ -7,8 +7,9 @@ use super::contest::{MS, S, election};
 use crate::switch::{PortState, hardware_address};
 use hosts::{BOTH, Pair};
 use serf::election::{Asking, Reason, Voters};
-use serf::model::Role;
+use serf::model::{Network, Role};
 use serf::tasks::ElectionConfig;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs a situation with each of the two hosts as the leader. The function receives the leader and the standby.
@@ -252,4 +253,17 @@ fn pair_becomes_three_voters_without_an_outage() {
         pair.contest.add_host("c", third, |_| ());
         assert_holder(pair, leader, Duration::ZERO);
     });
+}
+
+/// An operator may add an address on only the preferred host. That address has no holder until this host leads.
+#[test]
+fn priority_also_counts_for_a_host_with_other_addresses() {
+    let mut pair = Pair::settled(0, 0);
+    pair.contest.reload(1, |host| {
+        let election = host.election.as_mut().unwrap();
+        let config = Arc::make_mut(election.address.as_mut().unwrap());
+        config.addresses.push(Network::single([10, 0, 0, 101].into()));
+        election.rules.priority = 1;
+    });
+    assert_holder(&mut pair, 1, MS(100));
 }
