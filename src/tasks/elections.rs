@@ -2,6 +2,7 @@
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 
 mod condition;
+mod config;
 mod effect;
 
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
@@ -12,10 +13,8 @@ use crate::election::address::{
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
-use condition::Condition;
-pub(super) use condition::RequiredCheck;
+pub use config::{ElectionConfig, IfCheckFails};
 use effect::{StartEffect, StopOutcome};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Minimum time between a failure as the leader and this member's next candidacy.
@@ -30,31 +29,30 @@ const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval between two attempts to launch the `stop` script.
 const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Configuration of an election on this member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ElectionConfig {
-    /// Name of the election and of its tag.
-    pub name: Text,
-    /// Script that runs when this member becomes the leader, and then once per `interval` while it leads.
-    pub start: Text,
-    /// Script that undoes `start`.
-    pub stop: Text,
-    pub interval: Duration,
-    pub address: Option<Arc<AddressConfig>>,
-    /// Name of the health check of the leader's service.
-    pub check: Option<Text>,
-    pub if_check_fails: IfCheckFails,
-    /// Whether this member only votes, and never becomes the leader.
-    pub is_witness: bool,
-    pub rules: VotingRules,
+/// State of the health check of an election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequiredCheck {
+    NotConfigured,
+    NoResultYet,
+    Passing,
+    Failing,
+    /// The check is in maintenance or drained, which excludes the member whatever the result is.
+    OutOfService,
 }
 
-/// Consequence of a failed check for this member: the setting `last_resort`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IfCheckFails {
-    Withdraw,
-    /// The member leads only while no member with a passing check can.
-    LeadAsLastResort,
+/// Role and readiness based on the configuration, the health check and recent failures. The role applies only in the
+/// idle phase.
+#[derive(Clone, Copy, Debug)]
+struct Condition {
+    role: Role,
+    readiness: Readiness,
+}
+
+impl Condition {
+    /// Returns the condition of a member that must not become the leader.
+    fn excluded(role: Role, reason: Reason) -> Condition {
+        Condition { role, readiness: Readiness::Excluded(reason) }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

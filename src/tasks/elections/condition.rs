@@ -1,34 +1,8 @@
 //! Decides whether this member may lead, and in which order among the candidates.
 
-use super::{ElectionSchedule, IfCheckFails, RETRY_DELAY, TermPhase};
+use super::{Condition, ElectionSchedule, IfCheckFails, RETRY_DELAY, RequiredCheck, TermPhase};
 use crate::election::{Readiness, Reason};
 use crate::model::{Moment, Role};
-
-/// State of the health check of an election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::tasks) enum RequiredCheck {
-    NotConfigured,
-    NoResultYet,
-    Passing,
-    Failing,
-    /// The check is in maintenance or drained, which excludes the member whatever the result is.
-    OutOfService,
-}
-
-/// Role and readiness based on the configuration, the health check and recent failures. The role applies only in the
-/// idle phase.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Condition {
-    pub(super) role: Role,
-    pub(super) readiness: Readiness,
-}
-
-impl Condition {
-    /// Returns the condition of a member that must not become the leader.
-    pub(super) fn excluded(role: Role, reason: Reason) -> Condition {
-        Condition { role, readiness: Readiness::Excluded(reason) }
-    }
-}
 
 impl ElectionSchedule {
     pub(super) fn current_condition(

@@ -2,7 +2,7 @@
 //! reported, and whether a postponed one still has to run.
 
 use crate::model::JobResult;
-use crate::tasks::ExecutionEnd;
+use crate::tasks::execution::ExecutionEnd;
 
 /// Outcome of a `stop` script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
