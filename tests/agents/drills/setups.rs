@@ -2,7 +2,6 @@
 
 use super::site::{Lan, PAIR, SERVERS, Site};
 use super::web;
-use crate::harness::{soon, wait_until};
 use serde_json::{Value, json};
 
 /// Troubles that a setup gets.
@@ -77,25 +76,11 @@ pub(super) fn follow_readme(site: &Site) {
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
     let is_pair = site.servers().eq(PAIR);
     let config = if is_pair { config.replace(r#""voters": 3"#, r#""pair": true"#) } else { config };
-    init_cluster(site);
+    site.init_cluster();
     for host in site.servers() {
         site.run(host, START_WEB_SERVER);
         site.configure(host, "web.json", &config);
         site.service(host, "restart");
-    }
-}
-
-/// Starts the agents of the package, and connects them with `serf init`.
-pub(super) fn init_cluster(site: &Site) {
-    for host in site.servers() {
-        site.configure(host, "agent.json", include_str!("../../../scripts/packaging/agent.json"));
-        site.service(host, "start");
-        wait_until(soon(), "the agent of the package runs", || site.server(host).try_run("serf members"));
-    }
-    site.run(1, "serf init");
-    let token = site.run(1, "serf init -token");
-    for host in site.servers().skip(1) {
-        site.run(host, &format!("echo {} | serf init -join", token.trim()));
     }
 }
 

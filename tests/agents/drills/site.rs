@@ -2,6 +2,7 @@
 
 use crate::harness::netns::Hosts;
 use crate::harness::virtual_host::Machine;
+use crate::harness::{soon, wait_until};
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -149,6 +150,20 @@ impl Site {
 
     pub(super) fn configure(&self, host: u8, file: &str, json: &str) {
         self.server(host).write(&format!("etc/serf/{file}"), json);
+    }
+
+    /// Starts the agents of the package, and connects them with `serf init`.
+    pub(super) fn init_cluster(&self) {
+        for host in self.servers() {
+            self.configure(host, "agent.json", include_str!("../../../scripts/packaging/agent.json"));
+            self.service(host, "start");
+            wait_until(soon(), "the agent of the package runs", || self.server(host).try_run("serf members"));
+        }
+        self.run(1, "serf init");
+        let token = self.run(1, "serf init -token");
+        for host in self.servers().skip(1) {
+            self.run(host, &format!("echo {} | serf init -join", token.trim()));
+        }
     }
 
     /// Runs the init script with `start`, `stop` or `restart`.

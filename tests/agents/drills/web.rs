@@ -1,6 +1,5 @@
 //! A real web server on each host, with a check and with scripts that need root, beside agents that lack it.
 
-use super::setups::init_cluster;
 use super::site::{PAIR, Site};
 use crate::harness::peers::tool;
 use crate::harness::{soon, wait_until};
@@ -46,7 +45,7 @@ pub(super) fn start_hosts(site: &Site) {
         site.server(host).write("etc/nginx.conf", NGINX_CONF);
         site.run(host, START_NGINX);
     }
-    init_cluster(site);
+    site.init_cluster();
 }
 
 /// Starts the hosts of a drill with a service.
