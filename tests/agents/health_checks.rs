@@ -91,8 +91,10 @@ fn scripts_that_search_the_processes_do_not_find_their_own_shell() {
     let net = Network::claim();
     let directory = Scratch::new("own-shell");
     let at = directory.path().display();
-    let search =
-        |name: &str| format!("pgrep -f {at}/no-server; echo $? $(env | grep -c no-server) > {at}/{name}");
+    // The scripts can run at the same time, and would find each other's `pgrep` by a shared pattern.
+    let search = |name: &str| {
+        format!("pgrep -f {at}/no-server-{name}; echo $? $(env | grep -c no-server) > {at}/{name}")
+    };
     let config = serde_json::json!({
         "checks": {"web": {"script": search("check")}},
         "leader": {"job": {"voters": 1, "start": search("start"), "stop": search("stop")}},
