@@ -34,8 +34,8 @@ const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
 /// and no leader would be elected.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Replacement for [`HANDOVER_INTERVAL`] on a member that leads only as the last resort. It is shorter, because the
-/// clients of such a leader get errors.
+/// Time for which a member whose check fails ignores further offers after yielding to one. It is shorter than
+/// [`HANDOVER_INTERVAL`], because the clients of such a leader get errors.
 const LAST_RESORT_HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be `starting`.

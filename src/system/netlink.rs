@@ -201,7 +201,7 @@ impl Netlink {
         let link = [0, interface, 0, 0].map(u32::to_ne_bytes).concat();
         let mut value = None;
         self.get(RTM_GETLINK, &link, &mut |body| value = parse_promote_secondaries(body))?;
-        // Each change wakes all programs that watch the interfaces, even if the value stays the same.
+        // A write to the sysctl wakes all programs that watch the interfaces, even if the value stays the same.
         if value.is_some_and(|value| value != 0) {
             return Ok(false);
         }

@@ -57,14 +57,14 @@ impl Condition {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TermPhase {
-    /// The `start` script has not run, or the `stop` script has undone its effects.
+    /// This member does not lead, and has no script to run. [`StartEffect`] tells whether an effect may remain.
     Idle,
     /// This member has won the election, but the `start` script has not succeeded yet.
     Starting,
     Active,
     /// The `stop` script has to run, for the given reason.
     Stopping(Reason),
-    /// The `stop` script has ended, and the addresses have to be removed.
+    /// The `stop` script has ended or has been postponed, and the addresses have to be removed.
     Clearing(Reason),
 }
 
@@ -247,6 +247,7 @@ impl ElectionSchedule {
                 self.stop_retry = None;
                 self.phase = TermPhase::Clearing(reason);
             }
+            // The address has moved to another member, so the postponed `stop` is due.
             (TermPhase::Idle, _)
                 if self.effect == StartEffect::Foreign && votes.has_other_leader && !is_taken =>
             {
@@ -274,7 +275,8 @@ impl ElectionSchedule {
                 self.phase = TermPhase::Stopping(Reason::LateVotes);
                 self.failure = Some((now, Reason::LateVotes));
             }
-            // The votes are kept meanwhile, so that the other host of a pair does not find the address vacant.
+            // The member keeps its votes while the other program reacts to the removal. Otherwise the other host of a
+            // pair could find the address vacant.
             (TermPhase::Clearing(Reason::Address(_)), _) if self.address.is_settling(now) => {}
             (TermPhase::Clearing(_), _) if self.address.is_clear() => {
                 self.phase = TermPhase::Idle;

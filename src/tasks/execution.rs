@@ -45,10 +45,10 @@ pub struct JobStorage {
     pub if_unstored: IfUnstored,
 }
 
-/// What to do with the script of a job if the job cannot be stored.
+/// Treatment of the script of a job that cannot be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfUnstored {
-    /// The script runs with a warning, because it may be the one that makes room on the disk.
+    /// The script runs with a warning, because the script itself may make room on the disk.
     Run,
     /// The script does not start.
     Refuse,

@@ -433,7 +433,7 @@ fn stopped_voter_does_not_slow_down_the_next_election() {
     }
 }
 
-/// Nobody runs `stop` in this case, so the effect of the last `start` has to expire before the next leader begins.
+/// A killed agent runs no `stop`, so the effect of the last `start` has to expire before the next leader begins.
 #[test]
 fn leader_that_is_cut_off_and_then_killed_does_not_overlap_with_the_next() {
     for seed in 0..10 {

@@ -1,4 +1,4 @@
-//! One start of a script, with its process, pipes and deadlines. No function blocks. The thread calls
+//! A single run of a script, with its process, pipes and deadlines. No function blocks. The thread calls
 //! [`Execution::poll`] when a pipe, a signal or a deadline may be ready. `kind.rs` has the rules in which executions
 //! differ.
 //!

@@ -1,4 +1,5 @@
-//! Hints for a failed script, because the shell and the programs only report "not found" or "permission denied".
+//! Finds the likely cause of a failed script, because the shell and the programs only report "not found" or "permission
+//! denied".
 
 use crate::system::privileges::is_root;
 use crate::tasks::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};

@@ -7,6 +7,7 @@ use crate::tasks::execution::ExecutionEnd;
 /// Outcome of a `stop` script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopOutcome {
+    /// The script has succeeded, or the system has not reported its exit status.
     Succeeded,
     /// The script has failed, possibly because it had nothing to undo.
     Failed,

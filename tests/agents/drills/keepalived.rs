@@ -149,7 +149,7 @@ impl Switch {
         assert!(is_short || stall_since(start).is_some(), "{reason}: {outages:?}");
     }
 
-    /// Asserts that the former master gets the address back for its priority, and that it never was on two hosts.
+    /// Asserts that the former master gets the address back for its priority, and that two hosts never had it.
     fn assert_is_complete(&self) {
         wait_until(soon(), "the master leads", || self.site.server(MASTER).try_run("serf leader -self vip"));
         self.await_service(MASTER);
