@@ -9,7 +9,7 @@ use crate::election::{ElectionStatus, Voters};
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Moment, ResultTag, Text, format_duration};
-use crate::rpc::record::Startup;
+use crate::rpc::record::{BrokenHandler, Startup, Transport, VoterCounts};
 use crate::rpc::server::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics, unwritten};
@@ -121,14 +121,18 @@ impl StatsSource {
         for row in
             members.rows().filter(|row| row.is_alive() && (row.probes.lacks_udp() || row.probes.lacks_tcp()))
         {
-            out.add_text(row.name.as_bytes(), if row.probes.lacks_udp() { "UDP" } else { "TCP" });
+            let transport = if row.probes.lacks_udp() { Transport::Udp } else { Transport::Tcp };
+            out.add_text(row.name.as_bytes(), transport.as_str());
         }
         out.end_group_unless_empty("unreached");
         unwritten::list().into_iter().for_each(|content| out.add_formatted(content, true));
         out.end_group_unless_empty("unwritten");
-        for handler in self.checks.broken_handlers() {
-            let filters: Vec<String> = handler.filter_names().collect();
-            out.add_text(filters.join(","), shown(&handler.script.to_lossy()));
+        let broken = self.checks.broken_handlers();
+        for (at, handler) in broken.iter().enumerate() {
+            let has_same_filters = |other: &&EventScript| other.filter_names().eq(handler.filter_names());
+            let number = 1 + broken.iter().take(at).filter(has_same_filters).count();
+            let key = BrokenHandler { filters: handler.filter_names().collect(), number }.to_stats_key();
+            out.add_text(key, shown(&handler.script.to_lossy()));
         }
         out.end_group_unless_empty("broken_handlers");
         let diagnosis = self.checks.diagnosis();
@@ -245,7 +249,7 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
     // An election that is configured with one voter is not meant to survive a failure.
     write("leader_voters", &|status| {
         (!matches!(status.configured_voters, Voters::Count(1) | Voters::Pair))
-            .then(|| format!("{}/{}", status.reachable, status.voters).into())
+            .then(|| VoterCounts { responding: status.reachable, all: status.voters }.to_stats_value())
     });
     write("leader_pair_hosts", &|status| {
         (status.configured_voters == Voters::Pair).then(|| status.reachable.to_string().into())

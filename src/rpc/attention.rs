@@ -9,7 +9,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-use super::record::{AgentInfo, VoterCounts};
+use super::record::{AgentInfo, Transport, VoterCounts};
 use crate::membership::Contact;
 use crate::model::{CheckState, ResultTag, Role, TagKind, Text, compact};
 pub(crate) use concern::{Concern, ConcernKind};
@@ -177,7 +177,7 @@ impl Concerns {
                 "is in maintenance",
             );
         }
-        for (name, warnings) in agent.group("leader_warnings") {
+        for (name, warnings) in agent.election_warnings() {
             self.add(ConcernKind::Election, format!("{name}: {warnings}"), "See: serf help elections");
         }
     }
@@ -186,10 +186,9 @@ impl Concerns {
     /// maintenance or cannot lead counts as present, because it has a concern of its own.
     fn add_reserve(&mut self, cluster: &ClusterSummary, election: &Text, voters: VoterCounts) {
         let VoterCounts { responding, all } = voters;
-        let majority = all / 2 + 1;
         let num_candidates =
             cluster.num_with(election) - cluster.members_with(election, Role::Witness.into()).count;
-        let reason = if responding <= majority {
+        let reason = if !voters.has_spare() {
             format!("{responding} of {all} voters respond")
         } else if num_candidates == 1 {
             "only the leader is a candidate".into()
@@ -219,12 +218,10 @@ impl Concerns {
             let advice = "Give one of the two hosts another node_name";
             self.add(ConcernKind::ContestedName, "Another agent claims the name of this one", advice);
         }
-        for protocol in ["UDP", "TCP"] {
+        for transport in [Transport::Udp, Transport::Tcp] {
+            let protocol = transport.as_str();
             let mut members = MemberGroup::default();
-            agent
-                .group("unreached")
-                .filter(|(_, it)| **it == protocol)
-                .for_each(|(name, _)| members.add(name));
+            agent.unreached_members(transport).for_each(|name| members.add(name));
             if members.count > 0 {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
                 let advice = format!("Open the gossip port for {protocol} in both directions");
@@ -245,23 +242,20 @@ impl Concerns {
             let message = "The last reload of this agent has failed, so it may not start again";
             self.add(ConcernKind::FailedReload, message, advice);
         }
-        for (name, _) in agent.group("failed_stops") {
+        for name in agent.failed_stops() {
             let message = format!("The script 'stop' of {name} has failed, so this host may act as a leader");
             let advice = "Undo 'start' by hand, correct the error that the agent has logged, and reload the agent. If \
                           'stop' had nothing to undo, end it with: || true";
             self.add(ConcernKind::FailedStop, message, advice);
         }
-        for (filter, _) in agent.group("broken_handlers") {
-            // The agent writes a colon also after a filter without a name.
-            let filter = filter.to_lossy().replace(":,", ",");
-            let message =
-                format!("The handler for {} could not find or start a program", filter.trim_end_matches(':'));
+        for handler in agent.broken_handlers() {
+            let message = format!("The handler for {handler} could not find or start a program");
             self.add(ConcernKind::BrokenHandler, message, advice);
         }
     }
 
     fn add_losses(&mut self, agent: &AgentInfo) {
-        for (content, _) in agent.group("unwritten") {
+        for content in agent.unwritten_contents() {
             let advice = "Check the free space and the log of the agent";
             self.add(ConcernKind::UnwrittenFile, format!("This agent cannot store the {content}"), advice);
         }

@@ -22,7 +22,7 @@ mod runs;
 mod session;
 mod startup;
 
-pub(crate) use agent_info::{AgentInfo, Confirmation, ReportedLeader, VoterCounts};
+pub(crate) use agent_info::{AgentInfo, BrokenHandler, Confirmation, ReportedLeader, Transport, VoterCounts};
 pub use coordinates::*;
 pub(crate) use jobs::{JobsCall, JobsReply};
 pub use keys::*;

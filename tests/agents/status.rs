@@ -173,6 +173,20 @@ fn missing_program_of_a_handler_is_a_concern_until_it_runs_or_the_agent_reloads(
 }
 
 #[test]
+fn each_broken_handler_is_a_concern_even_if_their_filters_are_the_same() {
+    let net = Network::claim();
+    let spec = net.agent("n1", 1).flag("-event-handler=user:go=/missing/first");
+    let agent = spec.flag("-event-handler=user:go=/missing/second").start();
+    agent.ctl(&["event", "go"]).expect_success();
+    assert!(wait_for_status(&agent, "for user:go (2) could not").1.contains("for user:go could not"));
+    let info = agent.ctl(&["info"]).stdout;
+    assert!(
+        info.contains("user:go = /missing/first") && info.contains("user:go,#2 = /missing/second"),
+        "{info}"
+    );
+}
+
+#[test]
 fn second_key_is_a_line_of_the_summary() {
     let net = Network::claim();
     let [first, second] = [(); 2].map(|()| run(&serf(), ["keygen"]).expect_success().trim().to_string());

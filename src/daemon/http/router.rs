@@ -180,7 +180,7 @@ impl Router {
         let is_restricted = matches!(access, Access::Restricted);
         let checks = if is_restricted {
             events.retain(RecentEvent::is_member_event);
-            agent.group("checks").map(|(name, hidden)| (name.clone(), hidden.clone())).collect_map()
+            agent.checks().map(|(name, hidden)| (name.clone(), hidden.clone())).collect_map()
         } else {
             self.stats.checks.diagnosis().checks
         };

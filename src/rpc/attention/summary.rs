@@ -112,7 +112,7 @@ impl ClusterSummary {
             Some(ReportedLeader::Nobody) => MemberGroup::default(),
             Some(ReportedLeader::Unreported) | None => self.members_with(name, ResultTag::ACTIVE),
         };
-        let names = self.tags.names(TagKind::Election).chain(agent.group("leader").map(|(name, _)| name));
+        let names = self.tags.names(TagKind::Election).chain(agent.election_names());
         names.map(|name| (name.clone(), leaders(name))).collect_map()
     }
 }

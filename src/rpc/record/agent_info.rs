@@ -1,7 +1,7 @@
 //! A typed view of the reply to `stats`, which `daemon/stats.rs` writes.
 //!
 //! The reply is a map of texts, and each release has other keys in it. Only this file knows the keys that the commands
-//! decide on, and what replaces them for earlier releases and for HashiCorp's agent.
+//! decide on, the form of their values, and what replaces them for earlier releases and for HashiCorp's agent.
 
 use super::members::Stats;
 use super::startup::Startup;
@@ -9,6 +9,7 @@ use crate::config::SettingsChecksum;
 use crate::membership::{Awareness, Contact};
 use crate::model::{ResultTag, Role, TagKind, Text, parse_duration};
 use crate::telemetry::counters;
+use std::fmt;
 use std::time::Duration;
 
 /// State of an agent. A field is `None` if the agent does not report it, or if its value cannot be read.
@@ -91,6 +92,73 @@ pub(crate) struct ElectionInfo<'a> {
 pub(crate) struct VoterCounts {
     pub(crate) responding: usize,
     pub(crate) all: usize,
+}
+
+impl VoterCounts {
+    /// Returns whether the election keeps its majority if one more voter is lost.
+    pub(crate) fn has_spare(self) -> bool {
+        self.responding > self.all / 2 + 1
+    }
+
+    pub(crate) fn to_stats_value(self) -> Text {
+        format!("{}/{}", self.responding, self.all).into()
+    }
+
+    fn from_stats_value(value: &Text) -> Option<VoterCounts> {
+        let text = value.to_lossy();
+        let (responding, all) = text.split_once('/')?;
+        Some(VoterCounts { responding: responding.parse().ok()?, all: all.parse().ok()? })
+    }
+}
+
+/// Protocol over which the agent contacts other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Udp,
+    Tcp,
+}
+
+impl Transport {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Transport::Udp => "UDP",
+            Transport::Tcp => "TCP",
+        }
+    }
+}
+
+/// Event handler whose last run could not start its program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct BrokenHandler {
+    /// Filters as the group `event_handlers` has them, with a colon also after a filter without a name.
+    pub(crate) filters: Vec<String>,
+    /// Position among the broken handlers with the same filters, from 1.
+    pub(crate) number: usize,
+}
+
+impl BrokenHandler {
+    /// Returns the filters, separated by commas. Keys must not repeat, so a number other than 1 follows as `#2`.
+    pub(crate) fn to_stats_key(&self) -> String {
+        let number = (self.number > 1).then(|| format!("#{}", self.number));
+        self.filters.iter().cloned().chain(number).collect::<Vec<_>>().join(",")
+    }
+
+    fn from_stats_key(key: &Text) -> BrokenHandler {
+        let key = key.to_lossy();
+        let numbered =
+            key.rsplit_once(",#").and_then(|(filters, number)| Some((filters, number.parse().ok()?)));
+        let (filters, number) = numbered.unwrap_or((&key, 1));
+        BrokenHandler { filters: filters.split(',').map(String::from).collect(), number }
+    }
+}
+
+impl fmt::Display for BrokenHandler {
+    /// Writes the filters as the configuration has them, and a number other than 1.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let filters: Vec<&str> = self.filters.iter().map(|it| it.strip_suffix(':').unwrap_or(it)).collect();
+        f.write_str(&filters.join(","))?;
+        if self.number > 1 { write!(f, " ({})", self.number) } else { Ok(()) }
+    }
 }
 
 /// Member that the votes confirm as the leader.
@@ -216,9 +284,7 @@ impl AgentInfo {
 
     /// Returns the voters of an election of the agent, unless it is a pair or has only one. Not reported up to 1.4.0.
     pub(crate) fn voters(&self, election: &Text) -> Option<VoterCounts> {
-        let text = find_entry(&self.stats, "leader_voters", election.as_bytes())?.to_lossy();
-        let (responding, all) = text.split_once('/')?;
-        Some(VoterCounts { responding: responding.parse().ok()?, all: all.parse().ok()? })
+        VoterCounts::from_stats_value(find_entry(&self.stats, "leader_voters", election.as_bytes())?)
     }
 
     /// Returns the number of hosts that respond in an election of the agent, including the agent, if it is a pair.
@@ -226,8 +292,41 @@ impl AgentInfo {
         find_entry(&self.stats, "leader_pair_hosts", election.as_bytes())?.to_lossy().parse().ok()
     }
 
-    /// Returns the entries of a group whose keys are names, such as those of members or elections.
-    pub(crate) fn group(&self, name: &str) -> impl Iterator<Item = (&Text, &Text)> {
+    /// Returns the names of the elections in which the agent takes part.
+    pub(crate) fn election_names(&self) -> impl Iterator<Item = &Text> {
+        self.group("leader").map(|(name, _)| name)
+    }
+
+    /// Returns the elections that have warnings, each with their text for people.
+    pub(crate) fn election_warnings(&self) -> impl Iterator<Item = (&Text, &Text)> {
+        self.group("leader_warnings")
+    }
+
+    /// Returns the elections whose `stop` script has failed. Not reported up to 1.5.0.
+    pub(crate) fn failed_stops(&self) -> impl Iterator<Item = &Text> {
+        self.group("failed_stops").map(|(name, _)| name)
+    }
+
+    /// Returns the names of the agent's checks, each with a description for people.
+    pub(crate) fn checks(&self) -> impl Iterator<Item = (&Text, &Text)> {
+        self.group("checks")
+    }
+
+    /// Returns the live members that the agent does not reach directly over this protocol.
+    pub(crate) fn unreached_members(&self, transport: Transport) -> impl Iterator<Item = &Text> {
+        self.group("unreached").filter(move |(_, value)| **value == transport.as_str()).map(|(name, _)| name)
+    }
+
+    pub(crate) fn broken_handlers(&self) -> impl Iterator<Item = BrokenHandler> {
+        self.group("broken_handlers").map(|(key, _)| BrokenHandler::from_stats_key(key))
+    }
+
+    /// Returns what the agent has failed to store, such as `tags`, as words for people.
+    pub(crate) fn unwritten_contents(&self) -> impl Iterator<Item = &Text> {
+        self.group("unwritten").map(|(content, _)| content)
+    }
+
+    fn group(&self, name: &str) -> impl Iterator<Item = (&Text, &Text)> {
         self.stats.get(name).into_iter().flatten()
     }
 
