@@ -12,7 +12,7 @@ mod tests;
 use super::record::{AgentInfo, Transport, VoterCounts};
 use crate::membership::Contact;
 use crate::model::{CheckState, ResultTag, Role, TagKind, Text, compact};
-pub(crate) use concern::{Concern, ConcernKind};
+pub(crate) use concern::{Concern, ConcernKey, ConcernKind};
 #[cfg(test)]
 pub(crate) use highlights::MAX_CLASSIFIED_BYTES;
 pub(crate) use highlights::{Highlight, is_running};
@@ -204,7 +204,7 @@ impl Concerns {
         let summary = format!("{election} cannot lose another voter");
         let advice = format!("{advice}. See: serf help elections");
         let concern = Concern::new(ConcernKind::NoSpareVoter, format!("{summary}: {reason}"), advice);
-        self.0.push(concern.with_keys(vec![summary]));
+        self.0.push(concern.recognised_by(summary));
     }
 
     fn add_connections(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
@@ -226,9 +226,7 @@ impl Concerns {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
                 let advice = format!("Open the gossip port for {protocol} in both directions");
                 // The members behind one firewall are found one by one, so they share a key.
-                self.0.push(
-                    Concern::new(ConcernKind::Unreached, message, advice).with_keys(vec![protocol.into()]),
-                );
+                self.0.push(Concern::new(ConcernKind::Unreached, message, advice).recognised_by(protocol));
             }
         }
         if cluster.is_in_network && agent.requires_key == Some(false) {
@@ -264,7 +262,7 @@ impl Concerns {
             let message = format!("{summary} {} ago", describe_age(age.as_secs()));
             let concern =
                 Concern::new(ConcernKind::DroppedEvents, message, "The log of the agent names them");
-            self.0.push(concern.with_keys(vec![summary.into()]));
+            self.0.push(concern.recognised_by(summary));
         }
     }
 }

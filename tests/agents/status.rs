@@ -5,7 +5,8 @@ use crate::harness::peers::tool;
 use crate::harness::rpc::client;
 use crate::harness::virtual_host::{Machine, boot, examples};
 use crate::harness::{
-    Agent, Network, RunningCommand, Scratch, check_throughout, run, serf, soon, wait_until, within,
+    Agent, Network, RunningCommand, Scratch, check_throughout, poll_until, run, serf, soon, wait_until,
+    within,
 };
 use std::fs;
 use std::time::Duration;
@@ -280,6 +281,22 @@ fn watch_runs_its_command_only_for_changes_and_repeats_it_after_a_failure() {
     wait_until(soon(), "the second attempt has the report", || has_printed(alarm));
     agent.ctl(&["tags", "-set=web=passing"]).expect_success();
     wait_until(soon(), "the all-clear follows", || has_printed(&format!("{alarm}{ALL_CLEAR}.\n")));
+}
+
+#[test]
+fn watch_reports_a_check_that_fails_for_the_third_time() {
+    let net = Network::claim();
+    let agent = net.agent("n1", 1).tag("web", "passing").start();
+    let rpc = format!("-rpc-addr={}", agent.rpc());
+    let watch = RunningCommand::watch(&serf(), &["status", "-watch", "-for=1h", &rpc]);
+    wait_until(soon(), "the watch has started", || watch.shows(ALL_CLEAR));
+    // The watch polls once per second, so each value has to last longer.
+    let hold = |value: &str| {
+        agent.ctl(&["tags", &format!("-set=web={value}")]).expect_success();
+        poll_until(Duration::from_millis(1200), || watch.shows("web is critical on n1").is_ok())
+    };
+    let failures = (1..20).find(|_| hold("critical") || hold("passing"));
+    assert!(failures >= Some(3), "reported at failure {failures:?}");
 }
 
 #[test]

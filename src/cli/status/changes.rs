@@ -2,47 +2,91 @@
 //!
 //! A report is due when a trouble has begun or ended since the last report, and that change has lasted for some time.
 //! The report then covers all current troubles, including younger ones, so that the effects of an outage arrive in the
-//! same message as its cause.
+//! same message as its cause. A trouble of one host is also due when it begins for the third time without having been
+//! away for that time.
 
 use crate::model::Moment;
 use crate::model::compact::CollectMap;
-use crate::rpc::attention::Concern;
+use crate::rpc::attention::{Concern, ConcernKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+/// Number of beginnings from which a trouble counts as flapping. A host's turn in a rollout can cause two, because a
+/// restart of its agent interrupts the drain.
+const FLAPPING_BEGINNINGS: u32 = 3;
+
+/// History of a trouble of one host, since it has last been away for the minimum time.
+struct Recurrence {
+    beginnings: u32,
+    /// `None` while the trouble is present.
+    away_since: Option<Moment>,
+}
 
 pub(super) struct ChangeFilter {
     /// Minimum time for which a change has to last.
     min_duration: Duration,
-    /// Keys of the concerns in the last report.
-    reported: BTreeSet<String>,
+    /// Keys of the concerns in the last report, and of the flapping troubles in earlier reports.
+    reported: BTreeSet<ConcernKey>,
     /// Keys that have appeared or disappeared since the last report, each with the time of that change.
-    changes: BTreeMap<String, Moment>,
+    changes: BTreeMap<ConcernKey, Moment>,
+    recurrences: BTreeMap<ConcernKey, Recurrence>,
 }
 
 impl ChangeFilter {
     /// Creates a filter for a reader who has already received these concerns.
     pub(super) fn new(min_duration: Duration, reported: &[Concern]) -> ChangeFilter {
-        ChangeFilter { min_duration, reported: collect_keys(reported), changes: BTreeMap::new() }
+        ChangeFilter {
+            min_duration,
+            reported: collect_keys(reported),
+            changes: BTreeMap::new(),
+            recurrences: BTreeMap::new(),
+        }
     }
 
     /// Records the current concerns. Returns whether they have to be reported now.
     pub(super) fn update(&mut self, concerns: &[Concern], now: Moment) -> bool {
         let current = collect_keys(concerns);
-        let with_time = |key: &String| (key.clone(), self.changes.get(key).copied().unwrap_or(now));
+        self.count_beginnings(&current, now);
+        let with_time = |key: &ConcernKey| (key.clone(), self.changes.get(key).copied().unwrap_or(now));
         self.changes = current.symmetric_difference(&self.reported).map(with_time).collect_map();
         // An all-clear waits for the end of the last trouble, because that trouble may be about to return.
         let times = self.changes.values();
         let since = if current.is_empty() { times.max() } else { times.min() };
-        let is_due = since.is_some_and(|since| now.since(*since) >= self.min_duration);
+        let is_due = since.is_some_and(|since| now.since(*since) >= self.min_duration)
+            || current.difference(&self.reported).any(|key| self.is_flapping(key));
         if is_due {
+            // A flapping trouble stays reported while it is away, or two of them would cause a report at each turn.
+            let flapping: Vec<_> =
+                self.reported.iter().filter(|key| self.is_flapping(key)).cloned().collect();
             self.reported = current;
+            self.reported.extend(flapping);
             self.changes.clear();
         }
         is_due
     }
+
+    fn count_beginnings(&mut self, current: &BTreeSet<ConcernKey>, now: Moment) {
+        self.recurrences.retain(|key, recurrence| {
+            if !current.contains(key) {
+                recurrence.away_since.get_or_insert(now);
+            }
+            recurrence.away_since.is_none_or(|since| now.since(since) < self.min_duration)
+        });
+        for key in current.iter().filter(|key| matches!(key, ConcernKey::OneHost(_))) {
+            let first = Recurrence { beginnings: 1, away_since: None };
+            let recurrence = self.recurrences.entry(key.clone()).or_insert(first);
+            if recurrence.away_since.take().is_some() {
+                recurrence.beginnings = recurrence.beginnings.saturating_add(1);
+            }
+        }
+    }
+
+    fn is_flapping(&self, key: &ConcernKey) -> bool {
+        self.recurrences.get(key).is_some_and(|recurrence| recurrence.beginnings >= FLAPPING_BEGINNINGS)
+    }
 }
 
-fn collect_keys(concerns: &[Concern]) -> BTreeSet<String> {
+fn collect_keys(concerns: &[Concern]) -> BTreeSet<ConcernKey> {
     let mut keys = BTreeSet::new();
     concerns.iter().for_each(|concern| keys.extend(concern.keys.iter().cloned()));
     keys
@@ -53,12 +97,14 @@ mod tests {
     use super::*;
     use crate::rpc::attention::ConcernKind;
 
-    /// Returns the reports for a timeline. Each word is one second, and each of its letters is a concern.
+    /// Returns the reports for a timeline. Each word is one second, and each of its letters is a concern. A
+    /// capital letter is a concern about one host.
     fn reports(timeline: &str) -> String {
         let mut filter = ChangeFilter::new(Duration::from_secs(3), &[]);
         let is_due = |(second, word): &(u64, &str)| {
             let letters = word.chars().filter(|letter| *letter != '-');
-            let concerns: Vec<_> = letters.map(|it| Concern::new(ConcernKind::Leader, it, "")).collect();
+            let kind = |it: char| if it.is_uppercase() { ConcernKind::NoAgent } else { ConcernKind::Leader };
+            let concerns: Vec<_> = letters.map(|it| Concern::new(kind(it), it, "")).collect();
             filter.update(&concerns, Moment::from_start(Duration::from_secs(*second)))
         };
         let sent = (0..).zip(timeline.split(' ')).filter(is_due);
@@ -76,6 +122,21 @@ mod tests {
             ("second outage", "a a a a ab ab ab ab b b b b", "3:a 7:ab 11:b"),
             ("outage beside a flapping concern", "af a af a af a af a af a", "3:a"),
             ("no all-clear during a short recovery", "ab ab ab ab b b - - b b b b", "3:ab 8:b"),
+        ] {
+            assert_eq!(reports(timeline), expected, "{situation}");
+        }
+    }
+
+    #[test]
+    fn trouble_of_one_host_is_reported_when_it_begins_for_the_third_time() {
+        for (situation, timeline, expected) in [
+            ("flapping service", "A A - A A - A A - A A - A A - - - - -", "6:A 17:-"),
+            ("two beginnings", "A A - A A - - - - -", ""),
+            ("long recoveries", "A - - - A - - - A - - - A", ""),
+            ("rolling restart", "Aa - Ba - Ca - Da - - - -", ""),
+            ("two hosts in turn", "A B A B A B A B A B A B - - - - -", "4:A 5:B 15:-"),
+            ("outage that begins to flap", "A A A A - A - A - A - - - -", "3:A 13:-"),
+            ("count begins again after the end", "A - A - A - - - - A - A - A", "4:A 8:- 13:A"),
         ] {
             assert_eq!(reports(timeline), expected, "{situation}");
         }

@@ -29,7 +29,8 @@ pub(super) const EXPECT: Flag<i64> = option(
 pub(super) const FOR: Flag<Duration> = option(
     SettingKind::Duration,
     "--for",
-    "With -watch, report a change only after it has lasted for this time, so that a restart sends no message.",
+    "With -watch, report a change only after it has lasted for this time, so that a restart sends no message. A \
+     concern about one host is also reported when it begins for the third time without having been away for so long.",
 )
 .default(DefaultValue::Duration(DEFAULT_FOR))
 .into_flag();

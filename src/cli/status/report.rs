@@ -69,7 +69,7 @@ impl Report {
             ("The agent gives no report", "Correct -rpc-addr or the auth key, and restart this command")
         };
         let concern = Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), advice);
-        Report { name, overview: None, attention: vec![concern.with_keys(vec![summary.into()])] }
+        Report { name, overview: None, attention: vec![concern.recognised_by(summary)] }
     }
 
     /// Returns the length of the agent's list of members.

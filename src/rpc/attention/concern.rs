@@ -28,6 +28,28 @@ pub(crate) enum ConcernKind {
     NoKey,
 }
 
+impl ConcernKind {
+    /// Returns whether a concern of this kind is about the local agent alone.
+    fn is_about_agent(self) -> bool {
+        use ConcernKind::*;
+        match self {
+            NoAgent | Isolated | ContestedName | FailedStop | FailedReload | BrokenHandler
+            | UnwrittenFile | DroppedEvents | NoKey => true,
+            Leader | FailedMember | TooFewMembers | CriticalCheck | Election | NoSpareVoter
+            | WarningCheck | Drain | Maintenance | Unreached => false,
+        }
+    }
+}
+
+/// Key by which `serf status -watch` recognises a trouble in a later report. Unlike a message, it contains no age.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ConcernKey {
+    /// Trouble of one member, or of the local agent.
+    OneHost(String),
+    /// Trouble that any of several members can cause. In a rolling restart, it can begin once for each host.
+    Shared(String),
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Concern {
     pub(crate) kind: ConcernKind,
@@ -38,21 +60,27 @@ pub(crate) struct Concern {
     /// Tag of the affected members, as `name=value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tag: Option<String>,
-    /// Keys by which `serf status -watch` recognises the troubles of this concern in a later report. Unlike the
-    /// message, a key contains no age. Most concerns have a key for each member, so that a flapping member cannot hide
-    /// a lasting trouble of another one.
+    /// Keys of the troubles. Most concerns have a key for each member, so that a flapping member cannot hide a lasting
+    /// trouble of another one.
     #[serde(skip)]
-    pub(crate) keys: Vec<String>,
+    pub(crate) keys: Vec<ConcernKey>,
 }
 
 impl Concern {
     /// Returns a concern that is recognised by its message.
     pub(crate) fn new(kind: ConcernKind, message: impl Into<String>, advice: impl Into<String>) -> Concern {
-        let message = message.into();
-        Concern { kind, keys: vec![message.clone()], message, advice: advice.into(), tag: None }
+        let message: String = message.into();
+        Concern { kind, keys: Vec::new(), message: message.clone(), advice: advice.into(), tag: None }
+            .recognised_by(message)
     }
 
-    pub(crate) fn with_keys(self, keys: Vec<String>) -> Concern {
+    /// Returns the concern with this text as its only key.
+    pub(crate) fn recognised_by(self, text: impl Into<String>) -> Concern {
+        let key = if self.kind.is_about_agent() { ConcernKey::OneHost } else { ConcernKey::Shared };
+        self.with_keys(vec![key(text.into())])
+    }
+
+    pub(crate) fn with_keys(self, keys: Vec<ConcernKey>) -> Concern {
         Concern { keys, ..self }
     }
 }

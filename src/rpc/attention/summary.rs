@@ -1,5 +1,6 @@
 //! Sums up a list of members, in a size that does not depend on their number.
 
+use super::concern::ConcernKey;
 use super::highlights::{ClassifiedTags, ForEachMember, is_running};
 use crate::model::compact::CollectMap;
 use crate::model::{ResultTag, Role, Status, TagKind, Text};
@@ -24,11 +25,11 @@ impl MemberGroup {
         self.names.extend((self.count <= MAX_NAMES).then(|| name.clone()));
     }
 
-    /// Returns the [keys](super::Concern::keys) for a trouble of these members. The number stands for the members
-    /// beyond [`MAX_NAMES`].
-    pub(super) fn keys(&self, trouble: &str) -> Vec<String> {
-        let count = (self.count > MAX_NAMES).then(|| format!("{trouble}, {}", self.count));
-        self.names.iter().map(|name| format!("{trouble}: {name}")).chain(count).collect()
+    /// Returns the keys for a trouble of these members. The number stands for the members beyond [`MAX_NAMES`].
+    pub(super) fn keys(&self, trouble: &str) -> Vec<ConcernKey> {
+        let count =
+            (self.count > MAX_NAMES).then(|| ConcernKey::Shared(format!("{trouble}, {}", self.count)));
+        self.names.iter().map(|name| ConcernKey::OneHost(format!("{trouble}: {name}"))).chain(count).collect()
     }
 }
 
