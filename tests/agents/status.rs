@@ -248,6 +248,7 @@ fn watch_prints_one_line_for_each_change_and_outlasts_the_agent() {
             let kind = |(_, line): &(_, String)| {
                 let report: serde_json::Value = serde_json::from_str(line).unwrap();
                 assert_eq!(report["name"], "n1");
+                assert!(report["time"].as_str().is_some_and(|time| time.ends_with('Z')), "{line}");
                 report["attention"][0]["kind"].as_str().unwrap_or("-").to_string()
             };
             let kinds = watch.timed_lines().iter().map(kind).collect::<Vec<_>>().join(" ");
@@ -297,6 +298,9 @@ fn watch_reports_a_check_that_fails_for_the_third_time() {
     };
     let failures = (1..20).find(|_| hold("critical") || hold("passing"));
     assert!(failures >= Some(3), "reported at failure {failures:?}");
+    let text = watch.text();
+    let times: Vec<&str> = text.lines().filter(|line| line.starts_with("Time: ")).collect();
+    assert!(times.len() == 2 && times[0] < times[1], "each report has its own time:\n{text}");
 }
 
 #[test]

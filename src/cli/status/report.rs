@@ -18,6 +18,9 @@ const MAX_LISTED_LEFT: usize = 5;
 #[derive(Serialize)]
 pub(super) struct Report {
     pub(super) name: Text,
+    /// Time of the report, only with `-watch`. A host that is cut off can deliver its report much later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) time: Option<String>,
     /// `None` if the agent does not respond.
     #[serde(flatten)]
     overview: Option<Overview>,
@@ -56,6 +59,7 @@ impl Report {
         let cluster = ClusterSummary::new(&|visit| members.iter().for_each(visit), agent);
         Report {
             name: agent.name.clone().unwrap_or_default(),
+            time: None,
             overview: Some(Overview::new(members, &cluster, agent)),
             attention: find_concerns(&cluster, agent, expect),
         }
@@ -69,7 +73,7 @@ impl Report {
             ("The agent gives no report", "Correct -rpc-addr or the auth key, and restart this command")
         };
         let concern = Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), advice);
-        Report { name, overview: None, attention: vec![concern.recognised_by(summary)] }
+        Report { name, time: None, overview: None, attention: vec![concern.recognised_by(summary)] }
     }
 
     /// Returns the length of the agent's list of members.
@@ -92,6 +96,7 @@ impl Report {
             Some(overview) => overview.lines(&self.name),
             None => vec![format!("{} has no information about the cluster.", self.name)],
         };
+        lines.extend(self.time.iter().map(|time| format!("Time:      {time}")));
         lines.extend((!self.attention.is_empty()).then(String::new));
         lines.push(
             if self.attention.is_empty() { "Nothing needs attention." } else { "Needs attention:" }.into(),

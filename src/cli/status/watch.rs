@@ -14,8 +14,9 @@ use crate::config::{Flags, host_name};
 use crate::model::Text;
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::clock::Clock;
+use crate::telemetry::format_rfc3339;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// Time between two requests. It is multiplied by `1 + members / 1000`, because a long list is costly for the agent.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,6 +40,7 @@ pub(super) fn run(flags: &Flags, expect: usize, console: &mut Console<'_>) -> Re
         Err(why) if why.is_absence() => Report::without_agent(source.name.clone(), &why),
         Err(why) => return Err(Failure::from_request("Error querying agent", why)),
     };
+    add_time(&mut report);
     let min_duration = flags.duration_value(&FOR).unwrap_or(DEFAULT_FOR);
     let mut filter = ChangeFilter::new(min_duration, if command.is_some() { &[] } else { &report.attention });
     if command.is_none() {
@@ -61,7 +63,12 @@ pub(super) fn run(flags: &Flags, expect: usize, console: &mut Console<'_>) -> Re
             POLL_INTERVAL.saturating_mul(u32::try_from(1 + report.num_listed() / 1000).unwrap_or(u32::MAX)),
         );
         report = source.fetch().unwrap_or_else(|why| Report::without_agent(source.name.clone(), &why));
+        add_time(&mut report);
     }
+}
+
+fn add_time(report: &mut Report) {
+    report.time = Some(format_rfc3339(SystemTime::now()));
 }
 
 /// Returns the report for the command of `-run`. The text is escaped, because a person will read the message.
