@@ -111,7 +111,10 @@ impl Concerns {
         let undo = format!("run there: sudo serf tags -delete={}", quote(tag));
         let advice = match members.count {
             0 => return,
-            _ if kind == ConcernKind::Drain => format!("If serf jobs shows no running job, {undo}"),
+            _ if kind == ConcernKind::Drain => format!(
+                "A rollout is running or has failed (see: serf jobs). After a failure, repair the host first, and \
+                 then {undo}"
+            ),
             _ if kind == ConcernKind::Maintenance => format!("To end that, {undo}"),
             1 | 2 => "For the reason, run there: sudo serf info".into(),
             _ => format!("See: serf members -tag {}", quote(&filter.as_str().into())),

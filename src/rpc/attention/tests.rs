@@ -44,12 +44,13 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
 }
 
 #[test]
-fn advice_ends_a_maintenance_at_once_and_a_drain_only_after_its_run() {
+fn advice_ends_a_maintenance_at_once_and_a_drain_only_after_a_repair() {
     let advice = |values| concerns(&members(values), "").remove(0).advice;
     assert_eq!(advice("passing maintenance"), "To end that, run there: sudo serf tags -delete=x");
     assert_eq!(
         advice("passing drained"),
-        "If serf jobs shows no running job, run there: sudo serf tags -delete=x"
+        "A rollout is running or has failed (see: serf jobs). After a failure, repair the host first, and then run \
+         there: sudo serf tags -delete=x"
     );
 }
 
