@@ -25,6 +25,7 @@ mod protection;
 mod result_tag;
 mod role;
 mod stamp;
+mod tag_selector;
 mod tags;
 mod text;
 mod waiting_event;
@@ -66,6 +67,7 @@ pub use stamp::{
     Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
     Standing,
 };
+pub(crate) use tag_selector::TagSelector;
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;
 pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};

@@ -7,27 +7,33 @@ mod watch;
 
 use super::connection::connect;
 use super::console::{Console, Failure};
+use super::run::parse_tag_filters;
 use crate::config::Flags;
+use crate::model::TagSelector;
+use crate::rpc::attention::Expectation;
 pub(super) use flags::COMMAND;
 use flags::{EXPECT, FOR, RUN, WATCH};
 use report::Report;
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let expect = match flags.number_value(&EXPECT) {
+    let min_running = match flags.number_value(&EXPECT) {
         Some(..1) => return Err(Failure::Misuse("-expect has to be greater than 0.".into())),
         Some(count) => usize::try_from(count).unwrap_or(usize::MAX),
         None => 0,
     };
+    let selector =
+        TagSelector::compile(&parse_tag_filters(flags)?).map_err(|e| Failure::with_context("Error", e))?;
+    let expectation = Expectation { selector, min_running };
     if flags.text_value(&RUN).is_some_and(|command| command.as_bytes().trim_ascii().is_empty()) {
         return Err(Failure::Misuse("-run needs a command.".into()));
     }
     if flags.is_enabled(&WATCH) {
-        return watch::run(flags, expect, console);
+        return watch::run(flags, expectation, console);
     }
     if let Some(flag) = [&FOR.spec, &RUN.spec].into_iter().find(|flag| flags.is_given(flag)) {
         return Err(Failure::Misuse(format!("-{} needs -watch.", flag.name())));
     }
-    let report = Report::fetch(&mut connect(flags)?, expect);
+    let report = Report::fetch(&mut connect(flags)?, &expectation);
     let report = report.map_err(|why| Failure::from_request("Error querying agent", why))?;
     match report.print(console) {
         // A reader such as `head` must not turn the result into a success.

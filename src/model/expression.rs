@@ -51,6 +51,13 @@ impl Expression {
         Expression::compile(expression.as_ref(), "^", "$", 1)
     }
 
+    /// Compiles an expression that has to match a whole value: `web|db` matches only `web` and `db`.
+    pub(crate) fn whole(expression: impl AsRef<[u8]>) -> Result<Expression, BadExpression> {
+        // The expression has to be valid alone, because `web)|(db` would escape from the parentheses.
+        Expression::anchored(&expression)?;
+        Expression::compile(expression.as_ref(), "^(?:", ")$", 1)
+    }
+
     fn compile(given: &[u8], before: &str, after: &str, count: usize) -> Result<Expression, BadExpression> {
         let bad =
             |problem: Problem| BadExpression { expression: decode_utf8_lossy(given).into_owned(), problem };

@@ -17,8 +17,8 @@ pub(crate) use concern::{Concern, ConcernKey, ConcernKind};
 pub(crate) use highlights::MAX_CLASSIFIED_BYTES;
 pub(crate) use highlights::{Highlight, is_running};
 use std::time::Duration;
-pub(crate) use summary::ClusterSummary;
-use summary::{MAX_NAMES, MemberGroup};
+pub(crate) use summary::{ClusterSummary, Expectation};
+use summary::{ExpectedMembers, MAX_NAMES, MemberGroup};
 
 /// Maximum number of concerns that are shown to a person. With the summary, they fit on one screen.
 const MAX_CONCERNS: usize = 10;
@@ -33,11 +33,11 @@ const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 4] = [
     (ConcernKind::Maintenance, ResultTag::Maintenance, "is in maintenance"),
 ];
 
-/// Returns all concerns, the most urgent first. `expect` is the minimum number of running members.
-pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo, expect: usize) -> Vec<Concern> {
+/// Returns all concerns, the most urgent first.
+pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo) -> Vec<Concern> {
     let mut concerns = Concerns::default();
     concerns.add_failed_members(cluster, agent);
-    concerns.add_missing_members(cluster, expect);
+    concerns.add_missing_members(cluster);
     concerns.add_checks(cluster);
     concerns.add_elections(cluster, agent);
     concerns.add_connections(cluster, agent);
@@ -66,7 +66,7 @@ impl Concerns {
     }
 
     fn add_failed_members(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
-        let failed = &cluster.failed;
+        let ExpectedMembers { failed, failure_ages, .. } = &cluster.expected;
         let keys = failed.keys("failed");
         if failed.count > MAX_NAMES {
             let message = format!("{} members have failed", failed.count);
@@ -74,7 +74,7 @@ impl Concerns {
                 Concern::new(ConcernKind::FailedMember, message, "See: serf members -status=failed");
             return self.0.push(concern.with_keys(keys));
         }
-        for ((name, age), key) in failed.names.iter().zip(&cluster.failure_ages).zip(keys) {
+        for ((name, age), key) in failed.names.iter().zip(failure_ages).zip(keys) {
             let when = age.map_or("has failed".into(), |age| format!("failed {} ago", describe_age(age)));
             // Without `--`, a name could be taken for a flag.
             let separator = if name.starts_with("-") { "-- " } else { "" };
@@ -89,10 +89,14 @@ impl Concerns {
         }
     }
 
-    fn add_missing_members(&mut self, cluster: &ClusterSummary, expect: usize) {
-        if cluster.num_running < expect {
-            let verb = if cluster.num_running == 1 { "is" } else { "are" };
-            let message = format!("Only {} of {expect} expected members {verb} alive", cluster.num_running);
+    fn add_missing_members(&mut self, cluster: &ClusterSummary) {
+        let ExpectedMembers { min_running, num_running, .. } = cluster.expected;
+        if cluster.is_selection_empty {
+            let advice = "Compare the flag with the tags in: serf members";
+            self.add(ConcernKind::TooFewMembers, "No member matches -tag", advice);
+        } else if num_running < min_running {
+            let verb = if num_running == 1 { "is" } else { "are" };
+            let message = format!("Only {num_running} of {min_running} expected members {verb} alive");
             self.add(ConcernKind::TooFewMembers, message, "See: serf help missing");
         }
     }
@@ -273,7 +277,7 @@ impl Concerns {
 /// Returns whether the failed members may be healthy, because the agent may be on the smaller side of a split network,
 /// or have another key.
 fn may_be_cut_off(cluster: &ClusterSummary, agent: &AgentInfo) -> bool {
-    cluster.failed.count >= cluster.num_running || agent.contact == Some(Contact::Isolated)
+    cluster.num_failed >= cluster.num_running || agent.contact == Some(Contact::Isolated)
 }
 
 fn describe_age(seconds: u64) -> String {

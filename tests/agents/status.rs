@@ -102,6 +102,23 @@ fn member_that_has_left_is_a_concern_only_with_expect() {
 }
 
 #[test]
+fn laptop_neither_causes_nor_ends_a_concern_about_the_selected_servers() {
+    let net = Network::claim();
+    let server = net.agent("server", 1).tag("kind", "server").start();
+    let mut laptop = net.agent("laptop", 2).join(net.gossip(1)).start();
+    wait_for_status(&server, "one of 2");
+    let status = |flags: &[&str]| server.ctl(&[&["status"], flags].concat());
+    assert!(status(&["-tag=kind=server", "-expect=2"]).stdout.contains("Only 1 of 2 expected members"));
+    laptop.kill();
+    wait_for_status(&server, "laptop failed");
+    status(&["-tag=kind=server", "-expect=1"]).expect_success();
+    assert!(status(&["-tag=knid=.*"]).stdout.contains("No member matches -tag"));
+    for (flag, error) in [("-tag=kind=", "is empty"), ("-tag=kind=a)|(b", "a)|(b"), ("-tag=kind", "kind")] {
+        assert!(status(&[flag]).expect_failure().contains(error), "{flag}");
+    }
+}
+
+#[test]
 fn failed_reload_is_a_concern_until_a_reload_succeeds() {
     let net = Network::claim();
     let scratch = Scratch::new("status-reload");

@@ -13,7 +13,16 @@ pub(in crate::cli) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Shows whether anything needs attention",
     about: "Sums up the members, the checks and the elections, as the local agent knows them. Lists everything that \
             needs attention, each with the next step. The exit status is 0 if nothing does, and 1 otherwise.",
-    options: &[EXPECT.spec, FOR.spec, FORMAT.spec, RUN.spec, WATCH.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+    options: &[
+        EXPECT.spec,
+        FOR.spec,
+        FORMAT.spec,
+        RUN.spec,
+        TAG.spec,
+        WATCH.spec,
+        RPC_ADDR.spec,
+        RPC_AUTH.spec,
+    ],
 };
 
 pub(super) const DEFAULT_FOR: Duration = Duration::from_secs(30);
@@ -43,6 +52,17 @@ pub(super) const RUN: Flag<Text> = option(
      with the latest report, at intervals of up to 1 minute.",
 )
 .with_placeholder("command")
+.into_flag();
+
+/// The flag of `serf run`, with the help for this command.
+const TAG: Flag<Vec<Text>> = option(
+    SettingKind::Text,
+    "--tag",
+    "Count only members with this tag for failures and for -expect, for example to leave out laptops. The text after \
+     '=' is a regular expression, which has to match the whole value. With several tags, all expressions must match.",
+)
+.with_placeholder("key=regexp")
+.repeatable()
 .into_flag();
 
 pub(super) const WATCH: Flag<bool> = option(

@@ -4,7 +4,7 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::format::OutputReader;
 use crate::model::compact::{self, CollectMap};
 use crate::model::{ResultTag, Status, TagKind, Text};
-use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, find_concerns, shorten};
+use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, Expectation, find_concerns, shorten};
 use crate::rpc::record::{AgentInfo, MemberInfo};
 use crate::rpc::{Client, ClientError};
 use serde::Serialize;
@@ -50,18 +50,19 @@ struct CheckCount {
 }
 
 impl Report {
-    /// Requests the report from the agent. `expect` is the minimum number of alive members.
-    pub(super) fn fetch(client: &mut Client, expect: usize) -> Result<Report, ClientError> {
-        Ok(Report::new(&client.members()?, &client.agent_info()?, expect))
+    /// Requests the report from the agent.
+    pub(super) fn fetch(client: &mut Client, expectation: &Expectation) -> Result<Report, ClientError> {
+        Ok(Report::new(&client.members()?, &client.agent_info()?, expectation))
     }
 
-    fn new(members: &[MemberInfo], agent: &AgentInfo, expect: usize) -> Report {
-        let cluster = ClusterSummary::new(&|visit| members.iter().for_each(visit), agent);
+    fn new(members: &[MemberInfo], agent: &AgentInfo, expectation: &Expectation) -> Report {
+        let cluster =
+            ClusterSummary::with_expectation(&|visit| members.iter().for_each(visit), agent, expectation);
         Report {
             name: agent.name.clone().unwrap_or_default(),
             time: None,
             overview: Some(Overview::new(members, &cluster, agent)),
-            attention: find_concerns(&cluster, agent, expect),
+            attention: find_concerns(&cluster, agent),
         }
     }
 
@@ -116,7 +117,7 @@ impl Overview {
         compact::sort_by_key(&mut left, |member| member.status_age);
         let leaders = cluster.leaders(agent).into_iter();
         Overview {
-            members: cluster.num_running + cluster.failed.count,
+            members: cluster.num_running + cluster.num_failed,
             alive: cluster.num_running,
             left: left.into_iter().map(|member| member.name.clone()).collect(),
             encrypted: agent.is_encrypted == Some(true),
@@ -184,7 +185,8 @@ mod tests {
             ..MemberInfo::default()
         };
         let members: Vec<_> = (0..10_000).map(member).collect();
-        let lines = Report::new(&members, &AgentInfo::from_entries("agent.name=m1"), 0).lines();
+        let lines =
+            Report::new(&members, &AgentInfo::from_entries("agent.name=m1"), &Expectation::default()).lines();
         assert!(lines.len() < 24, "{lines:#?}");
         assert_eq!(lines[4], "  1429 members have failed. See: serf members -status=failed");
         assert_eq!(lines.last().unwrap(), "  And 41 more. See: serf status -format=json");
@@ -211,7 +213,7 @@ mod tests {
             "agent.name=m1 serf.encrypted=true native.keyring_size=2 leader.vip=active leader_names.vip=m1",
         );
         assert_eq!(
-            Report::new(&members, &agent, 2).lines(),
+            Report::new(&members, &agent, &Expectation { min_running: 2, ..Expectation::default() }).lines(),
             [
                 "m1 is one of 2 members, all alive. The cluster is encrypted.",
                 "Have left: m8, m7, m6, m5, m4, and 2 more",

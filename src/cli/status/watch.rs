@@ -12,6 +12,7 @@ use crate::cli::interrupt;
 use crate::cli::run_command::{self, RunCommand};
 use crate::config::{Flags, host_name};
 use crate::model::Text;
+use crate::rpc::attention::Expectation;
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::clock::Clock;
 use crate::telemetry::format_rfc3339;
@@ -22,7 +23,7 @@ use std::time::{Duration, SystemTime};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the process is interrupted.
-pub(super) fn run(flags: &Flags, expect: usize, console: &mut Console<'_>) -> Result<(), Failure> {
+pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console<'_>) -> Result<(), Failure> {
     console.use_json_lines();
     let mut command =
         flags.text_value(&RUN).map(|it| RunCommand::new(it, run_command::DEFAULT_TIMEOUT, None));
@@ -33,7 +34,7 @@ pub(super) fn run(flags: &Flags, expect: usize, console: &mut Console<'_>) -> Re
     .map_err(|e| Failure::with_context("Error waiting for an interrupt", e))?;
 
     let name = host_name().unwrap_or_default().into();
-    let mut source = ReportSource { config: client_config(flags), client: None, name, expect };
+    let mut source = ReportSource { config: client_config(flags), client: None, name, expectation };
     let mut report = match source.fetch() {
         Ok(report) => report,
         // At boot, the agent may start later than this command. Other errors, such as a wrong auth key, would last.
@@ -88,13 +89,13 @@ struct ReportSource {
     client: Option<Client>,
     /// Name that the agent has last reported, or else the name of the host.
     name: Text,
-    expect: usize,
+    expectation: Expectation,
 }
 
 impl ReportSource {
     fn fetch(&mut self) -> Result<Report, ClientError> {
         let mut client = self.client.take().map_or_else(|| Client::connect(&self.config), Ok)?;
-        let report = Report::fetch(&mut client, self.expect)?;
+        let report = Report::fetch(&mut client, &self.expectation)?;
         self.client = Some(client);
         self.name.clone_from(&report.name);
         Ok(report)

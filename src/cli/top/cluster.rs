@@ -125,9 +125,8 @@ impl Cluster {
         let unknown = AgentInfo::default();
         let agent = self.agent.as_ref().unwrap_or(&unknown);
         let is_urgent = |concern: &Concern| concern.kind <= ConcernKind::CriticalCheck;
-        let concerns = find_concerns(&self.summary, agent, 0)
-            .into_iter()
-            .filter(|it| it.kind != ConcernKind::FailedMember);
+        let concerns =
+            find_concerns(&self.summary, agent).into_iter().filter(|it| it.kind != ConcernKind::FailedMember);
         // The long warnings come last, so that they do not push the leaders off the row.
         let (first, last): (Vec<_>, Vec<_>) = concerns.partition(|it| is_urgent(it) || it.tag.is_some());
         let notice =

@@ -152,7 +152,7 @@ pub(super) fn status_page_json(
         }
     };
     let summary = ClusterSummary::new(&for_each, agent);
-    let concerns = shorten(&find_concerns(&summary, agent, 0));
+    let concerns = shorten(&find_concerns(&summary, agent));
     let classified = summary.tags;
     let before = format!(
         "{},\"attention\":{},\"elections\":{},\"members\":[",

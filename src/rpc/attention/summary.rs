@@ -3,7 +3,7 @@
 use super::concern::ConcernKey;
 use super::highlights::{ClassifiedTags, ForEachMember, is_running};
 use crate::model::compact::CollectMap;
-use crate::model::{ResultTag, Role, Status, TagKind, Text};
+use crate::model::{ResultTag, Role, Status, TagKind, TagSelector, Text};
 use crate::rpc::record::{AgentInfo, MemberInfo, ReportedLeader};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,13 +43,43 @@ impl fmt::Display for MemberGroup {
     }
 }
 
+/// Members that the operator expects to be running. By default, these are all members that have not left.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Expectation {
+    pub(crate) selector: TagSelector,
+    /// Minimum number of selected members that are running.
+    pub(crate) min_running: usize,
+}
+
+/// State of the members that an [`Expectation`] selects.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ExpectedMembers {
+    pub(super) min_running: usize,
+    pub(super) num_running: usize,
+    pub(super) failed: MemberGroup,
+    /// Seconds since the failure of each member that `failed` names, if the agent reports them.
+    pub(super) failure_ages: Vec<Option<u64>>,
+}
+
+impl ExpectedMembers {
+    fn add(&mut self, member: &MemberInfo) {
+        if member.status == Status::Failed.as_str() {
+            self.failed.add(&member.name);
+            self.failure_ages.extend((self.failed.count <= MAX_NAMES).then_some(member.status_age));
+        } else if is_running(member) {
+            self.num_running += 1;
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterSummary {
     pub(crate) tags: ClassifiedTags,
     pub(crate) num_running: usize,
-    pub(crate) failed: MemberGroup,
-    /// Seconds since the failure of each member that `failed` names, if the agent reports them.
-    pub(super) failure_ages: Vec<Option<u64>>,
+    pub(crate) num_failed: usize,
+    pub(super) expected: ExpectedMembers,
+    /// Whether the expectation has tags, and no running or failed member matches them.
+    pub(super) is_selection_empty: bool,
     /// Running members with each value of a check or an election, by the name of the tag and the value.
     results: BTreeMap<(Text, &'static str), MemberGroup>,
     /// Running members with the role `failed` in each election, except for members that are out of service on purpose.
@@ -61,18 +91,33 @@ pub(crate) struct ClusterSummary {
 
 impl ClusterSummary {
     pub(crate) fn new(for_each: ForEachMember<'_>, agent: &AgentInfo) -> ClusterSummary {
+        ClusterSummary::with_expectation(for_each, agent, &Expectation::default())
+    }
+
+    pub(crate) fn with_expectation(
+        for_each: ForEachMember<'_>,
+        agent: &AgentInfo,
+        Expectation { selector, min_running }: &Expectation,
+    ) -> ClusterSummary {
         let mut summary = ClusterSummary {
             tags: ClassifiedTags::from_members(for_each, agent),
+            expected: ExpectedMembers { min_running: *min_running, ..ExpectedMembers::default() },
             ..ClusterSummary::default()
         };
-        for_each(&mut |member| summary.add(member));
+        for_each(&mut |member| {
+            summary.add(member);
+            if selector.matches(&member.tags) {
+                summary.expected.add(member);
+            }
+        });
+        summary.is_selection_empty =
+            !selector.selects_all() && summary.expected.num_running + summary.expected.failed.count == 0;
         summary
     }
 
     fn add(&mut self, member: &MemberInfo) {
         if member.status == Status::Failed.as_str() {
-            self.failed.add(&member.name);
-            self.failure_ages.extend((self.failed.count <= MAX_NAMES).then_some(member.status_age));
+            self.num_failed += 1;
         } else if is_running(member) {
             self.num_running += 1;
             self.is_in_network |= !member.gossip_addr().ip().is_loopback();

@@ -1,9 +1,10 @@
 use super::*;
+use crate::model::TagSelector;
 use crate::rpc::record::MemberInfo;
 
 fn concerns(members: &[MemberInfo], entries: &str) -> Vec<Concern> {
     let agent = AgentInfo::from_entries(entries);
-    find_concerns(&ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent), &agent, 0)
+    find_concerns(&ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent), &agent)
 }
 
 /// Returns a member for each word, which is the value of its tag `x`. It is alive unless a status follows.
@@ -91,6 +92,25 @@ fn statistics_of_the_agent_add_its_own_concerns() {
         ("serf.encrypted=true", ""),
     ] {
         assert_eq!(messages("active standby", entries), expected, "{entries}");
+    }
+}
+
+#[test]
+fn only_selected_members_count_as_failed_or_expected() {
+    for (values, expected) in [
+        ("web db laptop:failed", ""),
+        ("web db:failed laptop", "m1 has failed, Only 1 of 2 expected members is alive"),
+        ("web webmail db:left", "Only 1 of 2 expected members is alive"),
+        ("laptop web:left", "No member matches -tag"),
+    ] {
+        let members = members(values);
+        let agent = AgentInfo::default();
+        let selector = TagSelector::compile(&[("x".into(), "web|db".into())].into()).unwrap();
+        let expectation = Expectation { selector, min_running: 2 };
+        let cluster =
+            ClusterSummary::with_expectation(&|visit| members.iter().for_each(visit), &agent, &expectation);
+        let found: Vec<_> = find_concerns(&cluster, &agent).into_iter().map(|it| it.message).collect();
+        assert_eq!(found.join(", "), expected, "{values}");
     }
 }
 

@@ -1,21 +1,17 @@
 //! Selects members by name, tag and status, for `run` and `jobs`.
 
-use super::filter::MemberFilter;
-use crate::model::compact::CollectMap;
-use crate::model::{Member, NodeName, Problem, Status, Text, problem};
-use crate::rpc::record::MembersFilteredCall;
+use super::filter::check_tag_count;
+use crate::model::expression::Expression;
+use crate::model::{Member, NodeName, Problem, Status, TagSelector, Text, problem};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Validated filters of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Selection {
     nodes: BTreeSet<Text>,
-    filter: MemberFilter,
-    /// Names of the tags that a member must have. Without this check, a misspelled tag name could select every member,
-    /// because the filter treats a missing tag as empty, and `.*` matches an empty value.
-    required_tags: Vec<Text>,
-    /// Whether to exclude members that are leaving or have left. Set if the request has no status filter.
-    excludes_left: bool,
+    tags: TagSelector,
+    /// Expression for the status. `None` excludes the members that are leaving or have left, unless they are named.
+    status: Option<Expression>,
 }
 
 impl Selection {
@@ -25,28 +21,16 @@ impl Selection {
         tags: BTreeMap<Text, Text>,
         status: Text,
     ) -> Result<Selection, Problem> {
-        if let Some((key, _)) = tags.iter().find(|(_, expression)| expression.is_empty()) {
-            return Err(problem!("the expression for the tag '{key}' is empty"));
-        }
-        // Each expression has to be valid alone, because `web)|(db` would escape from the parentheses below.
-        let given = MembersFilteredCall { status, tags, ..MembersFilteredCall::default() };
-        MemberFilter::compile(&given)?;
-        // The filter adds `^` and `$` to each expression. Without parentheses, `web|db` would then mean "begins with
-        // web, or ends with db".
-        let whole = |text: &Text| Text::from([b"(?:", text.as_bytes(), b")"].concat());
-        let excludes_left = given.status.is_empty();
-        let filter = MemberFilter::compile(&MembersFilteredCall {
-            status: if excludes_left { Text::default() } else { whole(&given.status) },
-            tags: given.tags.iter().map(|(key, value)| (key.clone(), whole(value))).collect_map(),
-            ..MembersFilteredCall::default()
-        })?;
-        let required_tags = given.tags.into_keys().collect();
-        Ok(Selection { nodes: nodes.into_iter().collect(), filter, required_tags, excludes_left })
+        check_tag_count(&tags)?;
+        let tags = TagSelector::compile(&tags)?;
+        let status =
+            (!status.is_empty()).then(|| Expression::whole(&status)).transpose().map_err(Problem::new)?;
+        Ok(Selection { nodes: nodes.into_iter().collect(), tags, status })
     }
 
     fn matches(&self, member: &Member) -> bool {
-        self.filter.matches(member)
-            && self.required_tags.iter().all(|key| member.meta.tags().value(key).is_some())
+        self.status.as_ref().is_none_or(|status| status.is_match(member.status.as_str()))
+            && (self.tags.selects_all() || self.tags.matches(&member.meta.tags().0))
     }
 
     /// Returns whether a member may be selected. If the request lists members by name, only the name is checked here,
@@ -56,7 +40,7 @@ impl Selection {
             return self.nodes.contains(member.name.as_bytes());
         }
         let has_left = matches!(member.status, Status::Leaving | Status::Left);
-        !(has_left && self.excludes_left) && self.matches(member)
+        !(has_left && self.status.is_none()) && self.matches(member)
     }
 
     /// Selects among the members for which [`Selection::may_select`] is true.

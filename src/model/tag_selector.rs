@@ -1,0 +1,34 @@
+//! Selects members by their tags, for the flag `-tag` of `serf run`, `serf jobs` and `serf status`.
+
+use super::expression::Expression;
+use super::problem::{Problem, problem};
+use super::text::Text;
+use std::collections::BTreeMap;
+
+/// Compiled expressions, each with the name of its tag. The default selects all members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TagSelector(Vec<(Text, Expression)>);
+
+impl TagSelector {
+    /// Compiles regular expressions that are keyed by the name of the tag.
+    pub(crate) fn compile(expressions: &BTreeMap<Text, Text>) -> Result<TagSelector, Problem> {
+        let mut compiled = Vec::new();
+        for (key, expression) in expressions {
+            if expression.is_empty() {
+                return Err(problem!("the expression for the tag '{key}' is empty"));
+            }
+            compiled.push((key.clone(), Expression::whole(expression).map_err(Problem::new)?));
+        }
+        Ok(TagSelector(compiled))
+    }
+
+    pub(crate) fn selects_all(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether each expression matches the whole value of its tag. A missing tag matches nothing, because a
+    /// misspelled name with `.*` would otherwise select every member.
+    pub(crate) fn matches(&self, tags: &BTreeMap<Text, Text>) -> bool {
+        self.0.iter().all(|(key, expression)| tags.get(key).is_some_and(|value| expression.is_match(value)))
+    }
+}
