@@ -5,7 +5,7 @@
 //! | `agent`, `init` | start an agent, and set up its host |
 //! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
-//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
+//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `maintenance`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `pager` | shows long pages of `help` in the user's pager |
@@ -46,6 +46,7 @@ mod keygen;
 mod keys;
 mod leader;
 mod leave;
+mod maintenance;
 mod man;
 mod members;
 mod monitor;
@@ -124,6 +125,7 @@ const CLIENT_COMMANDS: &[CliCommand] = &[
     client_command(&keys::COMMAND, keys::run),
     client_command(&leader::COMMAND, leader::run),
     client_command(&leave::COMMAND, leave::run),
+    client_command(&maintenance::COMMAND, maintenance::run),
     client_command(&members::COMMAND, members::run),
     client_command(&monitor::COMMAND, monitor::run),
     client_command(&query::COMMAND, query::run),

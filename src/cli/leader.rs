@@ -89,7 +89,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         }
         let members = match state.map(|state| state.leader) {
             Some(ReportedLeader::Named(_) | ReportedLeader::Nobody) => Vec::new(),
-            Some(ReportedLeader::Unreported) | None => members_with_tag(&mut client, election)?,
+            Some(ReportedLeader::Unreported) | None => {
+                members_with_tag(&mut client, election).map_err(agent_query_error)?
+            }
         };
         match find_leader(election, &info, &members).filter(|_| is_current) {
             Some(_) if is_self => match state {
@@ -123,16 +125,18 @@ fn agent_query_error(error: ClientError) -> Failure {
     Failure::from_request("Error querying agent", error)
 }
 
-fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberInfo>, Failure> {
+pub(super) fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberInfo>, ClientError> {
     let tags = [(election.clone(), ".+".into())].into();
-    client
-        .members_filtered(&MembersFilteredCall { tags, ..MembersFilteredCall::default() })
-        .map_err(agent_query_error)
+    client.members_filtered(&MembersFilteredCall { tags, ..MembersFilteredCall::default() })
 }
 
 /// Returns the leader that the votes confirm, if the agent takes part in the election. Otherwise, and for agents of
 /// earlier releases, returns the live member whose tag is `active`.
-fn find_leader<'a>(election: &Text, info: &'a AgentInfo, members: &'a [MemberInfo]) -> Option<&'a Text> {
+pub(super) fn find_leader<'a>(
+    election: &Text,
+    info: &'a AgentInfo,
+    members: &'a [MemberInfo],
+) -> Option<&'a Text> {
     match info.election(election).map(|state| state.leader) {
         Some(ReportedLeader::Named(name)) => return Some(name),
         Some(ReportedLeader::Nobody) => return None,

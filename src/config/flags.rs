@@ -149,6 +149,10 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
             argument.as_bytes().strip_prefix(b"-").filter(|body| ![&b""[..], b"-"].contains(body))
         else {
             flags.rest.push(argument);
+            // A fixed word cannot be a payload, so flags may follow it, as in `serf maintenance on -force`.
+            if matches!(command.operands, Operands::Words(_)) {
+                continue;
+            }
             break;
         };
         let body = body.strip_prefix(b"-").unwrap_or(body);

@@ -26,11 +26,10 @@ const MAX_CONCERNS: usize = 10;
 const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 
 /// Values of a check that does not pass, each with its description.
-const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 4] = [
+const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 3] = [
     (ConcernKind::CriticalCheck, ResultTag::Check(CheckState::Critical), "is critical"),
     (ConcernKind::WarningCheck, ResultTag::Check(CheckState::Warning), "has a warning"),
     (ConcernKind::Drain, ResultTag::Drained, "is drained"),
-    (ConcernKind::Maintenance, ResultTag::Maintenance, "is in maintenance"),
 ];
 
 /// Returns all concerns, the most urgent first.
@@ -40,6 +39,7 @@ pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo) -> Vec<
     concerns.add_missing_members(cluster);
     concerns.add_checks(cluster);
     concerns.add_elections(cluster, agent);
+    concerns.add_maintenance(cluster);
     concerns.add_connections(cluster, agent);
     concerns.add_mistakes(agent);
     concerns.add_losses(agent);
@@ -175,14 +175,6 @@ impl Concerns {
                     "reaches no majority",
                 );
             }
-            let excluded = cluster.members_with(&name, ResultTag::Maintenance);
-            self.add_tag(
-                ConcernKind::Maintenance,
-                &excluded,
-                &name,
-                ResultTag::Maintenance,
-                "is in maintenance",
-            );
         }
         for (name, warnings) in agent.election_warnings() {
             self.add(ConcernKind::Election, format!("{name}: {warnings}"), "See: serf help elections");
@@ -212,6 +204,21 @@ impl Concerns {
         let advice = format!("{advice}. See: serf help elections");
         let concern = Concern::new(ConcernKind::NoSpareVoter, format!("{summary}: {reason}"), advice);
         self.0.push(concern.recognised_by(summary));
+    }
+
+    fn add_maintenance(&mut self, cluster: &ClusterSummary) {
+        let kind = ConcernKind::Maintenance;
+        let value = ResultTag::Maintenance;
+        for (tag, members) in &cluster.wholly_in_maintenance {
+            let message =
+                format!("{members} {} in maintenance", if members.count == 1 { "is" } else { "are" });
+            let concern = Concern::new(kind, message, "To end that, run there: sudo serf maintenance off");
+            let filter = format!("{tag}={}", value.as_str());
+            self.0.push(Concern { keys: members.keys(&filter), tag: Some(filter), ..concern });
+        }
+        for (tag, members) in &cluster.partly_in_maintenance {
+            self.add_tag(kind, members, tag, value, "is in maintenance");
+        }
     }
 
     fn add_connections(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {

@@ -49,6 +49,7 @@ mod host_limits;
 mod host_services;
 mod http;
 mod leader;
+mod maintenance;
 mod members_output;
 mod metrics;
 mod readiness;

@@ -150,7 +150,7 @@ fn failed_stop_is_a_concern_until_the_agent_reloads() {
     assert!(wait_for_status(&agent, concern).1.contains("|| true"));
     agent.send_signal("HUP");
     wait_until(soon(), "the concern has ended", || match agent.ctl(&["status"]).stdout {
-        report if report.contains("db is in maintenance") && !report.contains(concern) => Ok(()),
+        report if report.contains("n1 is in maintenance") && !report.contains(concern) => Ok(()),
         report => Err(report),
     });
 }

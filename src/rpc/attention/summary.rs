@@ -85,6 +85,11 @@ pub(crate) struct ClusterSummary {
     /// Running members with the role `failed` in each election, except for members that are out of service on purpose.
     /// A check that is in maintenance or drained also causes that role.
     pub(super) unable_to_lead: BTreeMap<Text, MemberGroup>,
+    /// Running members whose checks and elections are all in maintenance, apart from drained checks. They are grouped
+    /// by the first of those tags, so that a concern has a tag that selects its members.
+    pub(super) wholly_in_maintenance: BTreeMap<Text, MemberGroup>,
+    /// Other running members with a tag in maintenance, by that tag.
+    pub(super) partly_in_maintenance: BTreeMap<Text, MemberGroup>,
     /// Whether other hosts can reach any running member, whose address is then not a loopback address.
     pub(super) is_in_network: bool,
 }
@@ -122,17 +127,31 @@ impl ClusterSummary {
             self.num_running += 1;
             self.is_in_network |= !member.gossip_addr().ip().is_loopback();
             let results = member.tags.iter().filter(|(tag, _)| self.tags.kind(tag) != TagKind::Plain);
-            let results = results.filter_map(|(tag, value)| Some((tag, ResultTag::parse(value)?)));
-            let is_out_of_service = results.clone().any(|(tag, result)| {
-                matches!(result, ResultTag::Maintenance | ResultTag::Drained)
-                    && self.tags.kind(tag) == TagKind::Check
-            });
-            for (tag, result) in results {
-                self.results.entry((tag.clone(), result.as_str())).or_default().add(&member.name);
-                if result == Role::Failed.into() && !is_out_of_service {
-                    self.unable_to_lead.entry(tag.clone()).or_default().add(&member.name);
-                }
+            let results: Vec<_> =
+                results.filter_map(|(tag, value)| Some((tag, ResultTag::parse(value)?))).collect();
+            self.add_results(&member.name, &results);
+        }
+    }
+
+    /// Adds the tags of the checks and elections of a running member.
+    fn add_results(&mut self, name: &Text, results: &[(&Text, ResultTag)]) {
+        let is_withdrawn = |result: &ResultTag| matches!(result, ResultTag::Maintenance | ResultTag::Drained);
+        let is_out_of_service =
+            results.iter().any(|(tag, result)| is_withdrawn(result) && self.tags.kind(tag) == TagKind::Check);
+        for &(tag, result) in results {
+            self.results.entry((tag.clone(), result.as_str())).or_default().add(name);
+            if result == Role::Failed.into() && !is_out_of_service {
+                self.unable_to_lead.entry(tag.clone()).or_default().add(name);
             }
+        }
+        let in_maintenance = results.iter().filter(|(_, result)| *result == ResultTag::Maintenance);
+        let (groups, num_tags) = if results.iter().all(|(_, result)| is_withdrawn(result)) {
+            (&mut self.wholly_in_maintenance, 1)
+        } else {
+            (&mut self.partly_in_maintenance, results.len())
+        };
+        for &(tag, _) in in_maintenance.take(num_tags) {
+            groups.entry(tag.clone()).or_default().add(name);
         }
     }
 

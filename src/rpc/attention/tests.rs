@@ -27,11 +27,11 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
         ("passing critical warning warning", "x is critical on m1, x has a warning on m2 and m3"),
         ("critical critical critical drained", "x is critical on 3 members, x is drained on m3"),
         ("passing typo critical", "x is critical on m2"),
-        ("passing maintenance critical:failed critical:left", "m2 has failed, x is in maintenance on m1"),
+        ("passing maintenance critical:failed critical:left", "m2 has failed, m1 is in maintenance"),
         ("a:failed a:failed a:failed a:failed", "4 members have failed"),
         ("info warning critical", ""),
         ("standby active witness", ""),
-        ("active maintenance failed", "x cannot be led on m2, x is in maintenance on m1"),
+        ("active maintenance failed", "x cannot be led on m2, m1 is in maintenance"),
         ("active:failed standby isolated", "x has no leader, m0 has failed, x reaches no majority on m2"),
         ("active:left standby active", ""),
         ("active active standby", "x has 2 leaders"),
@@ -47,12 +47,33 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
 #[test]
 fn advice_ends_a_maintenance_at_once_and_a_drain_only_after_a_repair() {
     let advice = |values| concerns(&members(values), "").remove(0).advice;
-    assert_eq!(advice("passing maintenance"), "To end that, run there: sudo serf tags -delete=x");
+    assert_eq!(advice("passing maintenance"), "To end that, run there: sudo serf maintenance off");
     assert_eq!(
         advice("passing drained"),
         "A rollout is running or has failed (see: serf jobs). After a failure, repair the host first, and then run \
          there: sudo serf tags -delete=x"
     );
+}
+
+#[test]
+fn host_that_is_wholly_in_maintenance_has_one_concern() {
+    for (check, expected) in [
+        ("maintenance", &["m1 is in maintenance: sudo serf maintenance off"][..]),
+        (
+            "drained",
+            &[
+                "web is drained on m1: sudo serf tags -delete=web",
+                "m1 is in maintenance: sudo serf maintenance off",
+            ],
+        ),
+        ("passing", &["x is in maintenance on m1: sudo serf tags -delete=x"]),
+    ] {
+        let mut members = members("active maintenance standby");
+        members[0].tags.insert("web".into(), "passing".into());
+        members[1].tags.insert("web".into(), check.into());
+        let describe = |it: Concern| format!("{}{}", it.message, it.advice.split_once("there").unwrap().1);
+        assert_eq!(concerns(&members, "").into_iter().map(describe).collect::<Vec<_>>(), expected);
+    }
 }
 
 #[test]
@@ -134,7 +155,7 @@ fn election_without_a_spare_voter_or_candidate_is_a_concern() {
             "4/5",
             "x cannot lose another voter: only the leader is a candidate",
         ),
-        ("active maintenance witness", "3/3", "x is in maintenance on m1"),
+        ("active maintenance witness", "3/3", "m1 is in maintenance"),
         ("active failed witness", "3/3", "x cannot be led on m1"),
         ("isolated", "1/3", "x has no leader, x reaches no majority on m0"),
     ] {

@@ -336,6 +336,11 @@ impl AgentInfo {
         has("checks").then_some(TagKind::Check).or(has("leader").then_some(TagKind::Election))
     }
 
+    /// Returns the meaning of the agent's own tag of this name. A check has no tag until it has a result.
+    pub(crate) fn result_in_tag(&self, tag: &Text) -> Option<ResultTag> {
+        ResultTag::parse(find_entry(&self.stats, "tags", tag.as_bytes())?)
+    }
+
     /// Returns the role in the agent's own tag of this name.
     pub(crate) fn role_in_tag(&self, tag: &Text) -> Option<Role> {
         ResultTag::parse_role(find_entry(&self.stats, "tags", tag.as_bytes())?)

@@ -1,0 +1,160 @@
+//! The checks and elections of the local host, and how `serf maintenance` prints them.
+
+use crate::cli::console::{Console, Failure};
+use crate::cli::leader::{find_leader, members_with_tag};
+use crate::model::compact::CollectMap;
+use crate::model::{ResultTag, Role, Status, Text};
+use crate::rpc::record::{AgentInfo, MemberInfo};
+use crate::rpc::{Client, ClientError};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+#[derive(Clone)]
+pub(super) struct Host {
+    /// Tag of each check, or `None` if the check has no result yet.
+    pub(super) checks: BTreeMap<Text, Option<ResultTag>>,
+    pub(super) elections: BTreeMap<Text, Election>,
+    agent: AgentInfo,
+}
+
+#[derive(Clone)]
+pub(super) struct Election {
+    /// Role in the tag of this host.
+    role: Role,
+    pub(super) leader: Leader,
+    /// Whether another live member is ready to lead, or is about to.
+    pub(super) has_successor: bool,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Leader {
+    /// This host has the votes, even if its `start` script still runs.
+    ThisHost,
+    /// Another member has the votes, and its `start` script has succeeded.
+    Other(Text),
+    Nobody,
+}
+
+impl Election {
+    /// Creates the state of an election from the members that have its tag.
+    fn new(name: &Text, agent: &AgentInfo, members: &[MemberInfo]) -> Election {
+        let others = members.iter().filter(|member| {
+            member.status == Status::Alive.as_str() && Some(&member.name) != agent.name.as_ref()
+        });
+        let role = |member: &MemberInfo| member.tags.get(name).and_then(ResultTag::parse_role);
+        let is_active =
+            |leader: &Text| others.clone().any(|it| it.name == *leader && role(it) == Some(Role::Active));
+        let leader = match find_leader(name, agent, members) {
+            _ if agent.election(name).is_some_and(|election| election.is_leader) => Leader::ThisHost,
+            Some(leader) if is_active(leader) => Leader::Other(leader.clone()),
+            _ => Leader::Nobody,
+        };
+        // Beside a leader, a member that is `changing` runs its `stop` script, and may be unable to lead afterwards.
+        let can_follow = |role| role == Role::Standby || role == Role::Changing && leader != Leader::ThisHost;
+        let has_successor = others.clone().filter_map(role).any(can_follow);
+        Election { role: agent.role_in_tag(name).unwrap_or_default(), leader, has_successor }
+    }
+
+    pub(super) fn is_in_maintenance(&self) -> bool {
+        self.role == Role::Maintenance
+    }
+
+    fn describe(&self, has_led: bool) -> String {
+        let role = if self.is_in_maintenance() { "out of service" } else { self.role.as_str() };
+        match &self.leader {
+            Leader::ThisHost => "this host leads".into(),
+            Leader::Other(leader) if has_led => format!("{leader} has taken over"),
+            Leader::Other(leader) => format!("{role}; {leader} leads"),
+            Leader::Nobody => format!("{role}; no member leads at present"),
+        }
+    }
+}
+
+impl Host {
+    pub(super) fn fetch(client: &mut Client) -> Result<Host, ClientError> {
+        let agent = client.agent_info()?;
+        let checks = agent.checks().map(|(name, _)| (name.clone(), agent.result_in_tag(name))).collect_map();
+        let mut elections = BTreeMap::new();
+        for name in agent.election_names() {
+            elections.insert(name.clone(), Election::new(name, &agent, &members_with_tag(client, name)?));
+        }
+        Ok(Host { checks, elections, agent })
+    }
+
+    pub(super) fn names_in_maintenance(&self) -> impl Iterator<Item = &Text> {
+        let names = self.checks.keys().chain(self.elections.keys());
+        names.filter(|name| self.agent.result_in_tag(name) == Some(ResultTag::Maintenance))
+    }
+
+    /// Returns what the operator has to know before restarting or switching off a host that is in maintenance.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.names_in_maintenance().next().is_none() {
+            return warnings;
+        }
+        if self.agent.startup().is_some_and(|startup| startup.files.tags.is_none()) {
+            warnings
+                .push("A restart of the agent would end the maintenance. To keep it, set tags_file".into());
+        }
+        for name in self.agent.failed_stops() {
+            warnings.push(format!(
+                "The script 'stop' of '{name}' has failed, so this host may still act as a leader"
+            ));
+        }
+        for name in
+            self.elections.keys().filter(|name| self.agent.voters(name).is_some_and(|it| !it.has_spare()))
+        {
+            warnings.push(format!(
+                "'{name}' has no majority without the vote of this host, so keep the agent running"
+            ));
+        }
+        warnings
+    }
+
+    /// Prints the state. `before` is the state from before the command has changed anything.
+    pub(super) fn print(&self, before: &Host, console: &mut Console<'_>) -> Result<(), Failure> {
+        console.print_json(&self.to_json())?;
+        let mut checks: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (name, tag) in &self.checks {
+            checks.entry(describe_check(*tag)).or_default().push(name.to_string());
+        }
+        for (description, names) in checks {
+            console.print_line(console.reader.escape(format!("{}: {description}", names.join(", "))))?;
+        }
+        for (name, election) in &self.elections {
+            let has_led = before.elections.get(name).is_some_and(|it| it.leader == Leader::ThisHost);
+            console.print_line(console.reader.escape(format!("{name}: {}", election.describe(has_led))))?;
+        }
+        Ok(())
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        let maintenance = match self.names_in_maintenance().count() {
+            0 => "off",
+            count if count == self.checks.len() + self.elections.len() => "on",
+            _ => "partial",
+        };
+        let checks = self.checks.iter().map(|(name, tag)| (name, tag.map(ResultTag::as_str))).collect_map();
+        let elections = self.elections.iter().map(|(name, election)| {
+            let leader = match &election.leader {
+                Leader::ThisHost => self.agent.name.as_ref(),
+                Leader::Other(leader) => Some(leader),
+                Leader::Nobody => None,
+            };
+            (name, json!({ "role": election.role.as_str(), "leader": leader }))
+        });
+        json!({ "maintenance": maintenance, "checks": checks, "elections": elections.collect_map() })
+    }
+}
+
+fn describe_check(tag: Option<ResultTag>) -> String {
+    match tag {
+        Some(ResultTag::Maintenance) => "out of service".into(),
+        Some(ResultTag::PASSING) => "in service".into(),
+        Some(ResultTag::Drained) => {
+            "left as drained, not in maintenance; a rollout that succeeds returns it to service".into()
+        }
+        Some(other) => format!("not in maintenance; the result is {}", other.as_str()),
+        None => "not in maintenance; no result yet".into(),
+    }
+}

@@ -1,0 +1,124 @@
+//! `serf maintenance` with real agents. The drill `maintenance` shows what a client sees meanwhile.
+
+use crate::harness::{Agent, Network, Scratch, soon, wait_until};
+use serde_json::{Value, json};
+use std::fs;
+
+/// Returns settings with two checks and the election `vip`. Its `start` fails while the file `NAME.broken` exists, and
+/// otherwise creates the file `NAME.leads` after a moment.
+fn settings(scratch: &Scratch, name: &str, voters: usize) -> String {
+    let path = format!("{}/{name}", scratch.path().display());
+    let start = format!("test ! -e {path}.broken && sleep 0.5 && touch {path}.leads");
+    let election =
+        json!({"voters": voters, "check": "web", "start": start, "stop": format!("rm -f {path}.leads")});
+    json!({"checks": {"web": {"script": "true"}, "api": {"script": "true"}}, "leader": {"vip": election}})
+        .to_string()
+}
+
+fn read_state(agent: &Agent) -> Value {
+    serde_json::from_str(agent.ctl(&["maintenance", "-format=json"]).expect_success()).unwrap()
+}
+
+/// Waits until an agent lists this many members with a value of `vip`.
+#[track_caller]
+fn wait_for_role(agent: &Agent, role: &str, count: usize) {
+    wait_until(soon(), &format!("{count} members are {role}"), || {
+        let listed = agent.ctl(&["members", "-status=alive", &format!("-tag=vip={role}")]).stdout;
+        if listed.lines().count() == count { Ok(()) } else { Err(listed) }
+    });
+}
+
+/// Starts the two voters of `vip`, of which only `n1` has a tags file. Returns them once `n1` leads.
+fn start_voters(net: &Network, scratch: &Scratch) -> [Agent; 2] {
+    let tags_file = format!("-tags-file={}/tags", scratch.path().display());
+    let n1 = net.agent("n1", 1).settings(scratch, &settings(scratch, "n1", 2)).flag(tags_file).start();
+    let n2 = net.agent("n2", 2).settings(scratch, &settings(scratch, "n2", 2)).join(net.gossip(1)).start();
+    n2.ctl(&["tags", "-set=vip=maintenance"]).expect_success();
+    wait_until(soon(), "n1 leads", || match n1.ctl(&["leader", "-self", "vip"]) {
+        output if output.code() == Some(0) => Ok(()),
+        output => Err(output.to_string()),
+    });
+    wait_for_role(&n1, "active", 1);
+    n2.ctl(&["tags", "-delete=vip"]).expect_success();
+    wait_for_role(&n1, "standby", 1);
+    [n1, n2]
+}
+
+#[test]
+fn leader_hands_over_before_the_command_returns_and_the_last_candidate_refuses() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance");
+    let [n1, n2] = start_voters(&net, &scratch);
+    let leads = |name: &str| scratch.path().join(format!("{name}.leads")).exists();
+    assert_eq!(n1.ctl(&["maintenance"]).expect_success(), "api, web: in service\nvip: this host leads\n");
+
+    let output = n1.ctl(&["maintenance", "on"]);
+    assert_eq!(output.expect_success(), "api, web: out of service\nvip: n2 has taken over\n");
+    assert!(leads("n2") && !leads("n1"), "the scripts have ended");
+    assert!(
+        output.stderr.contains("keep the agent running") && !output.stderr.contains("restart"),
+        "{output}"
+    );
+    let repeated = n1.ctl(&["maintenance", "on"]);
+    assert_eq!(repeated.expect_success(), "api, web: out of service\nvip: out of service; n2 leads\n");
+    let status = n1.ctl(&["status"]).stdout;
+    let lines: Vec<&str> = status.lines().filter(|line| line.contains("maintenance")).collect();
+    assert_eq!(lines, ["  n1 is in maintenance. To end that, run there: sudo serf maintenance off"]);
+
+    wait_for_role(&n2, "maintenance", 1);
+    assert!(n2.ctl(&["maintenance", "on"]).expect_failure().contains("no other live member is standby"));
+    assert_eq!(read_state(&n2)["maintenance"], "off");
+    let forced = n2.ctl(&["maintenance", "on", "-force"]);
+    assert!(forced.expect_success().contains("no member leads") && !leads("n2"), "{forced}");
+    assert!(forced.stderr.contains("A restart of the agent would end the maintenance"), "{forced}");
+
+    for _ in 0..2 {
+        assert!(n1.ctl(&["maintenance", "off"]).expect_success().starts_with("api, web: in service\n"));
+    }
+    wait_for_role(&n1, "active", 1);
+}
+
+#[test]
+fn command_fails_if_the_successor_cannot_start() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-timeout");
+    let [n1, _n2] = start_voters(&net, &scratch);
+    fs::write(scratch.path().join("n2.broken"), "").unwrap();
+    let error = n1.ctl(&["maintenance", "on", "-timeout=3s"]).expect_failure();
+    assert!(error.contains("'vip' within 3s. The maintenance goes on"), "{error}");
+    wait_for_role(&n1, "maintenance", 1);
+    assert_eq!(read_state(&n1)["maintenance"], "on");
+}
+
+#[test]
+fn drain_and_ordinary_tags_outlast_a_maintenance() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-drain");
+    let checks =
+        r#"{"checks": {"web": {"script": "true"}, "slow": {"script": "sleep 600", "timeout": "600s"}}}"#;
+    let spec = net.agent("n1", 1).settings(&scratch, checks).tag("backup", "excluded");
+    let agent = spec.flag("-event-handler=query:deploy=false").start();
+    wait_until(soon(), "the deploy has failed and left a drain", || {
+        agent.ctl(&["run", "-batch=1", "-check=web", "-drain=10ms", "deploy"]).expect_failure();
+        let state = read_state(&agent);
+        if state["checks"]["web"] == "drained" { Ok(()) } else { Err(state.to_string()) }
+    });
+    let output = agent.ctl(&["maintenance", "on"]);
+    assert!(output.expect_success().contains("web: left as drained"), "{output}");
+    let during = json!({"maintenance": "partial", "checks": {"slow": "maintenance", "web": "drained"}, "elections": {}});
+    assert_eq!(read_state(&agent), during);
+    agent.ctl(&["maintenance", "off"]).expect_success();
+    assert!(agent.ctl(&["members"]).expect_success().ends_with("backup=excluded,web=drained\n"));
+}
+
+#[test]
+fn wrong_arguments_and_a_host_without_checks_are_explained() {
+    let net = Network::claim();
+    let agent = net.agent("n1", 1).start();
+    for arguments in [&["maintenance", "enable"][..], &["maintenance", "on", "n2"]] {
+        assert!(agent.ctl(arguments).expect_failure().contains("Specify 'on', 'off' or nothing"));
+    }
+    assert!(agent.ctl(&["maintenance", "on", "-froce"]).expect_failure().contains("did you mean -force"));
+    let output = agent.ctl(&["maintenance", "on"]);
+    assert!(output.expect_success().is_empty() && output.stderr.contains("neither a check nor an election"));
+}
