@@ -11,6 +11,7 @@
 //! | `pager` | shows long pages of `help` in the user's pager |
 //! | `connection` | connects client commands to an agent |
 //! | `service_access` | checks that the service can use its files and ports |
+//! | `survey` | asks all members, for `jobs` and `version -all` |
 //! | `payload` | reads the payload of events and queries |
 //! | `run_command` | runs and repeats the shell command of `members -run` and `status -run` |
 //! | `interrupt` | signal handling of commands that wait |
@@ -60,6 +61,7 @@ mod run;
 mod run_command;
 mod service_access;
 mod status;
+mod survey;
 mod tags;
 mod top;
 mod usage;

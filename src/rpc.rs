@@ -34,6 +34,8 @@ pub(crate) use client::Refusal;
 pub use client::{
     Answers, Client, ClientConfig, ClientError, KeyAction, KeyOutcome, QueryAnswer, Record, Run,
 };
+#[cfg(feature = "programs")]
+pub(crate) use commands::Call;
 pub use commands::RpcCommand;
 #[cfg(test)]
-pub(crate) use commands::{Call, Command, markdown_table};
+pub(crate) use commands::{Command, markdown_table};

@@ -6,16 +6,16 @@ use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use super::run::{NODE, TAG, parse_tag_filters};
+use super::survey::{ask_members, describe_error};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::{HistoryStorage, Text};
+use crate::rpc::Client;
 use crate::rpc::record::{JobsCall, JobsReply};
-use crate::rpc::{Client, ClientError, QueryAnswer, Record, Refusal};
 use crate::runs::history::payload::decode_response;
 use crate::runs::{ReceivedHistory, choose_runs, summarize_runs};
 use listing::{Detail, Gap, GapReason, Listing};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
     name: "jobs",
@@ -37,8 +37,6 @@ const DEFAULT_LAST: usize = 20;
 const ID_DIGITS: usize = 8;
 /// Maximum size of the names in the field `Skip`, in bytes. The requests of a user who may only read have at most 4 KiB.
 const MAX_SKIP_BYTES: usize = 3 * 1024;
-/// Maximum time without a record from the agent. After that, the connection counts as broken.
-const MAX_SILENCE: Duration = Duration::from_secs(60);
 
 /// Result of one `jobs` request.
 struct Responses {
@@ -56,7 +54,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         Some(_) => return Err(Failure::Misuse("-last has to be greater than 0.".into())),
     };
     let mut client = connect(flags)?;
-    let first = ask(&mut client, &call).map_err(describe_error)?;
+    let first = ask(&mut client, &call)?;
     let mut selected = BTreeSet::new();
     selected.extend(first.reply.selected.iter().cloned());
     let has_filters = !call.filter_nodes.is_empty() || !call.filter_tags.is_empty();
@@ -73,7 +71,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             skip: silent_members(&gaps),
             ..JobsCall::default()
         };
-        let responses = ask(&mut client, &call).map_err(describe_error)?;
+        let responses = ask(&mut client, &call)?;
         add_gaps(&mut gaps, &responses);
         runs.extend(summarize_runs(&responses.histories, filter));
     }
@@ -122,33 +120,19 @@ fn parse_jobs_call(flags: &Flags) -> Result<JobsCall, Failure> {
     })
 }
 
-fn describe_error(error: ClientError) -> Failure {
-    let context = "Error listing the jobs";
-    match error.refusal() {
-        Some(Refusal::UnsupportedCommand) => {
-            Failure::with_context(context, "this agent does not support 'jobs'; upgrade it")
-        }
-        _ => Failure::from_request(context, error),
-    }
-}
-
 /// Sends a request, and receives the responses of the members. The histories are ordered by the names of their members.
-fn ask(client: &mut Client, call: &JobsCall) -> Result<Responses, ClientError> {
-    let (stream, reply) = client.start_survey(call)?;
-    let mut responses = Responses { reply, histories: Vec::new(), unreadable: Vec::new() };
-    loop {
-        match client.next_record_of(stream, Some(MAX_SILENCE))?.ok_or(ClientError::Closed)? {
-            Record::Answer(QueryAnswer::Response { from, payload }) => match decode_response(&payload) {
-                Ok(history) => {
-                    let at = responses.histories.partition_point(|known| known.member < from);
-                    responses.histories.insert(at, ReceivedHistory { member: from, history });
-                }
-                Err(_) => responses.unreadable.push(from),
-            },
-            Record::Answer(QueryAnswer::Done) => return Ok(responses),
-            _ => {}
+fn ask(client: &mut Client, call: &JobsCall) -> Result<Responses, Failure> {
+    let mut histories: Vec<ReceivedHistory> = Vec::new();
+    let mut unreadable = Vec::new();
+    let reply = ask_members(client, call, |member, payload| match decode_response(payload) {
+        Ok(history) => {
+            let at = histories.partition_point(|known| known.member < member);
+            histories.insert(at, ReceivedHistory { member, history });
         }
-    }
+        Err(_) => unreadable.push(member),
+    });
+    let reply = reply.map_err(|why| describe_error("Error listing the jobs", "jobs", why))?;
+    Ok(Responses { reply, histories, unreadable })
 }
 
 /// Returns the members that have not responded, so that the next request can skip them instead of waiting again. The

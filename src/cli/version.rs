@@ -1,9 +1,12 @@
-//! `serf version`: prints the version of the program and of the Serf protocol.
+//! `serf version`: prints the version of the program and of the Serf protocol, or the releases of all members.
 
+mod all;
+
+use super::connection::{RPC_ADDR, RPC_AUTH};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
-use crate::config::options::{CommandSpec, Operands};
+use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Versions;
 use serde_json::json;
 
@@ -13,11 +16,19 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     operands: Operands::Ignored,
     synopsis: "Prints the Serf version",
     about: "Prints the version of this program and the versions of the Serf protocol that it supports.",
-    options: &[FORMAT.spec],
+    options: &[ALL.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
-pub(super) fn run(_flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    print_version(console)
+const ALL: Flag<bool> = option(
+    SettingKind::Switch,
+    "--all",
+    "Ask the running agents of all members for their releases instead. The exit status is 1 if a member is down or \
+     does not respond.",
+)
+.into_flag();
+
+pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    if flags.is_enabled(&ALL) { all::run(flags, console) } else { print_version(console) }
 }
 
 /// Prints the version. The flags `-v` and `--version` also call this function.

@@ -219,7 +219,12 @@ impl Versions {
     /// Returns the member's highest version of memberlist's own protocol, without the features that `protocol_max`
     /// encodes.
     pub fn memberlist_max(&self) -> u8 {
-        if self.protocol_max >= Versions::STOPPED_BASE { Versions::MEMBERLIST_MAX } else { self.protocol_max }
+        if self.is_hashicorp_agent() { self.protocol_max } else { Versions::MEMBERLIST_MAX }
+    }
+
+    /// Returns whether the member announces none of this program's features, not even those of a stopped agent.
+    pub fn is_hashicorp_agent(&self) -> bool {
+        self.protocol_max < Versions::STOPPED_BASE
     }
 
     /// Returns whether the member supports the native dialect.

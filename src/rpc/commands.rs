@@ -129,6 +129,8 @@ commands! {
     "rollout-with-pause" PausingRollout(PausingRolloutCall) -> RunReply, Usual;
     /// Asks members for their records of runs, and streams the responses like those to a query.
     "jobs" Jobs(JobsCall) -> JobsReply, Usual;
+    /// The same as `jobs`, but the responses contain only the releases of the members, and no runs.
+    "versions" Versions(VersionsCall) -> JobsReply, Usual;
 }
 
 #[cfg(test)]
@@ -157,7 +159,8 @@ macro_rules! public_commands {
                     $( Command::$name => RpcCommand::$name, )*
                     Command::Ready => RpcCommand::Stats,
                     Command::Retire => RpcCommand::Leave,
-                    Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey | Command::Jobs => RpcCommand::Query,
+                    Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey => RpcCommand::Query,
+                    Command::Jobs | Command::Versions => RpcCommand::Query,
                 }
             }
         }
@@ -246,11 +249,14 @@ mod tests {
             let picked = Command::ALL.iter().filter(|command| which(**command));
             picked.map(|command| command.protocol_name()).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(pick(|c| !c.properties().has_request_body), "members stats ready leave list-keys");
+        assert_eq!(
+            pick(|c| !c.properties().has_request_body),
+            "members stats ready leave list-keys versions"
+        );
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
             "members members-filtered stats ready get-coordinate join install-key use-key remove-key list-keys \
-             rotate-key run rollout rollout-with-pause jobs"
+             rotate-key run rollout rollout-with-pause jobs versions"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),

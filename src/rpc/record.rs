@@ -24,7 +24,7 @@ mod startup;
 
 pub(crate) use agent_info::{AgentInfo, BrokenHandler, Confirmation, ReportedLeader, Transport, VoterCounts};
 pub use coordinates::*;
-pub(crate) use jobs::{JobsCall, JobsReply};
+pub(crate) use jobs::{JobsCall, JobsReply, VersionsCall};
 pub use keys::*;
 pub use members::*;
 pub use messages::*;

@@ -286,6 +286,31 @@ fn commands_log_their_requests_and_report_a_wrong_port() {
     assert!(said.contains(&expected), "{said}");
 }
 
+/// `released_agents` has the same with other programs.
+#[test]
+fn version_names_the_members_whose_release_is_unknown() {
+    let net = Network::claim();
+    let n1 = net.agent("n1", 1).start();
+    let [_n2, n3, mut n4] =
+        [2, 3, 4].map(|host| net.agent(&format!("n{host}"), host).join(net.gossip(1)).start());
+    let wait_for_list = |code: i32, unknown: &[&str]| {
+        wait_until(soon(), "the list is complete", || {
+            let output = n1.ctl(&["version", "-all"]);
+            let is_listed = |end: &&str| output.stdout.ends_with(end);
+            if output.code() == Some(code) && unknown.iter().any(is_listed) {
+                Ok(())
+            } else {
+                Err(output.to_string())
+            }
+        })
+    };
+    wait_for_list(0, &[&format!("n1, n2, n3, n4: {}\n", env!("CARGO_PKG_VERSION"))]);
+    n3.ctl(&["leave"]).expect_success();
+    wait_for_list(0, &["n3: unknown (left)\n"]);
+    n4.kill();
+    wait_for_list(1, &["n4: unknown (no response)\n", "n4: unknown (down)\n"]);
+}
+
 #[test]
 fn every_command_explains_a_missing_auth_key() {
     let net = Network::claim();
@@ -303,6 +328,7 @@ fn every_command_explains_a_missing_auth_key() {
         "leader vip",
         "leave",
         "leave n2",
+        "maintenance on",
         "members",
         "members -watch",
         "monitor",
@@ -313,6 +339,7 @@ fn every_command_explains_a_missing_auth_key() {
         "run deploy",
         "run -batch=1 deploy",
         "tags -set a=b",
+        "version -all",
     ] {
         let said = agent.ctl(&line.split(' ').collect::<Vec<_>>()).expect_failure();
         assert!(said.contains("Authentication required. Set SERF_RPC_AUTH"), "{line}: {said}");

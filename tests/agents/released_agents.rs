@@ -3,7 +3,7 @@
 
 use crate::harness::event_records::EventRecords;
 use crate::harness::notes::note;
-use crate::harness::peers::earlier_release;
+use crate::harness::peers::{earlier_release, installed_hashicorp_serf};
 use crate::harness::rpc::client;
 use crate::harness::{
     Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, check_statuses, check_throughout,
@@ -89,6 +89,29 @@ fn rollout_runs_on_one_member_at_a_time_whichever_release_calls_it() {
     } else {
         assert!(drained.expect_success().contains("4 of 4 members succeeded"), "{drained}");
         assert_eq!(take_steps(&directory), NAMES);
+    }
+}
+
+#[test]
+fn release_of_each_member_is_listed() {
+    let (Some(earlier), Some(hashicorp)) = (earlier_release(), installed_hashicorp_serf()) else { return };
+    let net = Network::claim();
+    let start = |(name, host)| spec(&net, &earlier, name, host).start();
+    let mut agents: Vec<Agent> = ["new1", "new2", "new3", "old"].into_iter().zip(1..).map(start).collect();
+    agents.push(net.agent("theirs", 5).program(&hashicorp).join(net.gossip(1)).start());
+    wait_for_all(&agents);
+    agents[0].ctl(&["version", "-all"]).expect_success();
+    agents[2].kill();
+    let expected = format!(
+        "new1, new2: {}\nold: before 1.6.0\ntheirs: HashiCorp's Serf\nnew3: unknown (down)\n",
+        env!("CARGO_PKG_VERSION")
+    );
+    wait_until(soon(), &expected, || match agents[0].ctl(&["version", "-all"]) {
+        output if output.stdout == expected && output.code() == Some(1) => Ok(()),
+        output => Err(output.to_string()),
+    });
+    for older in &agents[3..] {
+        assert!(older.ctl(&["version", "-all"]).expect_failure().contains("does not support 'version -all'"));
     }
 }
 

@@ -96,7 +96,8 @@ fn other_users_may_send_only_the_commands_that_read() {
             "members",
             "ready",
             "stats",
-            "stop"
+            "stop",
+            "versions"
         ]
     );
     let mut reader = connect(&agent, OTHER);

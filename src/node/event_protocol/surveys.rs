@@ -23,7 +23,9 @@ impl EventProtocol {
     ) {
         let rivals = self.runs.surveys.iter().filter(|it| it.survey.audience() == params.request.audience);
         if rivals.count() >= MAX_SURVEYS {
-            let refusal = problem!("too many 'serf jobs' at a time (limit is {MAX_SURVEYS}); try again");
+            let refusal = problem!(
+                "too many 'serf jobs' or 'serf version -all' at a time (limit is {MAX_SURVEYS}); try again"
+            );
             return ctx.output.replies.push((request_id, EventReply::SurveyStarted(Err(refusal))));
         }
         let key = QueryKey { ltime: self.queries.lamport_time(), id: ctx.rng.u32(..) };

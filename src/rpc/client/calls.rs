@@ -7,7 +7,7 @@ use crate::model::Text;
 use crate::rpc::codec::{decode, encode};
 use crate::rpc::commands::{Call, Command, ReplyTimeout};
 use crate::rpc::record::{
-    AuthCall, ExtendedHandshakeCall, JobsCall, JobsReply, ReplyHeader, RequestHeader, RunRecord, VERSION,
+    AuthCall, ExtendedHandshakeCall, JobsReply, ReplyHeader, RequestHeader, RunRecord, VERSION,
 };
 use crate::wire::frame::FrameScanner;
 use std::collections::{BTreeMap, VecDeque};
@@ -158,7 +158,10 @@ impl Client {
 
     /// Asks members for their histories, which arrive like the responses to a query. Returns the number of the stream,
     /// and the reply.
-    pub(crate) fn start_survey(&mut self, call: &JobsCall) -> Result<(u64, JobsReply), ClientError> {
+    pub(crate) fn start_survey(
+        &mut self,
+        call: &impl Call<ReplyBody = JobsReply>,
+    ) -> Result<(u64, JobsReply), ClientError> {
         let reply = self.call(call)?;
         self.streams.insert(self.seq, StreamKind::Responses);
         Ok((self.seq, reply))

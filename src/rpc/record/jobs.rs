@@ -1,4 +1,5 @@
-//! Records of the command `jobs`. After the reply, the agent streams the histories as the responses to a query.
+//! Records of the commands `jobs` and `versions`. After the reply, the agent streams the histories as the responses to a
+//! query.
 
 use crate::model::{Audience, NodeName, Text};
 use crate::rpc::codec::record;
@@ -24,12 +25,19 @@ record! {
 }
 
 record! {
-    /// Body of the reply to `jobs`.
+    /// Request of `versions`.
+    pub(crate) VersionsCall;
+}
+
+record! {
+    /// Body of the reply to `jobs` and `versions`.
     pub(crate) JobsReply {
         /// Members that are asked.
         "Asked" asked: Vec<Text>,
         /// Members that have failed.
         "Down" down: Vec<Text>,
+        /// Members of `Unsupported` that run HashiCorp's agent. Not reported up to 1.5.0.
+        "Hashicorp" hashicorp: Vec<Text>,
         /// Members that have left.
         "Left" left: Vec<Text>,
         /// Whether the responses lack payloads, messages and output, because the client may only read.
@@ -47,6 +55,7 @@ impl JobsReply {
         JobsReply {
             asked: texts(&plan.asked),
             down: texts(&plan.down),
+            hashicorp: texts(&plan.hashicorp),
             left: texts(&plan.left),
             restricted: plan.audience == Audience::Reader,
             selected: texts(&plan.selected),

@@ -130,11 +130,16 @@ fn encode_outline_group(group: &OutlineGroup) -> Vec<u8> {
 }
 
 pub fn encode_response(history: &MemberHistory) -> Vec<u8> {
-    encode_history(&history.entries.iter().map(encode_entry).collect::<Vec<_>>(), history)
+    encode_history(
+        &history.entries.iter().map(encode_entry).collect::<Vec<_>>(),
+        history,
+        env!("CARGO_PKG_VERSION"),
+    )
 }
 
 /// Encodes `history`, with `entries` instead of its own entries. Each of `entries` is a result of [`encode_entry`].
-fn encode_history(entries: &[Vec<u8>], history: &MemberHistory) -> Vec<u8> {
+/// An empty `release` is left out.
+fn encode_history(entries: &[Vec<u8>], history: &MemberHistory, release: &str) -> Vec<u8> {
     let outline: Vec<Vec<u8>> = history.outline.iter().map(encode_outline_group).collect();
     encode(
         HISTORY,
@@ -144,6 +149,7 @@ fn encode_history(entries: &[Vec<u8>], history: &MemberHistory) -> Vec<u8> {
             ("Key", number(history.key)),
             ("Drains", Value::Bytes(&encode_ids(&history.drained_for))),
             ("Storage", position(STORAGES.iter().position(|known| *known == history.storage))),
+            ("Release", Value::Bytes(release.as_bytes())),
         ],
     )
 }
@@ -164,10 +170,15 @@ pub fn decode_response(bytes: &[u8]) -> Result<MemberHistory, Problem> {
     })
 }
 
+/// Returns the release of the member that has sent a response, or `None` for releases before 1.6.0.
+pub fn decode_release(response: &[u8]) -> Result<Option<Text>, Problem> {
+    read_payload(HISTORY, response, |r| read_name(r, "Release"))
+}
+
 /// Encodes the file from the results of [`encode_entry`].
 pub fn encode_file(entries: &[Vec<u8>], key: Option<u32>) -> Vec<u8> {
     let rest = MemberHistory { key, storage: HistoryStorage::File, ..MemberHistory::default() };
-    let mut bytes = encode_history(entries, &rest);
+    let mut bytes = encode_history(entries, &rest, "");
     bytes.extend(fnv1a(FNV_START, &bytes).to_be_bytes());
     bytes
 }

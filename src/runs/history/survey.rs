@@ -1,4 +1,4 @@
-//! Collects the histories of members for `serf jobs`.
+//! Collects the histories of members for `serf jobs`, and their releases for `serf version -all`.
 //!
 //! The query `_serf_jobs` goes directly to each member, and is repeated until the member responds. It is not broadcast,
 //! because most responses need TCP, and a thousand simultaneous connections would overflow the listener of this agent.
@@ -39,6 +39,8 @@ pub struct SurveyPlan {
     pub left: Vec<NodeName>,
     /// Members whose release does not keep a history.
     pub unsupported: Vec<NodeName>,
+    /// Members of `unsupported` that run HashiCorp's agent.
+    pub hashicorp: Vec<NodeName>,
     /// Members that match the filters of the client.
     pub selected: Vec<NodeName>,
     pub audience: Audience,
@@ -74,6 +76,7 @@ impl Survey {
             down: Vec::new(),
             left: Vec::new(),
             unsupported: Vec::new(),
+            hashicorp: Vec::new(),
             selected: params.selected,
             audience: request.audience,
         };
@@ -84,7 +87,10 @@ impl Survey {
                 None => plan.left.push(name),
                 Some(row) if row.status() == Status::Failed => plan.down.push(name),
                 Some(row) if !row.is_active() => plan.left.push(name),
-                Some(row) if !row.versions.supports_history() => plan.unsupported.push(name),
+                Some(row) if !row.versions.supports_history() => {
+                    plan.hashicorp.extend(row.versions.is_hashicorp_agent().then(|| name.clone()));
+                    plan.unsupported.push(name);
+                }
                 Some(_) => {
                     plan.asked.push(name.clone());
                     survey.missing.insert(name.clone());

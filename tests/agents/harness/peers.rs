@@ -11,11 +11,17 @@ use std::process::Command;
 pub(crate) fn hashicorp_serf() -> Option<PathBuf> {
     let found = match std::env::var_os("SERF_TEST_PEER") {
         Some(path) => Some(PathBuf::from(path)).filter(|path| path.is_file()),
-        None => ["/usr/bin/serf", "/usr/local/bin/serf"]
-            .into_iter()
-            .map(PathBuf::from)
-            .find(|path| is_hashicorps(path)),
+        None => return installed_hashicorp_serf(),
     };
+    found.or_else(|| skip("SERF_TEST_PEER names no file"))
+}
+
+/// Returns HashiCorp's `serf`, even if `SERF_TEST_PEER` names another program.
+pub(crate) fn installed_hashicorp_serf() -> Option<PathBuf> {
+    let found = ["/usr/bin/serf", "/usr/local/bin/serf"]
+        .into_iter()
+        .map(PathBuf::from)
+        .find(|path| is_hashicorps(path));
     found.or_else(|| skip("HashiCorp's serf is not installed (Debian package `serf`)"))
 }
 

@@ -27,6 +27,7 @@ impl Command {
                 | Ready
                 | GetCoordinate
                 | Jobs
+                | Versions
         )
     }
 }

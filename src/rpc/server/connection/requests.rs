@@ -202,6 +202,7 @@ impl Connection {
             Command::Query => self.handle_query(seq, decode(body)?),
             Command::Run | Command::Rollout | Command::PausingRollout => self.handle_run(seq, decode(body)?),
             Command::Jobs => self.handle_jobs(seq, decode(body)?),
+            Command::Versions => self.handle_versions(seq),
             Command::Respond => self.handle_respond(decode(body)?, now),
             Command::InstallKey => change_key(KeyOperation::Install, decode::<InstallKeyCall>(body)?.key),
             Command::UseKey => change_key(KeyOperation::Use, decode::<UseKeyCall>(body)?.key),

@@ -21,18 +21,27 @@ impl Connection {
     }
 
     pub(super) fn handle_jobs(&self, seq: u64, call: JobsCall) -> Result<AgentRequest, Problem> {
-        self.check_room_for_query(seq)?;
-        // Select members in every status, including left ones, because the callers of past runs still have their
-        // results.
-        let selection = Selection::new(call.filter_nodes, call.filter_tags, ".*".into())?;
         let runs = match call.id {
             Some(id) => RunSelection::One(JobId(id)),
             None if call.runs.is_empty() => RunSelection::Outline,
             None if call.runs.len() > MAX_LISTED_RUNS => {
                 return Err(problem!("too many runs in one request (limit is {MAX_LISTED_RUNS})"));
             }
-            None => RunSelection::Listed(call.runs.into_iter().map(JobId).collect()),
+            None => RunSelection::Listed(call.runs.iter().copied().map(JobId).collect()),
         };
+        self.request_survey(seq, call, runs)
+    }
+
+    /// Asks for no run at all, because each response contains the release of its member.
+    pub(super) fn handle_versions(&self, seq: u64) -> Result<AgentRequest, Problem> {
+        self.request_survey(seq, JobsCall::default(), RunSelection::Listed(Vec::new()))
+    }
+
+    fn request_survey(&self, seq: u64, call: JobsCall, runs: RunSelection) -> Result<AgentRequest, Problem> {
+        self.check_room_for_query(seq)?;
+        // Select members in every status, including left ones, because the callers of past runs still have their
+        // results.
+        let selection = Selection::new(call.filter_nodes, call.filter_tags, ".*".into())?;
         let audience = if self.may_command() { Audience::Operator } else { Audience::Reader };
         let request = HistoryRequest { runs, audience };
         Ok(AgentRequest::Jobs(Box::new(JobsRequest { selection, skipped: call.skip, request })))

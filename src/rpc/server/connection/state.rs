@@ -147,7 +147,7 @@ impl Connection {
             (Some(bytes), _) => self.output.push(seq, &reply.error, Some(bytes)),
             (None, None) => self.push_error_reply(seq, command, &reply.error),
         }
-        if matches!(command, Command::Query | Command::Jobs) && reply.error.is_empty() {
+        if matches!(command, Command::Query | Command::Jobs | Command::Versions) && reply.error.is_empty() {
             self.queries.insert(seq, None);
         }
         if matches!(command, Command::Run | Command::Rollout | Command::PausingRollout)

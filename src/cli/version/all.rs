@@ -1,0 +1,99 @@
+//! `-all`: asks all members for their releases, and lists the members by release.
+
+use crate::cli::connection::connect;
+use crate::cli::console::{Console, Failure};
+use crate::cli::format::escape_unsafe_chars;
+use crate::cli::survey::{ask_members, describe_error};
+use crate::config::Flags;
+use crate::model::Text;
+use crate::rpc::record::VersionsCall;
+use crate::rpc::{Client, ClientError};
+use crate::runs::history::payload::decode_release;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// What is known about the program of a member. The variants are in the order of the output.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Release {
+    Reported(Text),
+    /// This program, in a release that does not report its number.
+    Earlier,
+    Hashicorp,
+    Left,
+    Down,
+    /// The member has not responded, or its response cannot be read.
+    NoResponse,
+}
+
+impl Release {
+    fn describe(&self) -> String {
+        match self {
+            Release::Reported(number) => number.to_string(),
+            Release::Earlier => "before 1.6.0".into(),
+            Release::Hashicorp => "HashiCorp's Serf".into(),
+            Release::Left => "unknown (left)".into(),
+            Release::Down => "unknown (down)".into(),
+            Release::NoResponse => "unknown (no response)".into(),
+        }
+    }
+
+    fn to_json(&self, member: &Text) -> serde_json::Value {
+        let (result, version) = match self {
+            Release::Reported(number) => ("ok", Some(number)),
+            Release::Earlier => ("earlier", None),
+            Release::Hashicorp => ("hashicorp", None),
+            Release::Left => ("left", None),
+            Release::Down => ("down", None),
+            Release::NoResponse => ("no-response", None),
+        };
+        json!({ "name": member, "result": result, "version": version })
+    }
+}
+
+pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    let releases = ask_for_releases(&mut connect(flags)?)
+        .map_err(|why| describe_error("Error asking the members", "version -all", why))?;
+    let is_complete = releases.values().all(|it| !matches!(it, Release::Down | Release::NoResponse));
+    match print(&releases, console) {
+        // A closed pipe, as in `serf version -all | head`, must not hide missing members from the exit status.
+        Ok(()) | Err(Failure::ReaderGone) if !is_complete => Err(Failure::Printed),
+        printed => printed,
+    }
+}
+
+/// Returns the release of each member.
+fn ask_for_releases(client: &mut Client) -> Result<BTreeMap<Text, Release>, ClientError> {
+    let mut releases = BTreeMap::new();
+    let reply = ask_members(client, &VersionsCall, |name, payload| {
+        if let Ok(number) = decode_release(payload) {
+            releases.insert(name, number.map_or(Release::Earlier, Release::Reported));
+        }
+    })?;
+    // HashiCorp's agents come before the list `unsupported`, which contains them too.
+    for (names, release) in [
+        (reply.asked, Release::NoResponse),
+        (reply.down, Release::Down),
+        (reply.left, Release::Left),
+        (reply.hashicorp, Release::Hashicorp),
+        (reply.unsupported, Release::Earlier),
+    ] {
+        for name in names {
+            releases.entry(name).or_insert_with(|| release.clone());
+        }
+    }
+    Ok(releases)
+}
+
+fn print(releases: &BTreeMap<Text, Release>, console: &mut Console<'_>) -> Result<(), Failure> {
+    let members: Vec<_> = releases.iter().map(|(name, release)| release.to_json(name)).collect();
+    console.print_json(&json!({ "members": members }))?;
+    let mut groups: BTreeMap<&Release, Vec<String>> = BTreeMap::new();
+    for (name, release) in releases {
+        groups.entry(release).or_default().push(name.to_string());
+    }
+    for (release, names) in groups {
+        // Text from other hosts is escaped even in a pipe, so that a member cannot forge a line.
+        console.print_line(escape_unsafe_chars(&format!("{}: {}", names.join(", "), release.describe())))?;
+    }
+    Ok(())
+}
