@@ -1,7 +1,10 @@
-//! Gauges for the membership table and the process. They are updated each time metrics are reported.
+//! Gauges for the membership table, the checks, the concerns and the process. They are updated each time metrics are reported.
 
 use crate::agent::Handle;
-use crate::model::Role;
+use crate::model::{ResultTag, Role};
+use crate::rpc::attention::{Concern, ConcernKind};
+use crate::rpc::record::AgentInfo;
+use crate::telemetry::metric_types::LabelledValue;
 use crate::telemetry::metrics;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -28,13 +31,14 @@ fn update_election_gauges(handle: &Handle) {
     let mut conflicts = Vec::new();
     let statuses = handle.elections().lock().statuses(handle.now());
     for status in statuses {
-        let name = status.name.to_lossy().into_owned();
+        let name = ("name", &*status.name.to_lossy());
         for role in Role::ALL {
-            roles.push((name.clone(), role.as_str(), usize::from(role == status.role)));
+            roles
+                .push(LabelledValue::new(&[name, ("role", role.as_str())], usize::from(role == status.role)));
         }
-        voters.push((name.clone(), "", status.voters));
-        conflicts.push((name.clone(), "", usize::from(status.has_intruder)));
-        reachable.push((name, "", status.reachable));
+        voters.push(LabelledValue::new(&[name], status.voters));
+        conflicts.push(LabelledValue::new(&[name], usize::from(status.has_intruder)));
+        reachable.push(LabelledValue::new(&[name], status.reachable));
     }
     metrics::ELECTION_ROLE.set(roles);
     metrics::ELECTION_VOTERS.set(voters);
@@ -53,9 +57,30 @@ pub(super) fn update_process_gauges() {
     metrics::RESIDENT_BYTES.set(field("VmRSS:").unwrap_or(0).saturating_mul(1024));
 }
 
+fn update_check_gauges(agent: &AgentInfo) {
+    let mut states = Vec::new();
+    for (name, _) in agent.checks() {
+        for state in ResultTag::OF_CHECKS {
+            let labels = [("name", &*name.to_lossy()), ("state", state.as_str())];
+            states.push(LabelledValue::new(&labels, usize::from(agent.result_in_tag(name) == Some(state))));
+        }
+    }
+    metrics::CHECK_STATE.set(states);
+}
+
+fn update_concern_gauges(concerns: &[Concern]) {
+    let count = |kind: &ConcernKind| {
+        let count = concerns.iter().filter(|concern| concern.kind == *kind).count();
+        LabelledValue::new(&[("kind", kind.as_str())], count)
+    };
+    metrics::CONCERNS.set(ConcernKind::ALL.iter().filter(|kind| kind.has_metric()).map(count).collect());
+}
+
 /// Updates all gauges, including the gauges that only Prometheus receives.
-pub(super) fn update_prometheus_gauges(handle: &Handle) {
+pub(super) fn update_prometheus_gauges(handle: &Handle, agent: &AgentInfo, concerns: &[Concern]) {
     update_gauges(handle);
+    update_check_gauges(agent);
+    update_concern_gauges(concerns);
     let cpu = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     metrics::PROCESS_CPU.set(usize::try_from(cpu.as_millis()).unwrap_or(0));
     // The listing of `/proc/self/fd` includes the file descriptor that is used to read this directory.

@@ -40,14 +40,21 @@ impl ResultTag {
     pub const PASSING: ResultTag = ResultTag::Check(CheckState::Passing);
     pub const ACTIVE: ResultTag = ResultTag::Role(Role::Active);
 
+    /// All values that the tag of a check can have.
+    pub const OF_CHECKS: [ResultTag; 5] = [
+        ResultTag::PASSING,
+        ResultTag::Check(CheckState::Warning),
+        ResultTag::Check(CheckState::Critical),
+        ResultTag::Drained,
+        ResultTag::Maintenance,
+    ];
+
     /// Longest value that a check publishes by itself. Room for it is reserved within the size limit of the tags.
     pub const LONGEST_OF_CHECK: ResultTag = ResultTag::Check(CheckState::Critical);
 
     /// Returns the meaning of a tag's value, or `None` if no check or election publishes that value.
     pub fn parse(value: &Text) -> Option<ResultTag> {
-        let states = [CheckState::Passing, CheckState::Warning, CheckState::Critical].map(ResultTag::Check);
-        let roles = Role::ALL.map(ResultTag::from);
-        let mut all = states.into_iter().chain([ResultTag::Drained]).chain(roles);
+        let mut all = ResultTag::OF_CHECKS.into_iter().chain(Role::ALL.map(ResultTag::from));
         all.find(|tag| *value == tag.as_str() || *value == tag.as_short_str())
     }
 

@@ -178,12 +178,23 @@ impl CounterFamily {
     }
 }
 
-/// Group of gauges with one gauge for each election, or for each role in each election.
+/// Group of gauges that differ in their labels, such as one gauge for each role in each election.
 #[derive(Debug)]
 pub struct GaugeFamily(Lock<Vec<LabelledValue>>);
 
-/// Name of an election, name of a role or an empty text, and the value.
-pub type LabelledValue = (String, &'static str, usize);
+/// One gauge of a [`GaugeFamily`].
+#[derive(Debug)]
+pub struct LabelledValue {
+    /// Names and values of the labels. For statsd, the values are appended to the name of the metric.
+    pub(super) labels: Vec<(&'static str, String)>,
+    pub(super) value: usize,
+}
+
+impl LabelledValue {
+    pub fn new(labels: &[(&'static str, &str)], value: usize) -> LabelledValue {
+        LabelledValue { labels: labels.iter().map(|(name, text)| (*name, text.to_string())).collect(), value }
+    }
+}
 
 impl GaugeFamily {
     pub(super) const fn new() -> GaugeFamily {
@@ -221,6 +232,8 @@ pub enum Value {
     Sample(&'static Sample),
     CounterFamily(&'static CounterFamily),
     GaugeFamily(&'static GaugeFamily),
+    /// Gauges that are computed for each scrape, so that only Prometheus receives them.
+    ScrapedFamily(&'static GaugeFamily),
     /// Process metric that only Prometheus receives, under the name that Prometheus client libraries use for it. The
     /// reported value is the gauge divided by the second field.
     Process(&'static Gauge, f64),
@@ -239,7 +252,7 @@ impl Metric {
     /// receives.
     pub fn statsd_names(&self) -> Vec<String> {
         match self.value {
-            Value::Process(..) | Value::Version => Vec::new(),
+            Value::ScrapedFamily(_) | Value::Process(..) | Value::Version => Vec::new(),
             _ if self.serf_name.is_empty() => self.names().map(|name| format!("serf.{name}")).collect(),
             _ => vec![self.serf_name.to_string()],
         }
@@ -249,7 +262,11 @@ impl Metric {
     pub fn prometheus_names(&self) -> Vec<(String, String)> {
         let full = |name: &str| match self.value {
             Value::Counter(_) | Value::CounterFamily(_) => format!("serf_{name}_total"),
-            Value::Gauge(_) | Value::GaugeFamily(_) | Value::Timer(_) | Value::Sample(_) => {
+            Value::Gauge(_)
+            | Value::GaugeFamily(_)
+            | Value::ScrapedFamily(_)
+            | Value::Timer(_)
+            | Value::Sample(_) => {
                 format!("serf_{name}")
             }
             Value::Process(..) | Value::Version => name.to_string(),
@@ -266,7 +283,11 @@ impl Metric {
         match self.value {
             Value::Counter(_) | Value::CounterFamily(_) => "counter",
             Value::Process(..) if self.name.ends_with("_total") => "counter",
-            Value::Gauge(_) | Value::GaugeFamily(_) | Value::Process(..) | Value::Version => "gauge",
+            Value::Gauge(_)
+            | Value::GaugeFamily(_)
+            | Value::ScrapedFamily(_)
+            | Value::Process(..)
+            | Value::Version => "gauge",
             Value::Timer(_) => "timer",
             Value::Sample(_) => "sample",
         }

@@ -51,6 +51,11 @@ metrics! { GAUGE_FAMILIES, GaugeFamily(GaugeFamily):
     ADDRESS_CONFLICT = "election_address_conflict", "1 while a host that is not the leader answers for a floating address, by the name of the election.";
 }
 
+metrics! { SCRAPED_FAMILIES, ScrapedFamily(GaugeFamily):
+    CHECK_STATE = "check_state", "1 for the value of the tag of a check of this member and 0 for the other values, by the name of the check and the state.";
+    CONCERNS = "concerns", "Concerns that serf status reports on this member, by their kind.";
+}
+
 /// Processor time of this process, in milliseconds.
 pub static PROCESS_CPU: Gauge = Gauge::new();
 /// Number of open file descriptors.
@@ -95,7 +100,9 @@ const fn prometheus_only_metric(name: &'static str, value: Value, help: &'static
 
 /// Returns all metrics, in the order in which the manual lists them.
 pub fn all() -> impl Iterator<Item = &'static Metric> {
-    [counters::ALL, FAMILIES, GAUGES, GAUGE_FAMILIES, TIMERS, SAMPLES, &PROCESS].into_iter().flatten()
+    [counters::ALL, FAMILIES, GAUGES, GAUGE_FAMILIES, SCRAPED_FAMILIES, TIMERS, SAMPLES, &PROCESS]
+        .into_iter()
+        .flatten()
 }
 
 /// Returns a table of all metrics in Markdown.

@@ -1,7 +1,7 @@
 //! Converts the metrics to text: for SIGUSR1 in the format of go-metrics, for statsd and statsite, and for Prometheus.
 //! Does not send anything.
 
-use super::metric_types::{Sample, SampleSummary, Value};
+use super::metric_types::{LabelledValue, Sample, SampleSummary, Value};
 use super::metrics::{SERVICE, all};
 use super::timestamps::TimeFormatter;
 use std::collections::HashMap;
@@ -54,13 +54,12 @@ fn read_statsd_metrics(escape: fn(&str) -> String) -> Vec<(String, Reading)> {
                     }
                 }
                 Value::GaugeFamily(family) => {
-                    for (label, role, value) in family.values().iter() {
-                        let dot = if role.is_empty() { "" } else { "." };
-                        let name = format!("{name}.{}{dot}{role}", escape(label));
-                        readings.push((name, Reading::Gauge(*value)));
+                    for LabelledValue { labels, value } in family.values().iter() {
+                        let labels: Vec<String> = labels.iter().map(|(_, text)| escape(text)).collect();
+                        readings.push((format!("{name}.{}", labels.join(".")), Reading::Gauge(*value)));
                     }
                 }
-                Value::Process(..) | Value::Version => {}
+                Value::ScrapedFamily(_) | Value::Process(..) | Value::Version => {}
             }
         }
     }
@@ -174,16 +173,21 @@ pub fn format_prometheus() -> String {
                 Value::CounterFamily(family) => family.counts().iter().try_for_each(|(label, count)| {
                     writeln!(out, "{name}{{name=\"{}\"}} {count}", escape_label(label))
                 }),
-                Value::GaugeFamily(family) => family.values().iter().try_for_each(|(label, role, value)| {
-                    let role = if role.is_empty() { String::new() } else { format!(",role=\"{role}\"") };
-                    writeln!(out, "{name}{{name=\"{}\"{role}}} {value}", escape_label(label))
-                }),
+                Value::GaugeFamily(family) | Value::ScrapedFamily(family) => {
+                    family.values().iter().try_for_each(|gauge| write_labelled_gauge(&mut out, &name, gauge))
+                }
                 Value::Timer(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1000.0),
                 Value::Sample(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1.0),
             };
         }
     }
     out
+}
+
+fn write_labelled_gauge(out: &mut String, name: &str, gauge: &LabelledValue) -> std::fmt::Result {
+    let labels: Vec<String> =
+        gauge.labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escape_label(text))).collect();
+    writeln!(out, "{name}{{{}}} {}", labels.join(","), gauge.value)
 }
 
 fn write_summary(out: &mut String, name: &str, summary: &SampleSummary, parts: f64) -> std::fmt::Result {

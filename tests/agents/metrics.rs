@@ -112,6 +112,44 @@ fn metrics_are_sent_to_statsd_and_statsite() {
 }
 
 #[test]
+fn prometheus_sees_the_checks_and_the_concerns() {
+    let net = Network::claim();
+    let scratch = Scratch::new("prometheus-concerns");
+    let addr = SocketAddr::new(net.ip(1).into(), 9102);
+    let settings = serde_json::json!({
+        "metrics_addr": addr,
+        "checks": {"web": {"script": "exit 2", "failures": 1}, "api": {"script": "true"}},
+        "leader": {"vip": {"voters": 1, "start": "true", "check": "web"}},
+    });
+    let agent = net.agent("n1", 1).settings(&scratch, &settings.to_string()).start();
+    let wait_for_gauges = |expected: &[&str]| {
+        wait_until(soon(), &format!("only {expected:?} are not 0"), || {
+            let response = send(addr, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+            assert!(!response.contains("no-key") && response.contains("serf_concerns{kind=\"drain\"} 0\n"));
+            let is_new =
+                |line: &&str| line.starts_with("serf_check_state") || line.starts_with("serf_concerns");
+            let found: Vec<&str> =
+                response.lines().filter(is_new).filter(|line| !line.ends_with(" 0")).collect();
+            if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
+        })
+    };
+    wait_for_gauges(&[
+        r#"serf_check_state{name="api",state="passing"} 1"#,
+        r#"serf_check_state{name="web",state="critical"} 1"#,
+        r#"serf_concerns{kind="leader"} 1"#,
+        r#"serf_concerns{kind="critical-check"} 1"#,
+        r#"serf_concerns{kind="election"} 1"#,
+    ]);
+    agent.ctl(&["maintenance", "on"]).expect_success();
+    wait_for_gauges(&[
+        r#"serf_check_state{name="api",state="maintenance"} 1"#,
+        r#"serf_check_state{name="web",state="maintenance"} 1"#,
+        r#"serf_concerns{kind="leader"} 1"#,
+        r#"serf_concerns{kind="maintenance"} 1"#,
+    ]);
+}
+
+#[test]
 fn prometheus_can_scrape_all_documented_metrics() {
     let net = Network::claim();
     let scratch = Scratch::new("prometheus");

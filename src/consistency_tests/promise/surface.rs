@@ -84,9 +84,7 @@ fn rpc_requests_and_records_are_compatible() {
 
 #[test]
 fn kinds_of_concerns_are_compatible() {
-    // The error for an unknown kind quotes the names of all kinds, so no kind can be forgotten here.
-    let error = serde_json::from_str::<ConcernKind>(r#""""#).unwrap_err().to_string();
-    assert_surface_unchanged("concerns", error.split('`').skip(3).step_by(2).map(str::to_string));
+    assert_surface_unchanged("concerns", ConcernKind::ALL.iter().map(|kind| kind.as_str().to_string()));
 }
 
 #[test]

@@ -135,6 +135,16 @@ struct StatusRow<'a> {
     at: Option<Vec<i32>>,
 }
 
+/// Sums up members, each with the time of its last status change, as `serf status` does.
+pub(super) fn summarize(members: &[(Member, Moment)], agent: &AgentInfo, now: Moment) -> ClusterSummary {
+    let for_each = |visit: &mut dyn FnMut(&MemberInfo)| {
+        for (member, since) in members {
+            visit(&MemberInfo { status_age: Some(now.since(*since).as_secs()), ..member.into() });
+        }
+    };
+    ClusterSummary::new(&for_each, agent)
+}
+
 /// Returns all data that the status page shows.
 pub(super) fn status_page_json(
     overview: Overview,
@@ -144,14 +154,7 @@ pub(super) fn status_page_json(
     now: Moment,
 ) -> BodyStream {
     // Reading from a clone leaves `list` at its first member.
-    let mut members = list.clone();
-    let members = members.next_members(usize::MAX);
-    let for_each = |visit: &mut dyn FnMut(&MemberInfo)| {
-        for (member, since) in members {
-            visit(&MemberInfo { status_age: Some(now.since(*since).as_secs()), ..member.into() });
-        }
-    };
-    let summary = ClusterSummary::new(&for_each, agent);
+    let summary = summarize(list.clone().next_members(usize::MAX), agent, now);
     let concerns = shorten(&find_concerns(&summary, agent));
     let classified = summary.tags;
     let before = format!(

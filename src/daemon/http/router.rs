@@ -12,6 +12,7 @@ use crate::membership::{Contact, LocalStatus};
 use crate::model::compact::CollectMap;
 use crate::model::compressed::compressed_text;
 use crate::model::{Problem, Text};
+use crate::rpc::attention::find_concerns;
 use crate::rpc::codec::decode;
 use crate::rpc::record::{AgentInfo, MembersFilteredCall, Stats};
 use crate::rpc::server::filter::MemberFilter;
@@ -90,10 +91,7 @@ impl Router {
             "/" => status_page(),
             "/healthz" => probe_response(self.health_problem()),
             "/readyz" => probe_response(self.readiness.check().err().map(|why| why.to_string())),
-            "/metrics" => {
-                gauges::update_prometheus_gauges(&self.handle);
-                Response::with_body("text/plain; version=0.0.4", report::format_prometheus())
-            }
+            "/metrics" => self.serve_metrics(),
             "/members" => lists::parse_filter(&request.parameters, |_, _| false)
                 .and_then(|filter| self.serve_member_list(&filter, lists::members_json))
                 .unwrap_or_else(bad_request),
@@ -149,6 +147,21 @@ impl Router {
         }
     }
 
+    fn serve_metrics(&self) -> Response {
+        let agent = self.agent_info();
+        // The concerns are found in a copy of the list, so that the table is not locked meanwhile.
+        let members = self.handle.matching_members(|_| true);
+        let concerns = find_concerns(&lists::summarize(&members, &agent, self.handle.now()), &agent);
+        gauges::update_prometheus_gauges(&self.handle, &agent, &concerns);
+        Response::with_body("text/plain; version=0.0.4", report::format_prometheus())
+    }
+
+    /// Returns what `serf status` would learn about this agent, with the rights of a user who may only read.
+    fn agent_info(&self) -> AgentInfo {
+        let stats = self.stats.clone().collect_stats(&self.handle, Some(false)).finish();
+        AgentInfo::from(decode::<Stats>(&stats).unwrap_or_default())
+    }
+
     fn serve_prometheus_targets(&self, request: &Request) -> Result<Response, Problem> {
         let mut port = None;
         let is_port = |name: &Text, value: &Text| {
@@ -174,8 +187,7 @@ impl Router {
         let score = self.handle.members().awareness().score();
         let version = env!("CARGO_PKG_VERSION");
         let trouble = self.health_problem();
-        let stats = self.stats.clone().collect_stats(&self.handle, Some(false)).finish();
-        let agent = AgentInfo::from(decode::<Stats>(&stats).unwrap_or_default());
+        let agent = self.agent_info();
         let mut events = self.http_state.recent_events();
         let is_restricted = matches!(access, Access::Restricted);
         let checks = if is_restricted {

@@ -1,34 +1,59 @@
 //! Concerns, each of which describes a trouble that needs the attention of an operator.
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
-/// Kind of a [`Concern`]. The variants are ordered by urgency, so that a cause comes before its effects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[cfg_attr(test, derive(serde::Deserialize))]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum ConcernKind {
-    NoAgent,
-    Isolated,
-    ContestedName,
-    Leader,
-    FailedStop,
-    FailedMember,
-    TooFewMembers,
-    CriticalCheck,
-    Election,
-    NoSpareVoter,
-    WarningCheck,
-    Drain,
-    Maintenance,
-    Unreached,
-    FailedReload,
-    BrokenHandler,
-    UnwrittenFile,
-    DroppedEvents,
-    NoKey,
+/// Declares the kinds of concerns, each with its name in JSON and in the metrics.
+macro_rules! concern_kinds {
+    ($($variant:ident = $name:literal,)+) => {
+        /// Kind of a [`Concern`]. The variants are ordered by urgency, so that a cause comes before its effects.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum ConcernKind { $($variant,)+ }
+
+        impl ConcernKind {
+            pub(crate) const ALL: &[ConcernKind] = &[$(ConcernKind::$variant,)+];
+
+            pub(crate) fn as_str(self) -> &'static str {
+                match self { $(ConcernKind::$variant => $name,)+ }
+            }
+        }
+    };
+}
+
+concern_kinds! {
+    NoAgent = "no-agent",
+    Isolated = "isolated",
+    ContestedName = "contested-name",
+    Leader = "leader",
+    FailedStop = "failed-stop",
+    FailedMember = "failed-member",
+    TooFewMembers = "too-few-members",
+    CriticalCheck = "critical-check",
+    Election = "election",
+    NoSpareVoter = "no-spare-voter",
+    WarningCheck = "warning-check",
+    Drain = "drain",
+    Maintenance = "maintenance",
+    Unreached = "unreached",
+    FailedReload = "failed-reload",
+    BrokenHandler = "broken-handler",
+    UnwrittenFile = "unwritten-file",
+    DroppedEvents = "dropped-events",
+    NoKey = "no-key",
+}
+
+impl Serialize for ConcernKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
 }
 
 impl ConcernKind {
+    /// Returns whether the metrics count this kind. Only the command knows the first two exceptions. The metrics can
+    /// be public, so they must not tell that the cluster has no key.
+    pub(crate) fn has_metric(self) -> bool {
+        !matches!(self, ConcernKind::NoAgent | ConcernKind::TooFewMembers | ConcernKind::NoKey)
+    }
+
     /// Returns whether a concern of this kind is about the local agent alone.
     fn is_about_agent(self) -> bool {
         use ConcernKind::*;
