@@ -87,3 +87,42 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Event handlers on {{ $labels.instance }} have failed or exceeded their time limit."
+
+      - alert: SerfCheckFails
+        # Many programs exit with 1 if their service is down, so a warning counts too.
+        expr: sum by (name) (serf_check_state{state=~"warning|critical"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The check '{{ $labels.name }}' fails on {{ $value }} of its hosts."
+          description: "`serf status` names them, and `sudo serf info` there shows the output of the check."
+
+      - alert: SerfNoSingleLeader
+        # Each voter reports its own role. This also finds a divided pair, whose hosts both believe that they are alone.
+        expr: sum by (name) (serf_election_role{role="active"}) != 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The election '{{ $labels.name }}' has {{ $value }} leaders."
+          description: "Run `serf status` on its voters."
+
+      - alert: SerfHostStaysDrained
+        expr: serf_check_state{state="drained"} == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "A rollout has left '{{ $labels.name }}' on {{ $labels.instance }} out of service."
+          description: "`serf jobs` shows whether it still runs. After a failure, repair the host first."
+
+      - alert: SerfNeedsAttention
+        # All concerns of `serf status`, except for a maintenance and for the kinds that have a rule above.
+        expr: >
+          count by (kind)
+          (serf_concerns{kind!~"maintenance|failed-member|warning-check|critical-check|leader|drain"} > 0)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The concern '{{ $labels.kind }}' is reported by {{ $value }} of the agents."
+          description: >-
+            For the next step, run `serf status` on
+            {{ query (printf "serf_concerns{kind='%s'} > 0" $labels.kind) | sortByLabel "instance" | first | label "instance" }}.

@@ -3,7 +3,7 @@
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
 use crate::harness::virtual_host::boot;
-use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, soon, wait_until, within};
+use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, run, soon, wait_until, within};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -446,6 +446,8 @@ fn prometheus_accepts_metrics_and_alert_rules() {
     let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/monitoring/alerts.yml");
     let checked = Command::new(&promtool).args(["check", "rules"]).arg(rules).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
+    let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/agents/alert_rules.yml");
+    run(&promtool, [Path::new("test"), Path::new("rules"), &cases]).expect_success();
 
     let net = Network::claim();
     let (_n1, addr) = start_with_http(&net, "n1", 1);
