@@ -8,7 +8,7 @@
 //! | `site` | the hosts, their services and their switch ports |
 //! | `web` | a real web server with a check and scripts, beside agents without root |
 //! | `client` | the clients, and the outages that they see |
-//! | `concerns` | what `serf status` reports |
+//! | `concerns` | what `serf status` and the metrics report |
 //! | `expected` | the reader of the table |
 //! | `keepalived` | the switch from keepalived, by the steps in the manual |
 //! | `release/alerts` | the messages that the recipe for alerts sends about some of the troubles |

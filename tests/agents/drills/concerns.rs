@@ -1,6 +1,6 @@
-//! Concerns that `serf status` reports during a drill.
+//! Concerns that `serf status` reports during a drill, and their metrics.
 
-use super::site::{Lan, Site};
+use super::site::{Lan, METRICS_ADDR, Site};
 use crate::harness::{soon, wait_until};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ impl Concerns {
     }
 
     /// Waits until a running server reports a concern that is not among these, and that contains one of the `signs`.
-    /// In a sign, `HOST` stands for the name of the victim.
+    /// In a sign, `HOST` stands for the name of the victim. The metrics of that server have to show all its concerns.
     pub(super) fn await_new(
         &self,
         site: &Site,
@@ -55,7 +55,7 @@ impl Concerns {
                 for message in read_messages(site, host).unwrap_or_default().difference(&self.0) {
                     if signs.iter().any(|sign| message.contains(sign)) {
                         site.log(&format!("n{host} reports: {message}"));
-                        return Ok(());
+                        return compare_metrics(site, host);
                     }
                     others.push(message.clone());
                 }
@@ -74,10 +74,29 @@ impl Concerns {
 }
 
 fn read_messages(site: &Site, host: u8) -> Result<BTreeSet<String>, String> {
+    Ok(read_field(site, host, "message")?.into_iter().collect())
+}
+
+/// Returns a field of each concern of a server.
+fn read_field(site: &Site, host: u8, field: &str) -> Result<Vec<String>, String> {
     let output = site.server(host).try_run("serf status -format=json || true")?;
     let report: Value = serde_json::from_str(&output).map_err(|_| format!("n{host} gives no report"))?;
     let concerns = report["attention"].as_array().expect("a report has concerns");
-    Ok(concerns.iter().map(|concern| concern["message"].as_str().expect("it is a text").into()).collect())
+    Ok(concerns.iter().map(|concern| concern[field].as_str().expect("it is a text").into()).collect())
+}
+
+/// Checks that a server has concerns, and that its metrics count the same number of each kind as `serf status`.
+fn compare_metrics(site: &Site, host: u8) -> Result<(), String> {
+    let kinds = read_field(site, host, "kind")?;
+    let to_line =
+        |kind| format!("serf_concerns{{kind=\"{kind}\"}} {}", kinds.iter().filter(|it| *it == kind).count());
+    let expected: BTreeSet<String> = kinds.iter().map(to_line).collect();
+    let metrics = site.server(host).try_run(&format!("curl -fsS --noproxy '*' {METRICS_ADDR}/metrics"))?;
+    let lines = metrics.lines().filter(|line| line.starts_with("serf_concerns") && !line.ends_with(" 0"));
+    match lines.map(String::from).collect::<BTreeSet<_>>() {
+        found if found == expected && !found.is_empty() => Ok(()),
+        found => Err(format!("n{host} has the concerns {kinds:?}, but the metrics {found:?}")),
+    }
 }
 
 fn repeat_until_ok(limit: Duration, check: impl Fn() -> Result<(), String>) -> Result<(), String> {

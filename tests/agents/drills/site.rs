@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 pub(super) const SERVERS: [u8; 3] = [1, 2, 3];
 pub(super) const PAIR: [u8; 2] = [1, 2];
 pub(super) const CLIENT: u8 = 4;
+pub(super) const METRICS_ADDR: &str = "127.0.0.1:9102";
 
 /// Init script that stops the agent with the same signal as the unit for systemd. Process 1 of a host reaps no
 /// children, so the script looks for the program of the process, which a zombie no longer has.
@@ -113,6 +114,7 @@ impl Site {
                 host,
                 &format!("rm -rf /etc/serf/*; mkdir -p /etc/init.d; ln -s '{}' /var/log/serf", log.display()),
             );
+            site.configure(host, "metrics.json", &format!(r#"{{"metrics_addr": "{METRICS_ADDR}"}}"#));
             site.server(host).write("etc/init.d/serf", INIT_SCRIPT);
             site.run(host, "chmod +x /etc/init.d/serf");
             site.install(host, program);

@@ -14,7 +14,7 @@ pub(super) enum Kind {
     Network,
     /// A trouble of the network that the host does not show, so that an operator tries a restart of the leader's agent.
     HiddenInNetwork,
-    /// A trouble of a real web server, or of the scripts around it.
+    /// A trouble of a real web server, of the scripts around it, or planned work on its host.
     Service,
 }
 
@@ -29,20 +29,7 @@ pub(super) struct Trouble {
 }
 
 pub(super) const TROUBLES: &[Trouble] = &[
-    Trouble {
-        name: "power",
-        kind: Kind::Host,
-        signs: &["HOST failed"],
-        cause: |site, host| {
-            site.set_port(host, "down");
-            site.signal(host, "KILL");
-            site.run(host, &format!("ip addr flush to {}", site.lan.floating_address()));
-        },
-        repair: |site, host| {
-            site.set_port(host, "up");
-            site.service(host, "start");
-        },
-    },
+    Trouble { name: "power", kind: Kind::Host, signs: &["HOST failed"], cause: switch_off, repair: boot },
     Trouble {
         name: "stop",
         kind: Kind::Host,
@@ -214,10 +201,38 @@ pub(super) const TROUBLES: &[Trouble] = &[
         },
         repair: |site, host| drop(site.run(host, "rm /run/start-is-slow")),
     },
+    Trouble {
+        name: "maintenance",
+        kind: Kind::Service,
+        signs: &["HOST failed"],
+        cause: |site, host| {
+            site.run(host, "serf maintenance on");
+            switch_off(site, host);
+        },
+        repair: |site, host| {
+            boot(site, host);
+            wait_until(soon(), "the maintenance has outlasted the boot", || {
+                site.server(host)
+                    .try_run(&format!("serf ready && serf status | grep 'n{host} is in maintenance'"))
+            });
+            site.run(host, "serf maintenance off");
+        },
+    },
 ];
 
 pub(super) fn find_trouble(name: &str) -> &'static Trouble {
     TROUBLES.iter().find(|trouble| trouble.name == name).expect("the trouble exists")
+}
+
+fn switch_off(site: &Site, host: u8) {
+    site.set_port(host, "down");
+    site.signal(host, "KILL");
+    site.run(host, &format!("ip addr flush to {}", site.lan.floating_address()));
+}
+
+fn boot(site: &Site, host: u8) {
+    site.set_port(host, "up");
+    site.service(host, "start");
 }
 
 /// Confirms that a trouble has reached the agent, for troubles that a client is not expected to notice.
