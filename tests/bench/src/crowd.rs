@@ -475,6 +475,33 @@ pub fn measure(program: &Program, members: u32) -> Outcome<Vec<Figure>> {
     ])
 }
 
+/// Measures the scrapes of Prometheus in a cluster of this size, in which each member has two checks.
+pub fn measure_scrapes(program: &Program, members: u32) -> Outcome<Vec<Figure>> {
+    let host = "127.77.0.2";
+    let program = Program { path: program.path.clone(), flags: vec![format!("-http-addr={host}")] };
+    let tags = |_| ["role=web", "dc=east", "web=passing", "disk=passing"].map(String::from).into();
+    let crowd = Crowd::start(&program, host, members, PORT + 4, tags)?;
+    crowd.load.lock().expect("no panic").pings = PINGS;
+    let mut scrapes = Vec::new();
+    let end = Instant::now() + MEASURED;
+    while Instant::now() < end {
+        let start = Instant::now();
+        let mut stream = TcpStream::connect((host, 7374))?;
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
+        if !std::io::read_to_string(stream)?.contains(&format!("serf_members_alive {members}\n")) {
+            return Err("a scrape does not count all members as alive".into());
+        }
+        scrapes.push(start.elapsed());
+    }
+    let load = std::mem::take(&mut *crowd.load.lock().expect("no panic"));
+    let ms = |times| percentile(times, 99).as_secs_f64() * 1e3;
+    Ok(vec![
+        ("a scrape of Prometheus, 99 % (ms)", ms(scrapes)),
+        ("a ping is acknowledged during constant scrapes, 99 % (ms)", ms(load.round_trips)),
+        ("pings without an ack during these scrapes", load.lost as f64),
+    ])
+}
+
 /// Returns the time that this percentage of the values does not exceed.
 fn percentile(mut times: Vec<Duration>, percent: usize) -> Duration {
     times.sort();

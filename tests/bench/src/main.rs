@@ -53,7 +53,7 @@ fn main() -> ExitCode {
 fn run_crowd(arguments: &mut pico_args::Arguments, members: u32) -> Outcome<()> {
     match arguments.opt_value_from_str::<_, u32>("--failed")? {
         None => run_alone(arguments, &format!("agent among {members}: "), |program| {
-            crowd::measure(program, members)
+            Ok([crowd::measure(program, members)?, crowd::measure_scrapes(program, members)?].concat())
         }),
         Some(failed) if failed > members / 2 => Err("--failed must be at most half of --crowd".into()),
         Some(failed) => {
