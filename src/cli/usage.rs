@@ -142,11 +142,12 @@ mod tests {
     #[test]
     fn help_has_the_expected_layout() {
         assert_eq!(
-            command_help("serf", &crate::cli::version::COMMAND),
-            "Usage: serf version [options]\n\
+            command_help("serf", &crate::cli::keygen::COMMAND),
+            "Usage: serf keygen [options]\n\
              \n\
-             \x20 Prints the version of this program and the versions of the Serf protocol that\n\
-             \x20 it supports.\n\
+             \x20 Prints a new random key of 32 bytes, encoded in base64. Give the same key to\n\
+             \x20 all agents of a cluster to encrypt the traffic between them, for example with\n\
+             \x20 'serf agent -encrypt'.\n\
              \n\
              Options:\n\
              \n\

@@ -447,7 +447,7 @@ fn prometheus_accepts_metrics_and_alert_rules() {
     let checked = Command::new(&promtool).args(["check", "rules"]).arg(rules).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/agents/alert_rules.yml");
-    run(&promtool, [Path::new("test"), Path::new("rules"), &cases]).expect_success();
+    run(Path::new(&promtool), [Path::new("test"), Path::new("rules"), &cases]).expect_success();
 
     let net = Network::claim();
     let (_n1, addr) = start_with_http(&net, "n1", 1);

@@ -122,8 +122,7 @@ fn examples_of_the_manual_match_the_output() {
     // An agent of its own has the tag of an acting member, which the examples for the others do not contain.
     let acting = net.agent("db-1", 3).tag("vip", "active").start();
     compare(&leader[0], acting.ctl_with(&serf(), &leader[0].words).expect_success()).unwrap();
-    let settings =
-        r#"{"checks": {"web": {"script": "true"}}, "leader": {"vip": {"voters": 1, "start": "true"}}}"#;
+    let settings = r#"{"checks": {"web": {"script": "true"}}, "leader": {"vip": {"voters": 1, "start": "true", "stop": "true"}}}"#;
     let leading = net.agent("db-2", 4).settings(&scratch, settings).start();
     wait_until(soon(), "the check has a result, and the agent leads", || {
         compare(&maintenance[0], &leading.ctl_with(&serf(), &maintenance[0].words).stdout)

@@ -119,7 +119,7 @@ fn prometheus_sees_the_checks_and_the_concerns() {
     let settings = serde_json::json!({
         "metrics_addr": addr,
         "checks": {"web": {"script": "exit 2", "failures": 1}, "api": {"script": "true"}},
-        "leader": {"vip": {"voters": 1, "start": "true", "check": "web"}},
+        "leader": {"vip": {"voters": 1, "start": "true", "stop": "true", "check": "web"}},
     });
     let agent = net.agent("n1", 1).settings(&scratch, &settings.to_string()).start();
     let wait_for_gauges = |expected: &[&str]| {
@@ -176,7 +176,12 @@ fn prometheus_can_scrape_all_documented_metrics() {
     // Metrics with user-defined names only exist after they have been used.
     let missing: Vec<_> = reference
         .iter()
-        .filter(|n| !seen.contains(*n) && !n.contains("by_name") && !n.contains("_election_"))
+        .filter(|n| {
+            !seen.contains(*n)
+                && !n.contains("by_name")
+                && !n.contains("_election_")
+                && *n != "serf_check_state"
+        })
         .collect();
     assert!(missing.is_empty(), "not served: {missing:?}");
     assert!(body.contains("\nserf_user_events_total 1\n"), "{body}");

@@ -9,7 +9,8 @@ use crate::model::{
     TargetPart, TargetStep,
 };
 use crate::runs::history::payload::{
-    decode_file, decode_request, decode_response, encode_entry, encode_file, encode_request, encode_response,
+    decode_file, decode_release, decode_request, decode_response, encode_entry, encode_file, encode_request,
+    encode_response,
 };
 use std::time::Duration;
 
@@ -85,6 +86,10 @@ fn query_for_histories_keeps_its_released_form() {
         drained_for: vec![JobId(260)],
         storage: HistoryStorage::DamagedFile,
     };
-    assert_eq!(encode_response(&history), released);
+    // The response has one further field, which earlier releases ignore.
+    let number = env!("CARGO_PKG_VERSION").as_bytes();
+    let current = [b"Q\x84", &released[2..], b"\xa7Release", &[0xa0 + number.len() as u8], number].concat();
+    assert_eq!(encode_response(&history), current);
     assert_eq!(decode_response(released), Ok(history));
+    assert_eq!([decode_release(released), decode_release(&current)], [Ok(None), Ok(Some(number.into()))]);
 }
