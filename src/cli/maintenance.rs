@@ -13,7 +13,7 @@ use crate::model::compact::CollectMap;
 use crate::model::{ResultTag, Text, format_duration};
 use crate::rpc::record::TagsCall;
 use crate::rpc::{Client, ClientError};
-use host::{Host, Leader};
+use host::{Election, Host, Others};
 use std::time::{Duration, Instant};
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -22,15 +22,17 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     operands: Operands::Words(&["on", "off"]),
     synopsis: "Takes this host out of service, or returns it",
     about: "'on' sets the tags of all checks and elections of this host to 'maintenance', and waits until other \
-            members lead the elections. It refuses if no other member can take over. 'off' ends the maintenance. \
-            Without an argument, the command only shows the state. 'serf help checks' has an example.",
+            members lead the elections. If no other member takes over, it fails, and the host stays in service. \
+            'off' ends the maintenance. Without an argument, the command only shows the state. 'serf help checks' \
+            has an example.",
     options: &[FORCE.spec, TIMEOUT.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
 const FORCE: Flag<bool> = option(
     SettingKind::Switch,
     "--force",
-    "With 'on', give up the leadership even if no other member is 'standby'. The election may then have no leader.",
+    "With 'on', take this host out of service even if that leaves an election without a leader. With 'off', also end \
+     the drain of a rollout that has run during the maintenance.",
 )
 .into_flag();
 
@@ -40,12 +42,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Flag<Duration> = option(
     SettingKind::Duration,
     "--timeout",
-    "Fail if the change is not complete after this time. The command does not undo the change.",
+    "Fail if the change is not complete after this time. Raise it if the scripts of an election take longer.",
 )
 .default(DefaultValue::Duration(DEFAULT_TIMEOUT))
 .into_flag();
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Request {
     Show,
     Begin,
@@ -69,97 +71,130 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             .warn(b"This host has neither a check nor an election, so it has nothing to take out of service");
         return before.print(&before, console);
     }
+    let force = flags.is_enabled(&FORCE);
+    let timeout = flags.duration_value(&TIMEOUT).unwrap_or(DEFAULT_TIMEOUT);
     let after = match request {
         Request::Show => before.clone(),
-        Request::Begin => begin(&mut client, &before, flags)?,
-        Request::End => end(&mut client, &before, flags)?,
+        Request::Begin if force => begin_by_force(&mut client, &before, timeout)?,
+        Request::Begin => begin(&mut client, &before, timeout)?,
+        Request::End => {
+            if !force {
+                refuse_to_end_drains(&before)?;
+            }
+            end(&mut client, &before, timeout)?
+        }
     };
     after.print(&before, console)?;
     after.warnings().iter().for_each(|warning| console.warn(&console.error_reader.escape(warning)));
-    Ok(())
+    match after.failed_stop() {
+        Some(name) if request == Request::Begin && !force => Err(Failure::Message(format!(
+            "The script 'stop' of '{name}' has failed, so this host may still act as a leader. See: serf status"
+        ))),
+        _ => Ok(()),
+    }
 }
 
-/// Takes the host out of service. Returns its state after the handovers.
-fn begin(client: &mut Client, before: &Host, flags: &Flags) -> Result<Host, Failure> {
-    let irreplaceable =
-        before.elections.iter().filter(|(_, it)| it.leader == Leader::ThisHost && !it.has_successor);
-    let irreplaceable: Vec<&Text> = irreplaceable.map(|(name, _)| name).collect();
-    if !irreplaceable.is_empty() && !flags.is_enabled(&FORCE) {
+/// Takes the host out of service, and returns its state after the handovers. If one of them fails, the host returns to
+/// service, so that the election does not stay without a leader.
+fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
+    let is_needed = |election: &Election| !election.is_in_maintenance() && election.others < Others::Ready;
+    if let Some((name, _)) = before.elections.iter().find(|(_, election)| is_needed(election)) {
         return Err(Failure::Message(format!(
-            "Nothing was changed: this host leads {}, and no other live member is standby there. See: serf status. \
-             To go on anyway, add -force.",
-            quote_names(&irreplaceable)
+            "Nothing was changed, because no other live member leads '{name}' or is standby there. See: serf status. \
+             To go on anyway, add -force."
         )));
     }
-    // The end of a maintenance would also end the drain.
+    let added = set_tags(client, before)?;
+    // A successor can drop out meanwhile, because its `start` fails, or because it gets this command too.
+    let has_ended = |election: &Election| election.is_handed_over() || election.others == Others::Unable;
+    let after = wait_for(client, timeout, |host| host.elections.values().all(has_ended))?;
+    let Some((name, election)) = after.elections.iter().find(|(_, election)| !election.is_handed_over())
+    else {
+        return Ok(after);
+    };
+    let outcome = if added.is_empty() { "Nothing was changed" } else { "The change was undone" };
+    change_tags(client, &TagsCall { delete_tags: added, ..TagsCall::default() })?;
+    let cause = match election.others {
+        Others::Unable => format!("no other member can take over '{name}'"),
+        _ => format!("no other member has taken over '{name}' within {}", format_duration(timeout)),
+    };
+    Err(Failure::Message(format!("{outcome}, because {cause}. See: serf status")))
+}
+
+/// Takes the host out of service, and waits only for the handovers that are possible.
+fn begin_by_force(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
+    set_tags(client, before)?;
+    let has_ended =
+        |it: &Election| it.is_handed_over() || it.is_in_maintenance() && it.others == Others::Unable;
+    let after = wait_for(client, timeout, |host| host.elections.values().all(has_ended))?;
+    match after.elections.iter().find(|(_, election)| !has_ended(election)) {
+        Some((name, _)) => Err(Failure::Message(format!(
+            "The maintenance has begun, but no other member has taken over '{name}' within {}. See: serf status",
+            format_duration(timeout)
+        ))),
+        None => Ok(after),
+    }
+}
+
+/// Sets the tags to `maintenance`. Returns the names of those that had another value.
+fn set_tags(client: &mut Client, before: &Host) -> Result<Vec<Text>, Failure> {
+    // A drained check is left out, because the end of its maintenance would also end the drain.
     let checks =
         before.checks.iter().filter(|(_, tag)| **tag != Some(ResultTag::Drained)).map(|(name, _)| name);
-    let tags = checks
-        .chain(before.elections.keys())
-        .map(|name| (name.clone(), ResultTag::Maintenance.as_str().into()));
-    change_tags(client, &TagsCall { tags: tags.collect_map(), delete_tags: Vec::new() })?;
+    let names = checks.chain(before.elections.keys());
+    let tags = names.clone().map(|name| (name.clone(), ResultTag::Maintenance.as_str().into())).collect_map();
+    change_tags(client, &TagsCall { tags, delete_tags: Vec::new() })?;
+    Ok(names.filter(|name| !before.names_in_maintenance().any(|known| known == *name)).cloned().collect())
+}
 
-    let outcome =
-        "The maintenance goes on until you run: serf maintenance off. For the reason, see: serf status";
-    wait_for(client, flags, outcome, |host| {
-        host.elections.iter().find_map(|(name, election)| {
-            let expects_leader = before.elections.get(name).is_some_and(|it| it.has_successor);
-            match election.leader {
-                _ if !election.is_in_maintenance() => Some(format!("This host has not given up '{name}'")),
-                Leader::Other(_) => None,
-                Leader::ThisHost | Leader::Nobody => {
-                    expects_leader.then(|| format!("No other member has taken over '{name}'"))
-                }
-            }
-        })
-    })
+/// Returns an error if a rollout has drained a check during its maintenance. The tag hides such a drain.
+fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
+    match host.names_in_maintenance().find(|name| host.is_drained(name)) {
+        Some(name) => Err(Failure::Message(format!(
+            "Nothing was changed, because a rollout has drained '{name}', and is running or has failed (see: serf \
+             jobs). After a failure, repair this host first, and then add -force."
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Ends the maintenance. Returns the state of the host afterwards.
-fn end(client: &mut Client, before: &Host, flags: &Flags) -> Result<Host, Failure> {
+fn end(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
     let checks =
         before.checks.iter().filter(|(_, tag)| **tag == Some(ResultTag::Maintenance)).map(|(name, _)| name);
     // All elections are included, because the tag of a leader hides its maintenance until `stop` has ended.
     let delete_tags = checks.chain(before.elections.keys()).cloned().collect();
     change_tags(client, &TagsCall { delete_tags, ..TagsCall::default() })?;
-    wait_for(client, flags, "See: serf status", |host| {
-        host.names_in_maintenance().next().map(|name| format!("'{name}' has not returned to service"))
-    })
+    let after = wait_for(client, timeout, |host| host.names_in_maintenance().next().is_none())?;
+    if let Some(name) = after.names_in_maintenance().next() {
+        let timeout = format_duration(timeout);
+        return Err(Failure::Message(format!(
+            "'{name}' is still in maintenance after {timeout}. See: serf status"
+        )));
+    }
+    Ok(after)
 }
 
 fn change_tags(client: &mut Client, call: &TagsCall) -> Result<(), Failure> {
     client.call(call).map_err(|e| Failure::from_request("Error setting tags", e))
 }
 
-/// Polls the agent until `find_unfinished` describes nothing more. After the timeout, the error has that description,
-/// followed by `advice`.
+/// Polls the agent until the state meets a condition, or until the timeout. Returns the last state.
 fn wait_for(
     client: &mut Client,
-    flags: &Flags,
-    advice: &str,
-    find_unfinished: impl Fn(&Host) -> Option<String>,
+    timeout: Duration,
+    is_done: impl Fn(&Host) -> bool,
 ) -> Result<Host, Failure> {
-    let timeout = flags.duration_value(&TIMEOUT).unwrap_or(DEFAULT_TIMEOUT);
     let start = Instant::now();
     loop {
         let host = Host::fetch(client).map_err(agent_query_error)?;
-        match find_unfinished(&host) {
-            None => return Ok(host),
-            Some(what) if start.elapsed() >= timeout => {
-                return Err(Failure::Message(format!(
-                    "{what} within {}. {advice}",
-                    format_duration(timeout)
-                )));
-            }
-            Some(_) => std::thread::sleep(POLL_INTERVAL),
+        if is_done(&host) || start.elapsed() >= timeout {
+            return Ok(host);
         }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 fn agent_query_error(error: ClientError) -> Failure {
     Failure::from_request("Error querying agent", error)
-}
-
-fn quote_names(names: &[&Text]) -> String {
-    names.iter().map(|name| format!("'{name}'")).collect::<Vec<_>>().join(" and ")
 }

@@ -1,6 +1,6 @@
 //! `serf maintenance` with real agents. The drill `maintenance` shows what a client sees meanwhile.
 
-use crate::harness::{Agent, Network, Scratch, soon, wait_until};
+use crate::harness::{Agent, Network, Scratch, run, serf_ctl, soon, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -66,7 +66,7 @@ fn leader_hands_over_before_the_command_returns_and_the_last_candidate_refuses()
     assert_eq!(lines, ["  n1 is in maintenance. To end that, run there: sudo serf maintenance off"]);
 
     wait_for_role(&n2, "maintenance", 1);
-    assert!(n2.ctl(&["maintenance", "on"]).expect_failure().contains("no other live member is standby"));
+    assert!(n2.ctl(&["maintenance", "on"]).expect_failure().contains("no other live member leads 'vip'"));
     assert_eq!(read_state(&n2)["maintenance"], "off");
     let forced = n2.ctl(&["maintenance", "on", "-force"]);
     assert!(forced.expect_success().contains("no member leads") && !leads("n2"), "{forced}");
@@ -79,15 +79,50 @@ fn leader_hands_over_before_the_command_returns_and_the_last_candidate_refuses()
 }
 
 #[test]
-fn command_fails_if_the_successor_cannot_start() {
+fn leader_returns_to_service_if_its_successor_cannot_start() {
     let net = Network::claim();
-    let scratch = Scratch::new("maintenance-timeout");
+    let scratch = Scratch::new("maintenance-undo");
     let [n1, _n2] = start_voters(&net, &scratch);
     fs::write(scratch.path().join("n2.broken"), "").unwrap();
-    let error = n1.ctl(&["maintenance", "on", "-timeout=3s"]).expect_failure();
-    assert!(error.contains("'vip' within 3s. The maintenance goes on"), "{error}");
-    wait_for_role(&n1, "maintenance", 1);
-    assert_eq!(read_state(&n1)["maintenance"], "on");
+    n1.ctl(&["tags", "-set=api=maintenance"]).expect_success();
+    let error = n1.ctl(&["maintenance", "on", "-timeout=10s"]).expect_failure();
+    assert!(error.contains("The change was undone, because no other member"), "{error}");
+    wait_until(soon(), "n1 leads again", || match read_state(&n1) {
+        state if state["elections"]["vip"]["role"] == "active" => Ok(()),
+        state => Err(state.to_string()),
+    });
+    assert_eq!(read_state(&n1)["checks"], json!({"api": "maintenance", "web": "passing"}));
+    n1.ctl(&["maintenance", "on", "-timeout=10s"]).expect_failure();
+}
+
+#[test]
+fn command_on_both_candidates_at_once_leaves_one_of_them_in_service() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-both");
+    let agents = start_voters(&net, &scratch);
+    let codes = std::thread::scope(|scope| {
+        let commands = agents.each_ref().map(|agent| {
+            let rpc = format!("-rpc-addr={}", agent.rpc());
+            scope.spawn(move || run(&serf_ctl(), ["maintenance", "on", &rpc]).code())
+        });
+        commands.map(|command| command.join().unwrap())
+    });
+    assert!(codes.contains(&Some(1)), "{codes:?}");
+    wait_for_role(&agents[0], "active", 1);
+}
+
+#[test]
+fn slow_handover_and_failed_stop_are_errors() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-errors");
+    let [n1, n2] = start_voters(&net, &scratch);
+    // `rm` fails on a folder.
+    let marker = scratch.path().join("n1.leads");
+    fs::remove_file(&marker).and_then(|()| fs::create_dir(&marker)).unwrap();
+    assert!(n1.ctl(&["maintenance", "on"]).expect_failure().contains("'stop' of 'vip' has failed"));
+    n1.ctl(&["maintenance", "off"]).expect_success();
+    wait_for_role(&n2, "standby", 1);
+    assert!(n2.ctl(&["maintenance", "on", "-timeout=1ms"]).expect_failure().contains("'vip' within 1ms"));
 }
 
 #[test]
@@ -98,17 +133,27 @@ fn drain_and_ordinary_tags_outlast_a_maintenance() {
         r#"{"checks": {"web": {"script": "true"}, "slow": {"script": "sleep 600", "timeout": "600s"}}}"#;
     let spec = net.agent("n1", 1).settings(&scratch, checks).tag("backup", "excluded");
     let agent = spec.flag("-event-handler=query:deploy=false").start();
-    wait_until(soon(), "the deploy has failed and left a drain", || {
-        agent.ctl(&["run", "-batch=1", "-check=web", "-drain=10ms", "deploy"]).expect_failure();
-        let state = read_state(&agent);
-        if state["checks"]["web"] == "drained" { Ok(()) } else { Err(state.to_string()) }
-    });
+    let fail_deploy = || {
+        wait_until(soon(), "the deploy has failed and left a drain", || {
+            agent.ctl(&["run", "-batch=1", "-check=web", "-drain=10ms", "deploy"]).expect_failure();
+            agent.info("drains", "web")
+        })
+    };
+    fail_deploy();
     let output = agent.ctl(&["maintenance", "on"]);
     assert!(output.expect_success().contains("web: left as drained"), "{output}");
     let during = json!({"maintenance": "partial", "checks": {"slow": "maintenance", "web": "drained"}, "elections": {}});
     assert_eq!(read_state(&agent), during);
     agent.ctl(&["maintenance", "off"]).expect_success();
     assert!(agent.ctl(&["members"]).expect_success().ends_with("backup=excluded,web=drained\n"));
+
+    // In the other order, the maintenance hides the drain.
+    agent.ctl(&["tags", "-set=web=maintenance"]).expect_success();
+    fail_deploy();
+    assert!(agent.ctl(&["maintenance", "off"]).expect_failure().contains("repair this host first"));
+    assert_eq!(read_state(&agent)["checks"]["web"], "maintenance");
+    agent.ctl(&["maintenance", "off", "-force"]).expect_success();
+    assert_eq!(read_state(&agent)["maintenance"], "off");
 }
 
 #[test]

@@ -21,13 +21,22 @@ pub(super) struct Host {
 pub(super) struct Election {
     /// Role in the tag of this host.
     role: Role,
-    pub(super) leader: Leader,
-    /// Whether another live member is ready to lead, or is about to.
-    pub(super) has_successor: bool,
+    leader: Leader,
+    pub(super) others: Others,
+}
+
+/// Best state among the other live members of an election. The variants are ordered from the worst to the best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Others {
+    Unable,
+    /// A member begins or ends a term. Its tag does not tell which of the two.
+    Changing,
+    /// A member leads, or is `standby`.
+    Ready,
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum Leader {
+enum Leader {
     /// This host has the votes, even if its `start` script still runs.
     ThisHost,
     /// Another member has the votes, and its `start` script has succeeded.
@@ -49,10 +58,19 @@ impl Election {
             Some(leader) if is_active(leader) => Leader::Other(leader.clone()),
             _ => Leader::Nobody,
         };
-        // Beside a leader, a member that is `changing` runs its `stop` script, and may be unable to lead afterwards.
-        let can_follow = |role| role == Role::Standby || role == Role::Changing && leader != Leader::ThisHost;
-        let has_successor = others.clone().filter_map(role).any(can_follow);
-        Election { role: agent.role_in_tag(name).unwrap_or_default(), leader, has_successor }
+        let judge = |member| match role(member) {
+            Some(Role::Standby) => Others::Ready,
+            Some(Role::Active) if matches!(leader, Leader::Other(_)) => Others::Ready,
+            Some(Role::Active | Role::Changing) => Others::Changing,
+            _ => Others::Unable,
+        };
+        let others = others.clone().map(judge).max().unwrap_or(Others::Unable);
+        Election { role: agent.role_in_tag(name).unwrap_or_default(), leader, others }
+    }
+
+    /// Returns whether this host has ended its term, if it had one, and another member leads.
+    pub(super) fn is_handed_over(&self) -> bool {
+        self.is_in_maintenance() && matches!(self.leader, Leader::Other(_))
     }
 
     pub(super) fn is_in_maintenance(&self) -> bool {
@@ -86,6 +104,15 @@ impl Host {
         names.filter(|name| self.agent.result_in_tag(name) == Some(ResultTag::Maintenance))
     }
 
+    pub(super) fn is_drained(&self, check: &Text) -> bool {
+        self.agent.is_drained(check)
+    }
+
+    /// Returns an election whose `stop` script has failed.
+    pub(super) fn failed_stop(&self) -> Option<&Text> {
+        self.agent.failed_stops().next()
+    }
+
     /// Returns what the operator has to know before restarting or switching off a host that is in maintenance.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -95,11 +122,6 @@ impl Host {
         if self.agent.startup().is_some_and(|startup| startup.files.tags.is_none()) {
             warnings
                 .push("A restart of the agent would end the maintenance. To keep it, set tags_file".into());
-        }
-        for name in self.agent.failed_stops() {
-            warnings.push(format!(
-                "The script 'stop' of '{name}' has failed, so this host may still act as a leader"
-            ));
         }
         for name in
             self.elections.keys().filter(|name| self.agent.voters(name).is_some_and(|it| !it.has_spare()))

@@ -312,6 +312,11 @@ impl AgentInfo {
         self.group("checks")
     }
 
+    /// Returns whether a rollout has drained a check, even if its tag shows a maintenance. Not reported up to 1.5.0.
+    pub(crate) fn is_drained(&self, check: &Text) -> bool {
+        find_entry(&self.stats, "drains", check.as_bytes()).is_some()
+    }
+
     /// Returns the live members that the agent does not reach directly over this protocol.
     pub(crate) fn unreached_members(&self, transport: Transport) -> impl Iterator<Item = &Text> {
         self.group("unreached").filter(move |(_, value)| **value == transport.as_str()).map(|(name, _)| name)
