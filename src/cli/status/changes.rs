@@ -20,12 +20,21 @@ struct Recurrence {
     beginnings: u32,
     /// `None` while the trouble is present.
     away_since: Option<Moment>,
+    /// Whether a report has contained the trouble since it began to flap. A later report omits the trouble if it is
+    /// away at that moment, and its next beginning must not cause yet another report.
+    is_reported: bool,
+}
+
+impl Recurrence {
+    fn is_flapping(&self) -> bool {
+        self.beginnings >= FLAPPING_BEGINNINGS
+    }
 }
 
 pub(super) struct ChangeFilter {
     /// Minimum time for which a change has to last.
     min_duration: Duration,
-    /// Keys of the concerns in the last report, and of the flapping troubles in earlier reports.
+    /// Keys of the concerns in the last report.
     reported: BTreeSet<ConcernKey>,
     /// Keys that have appeared or disappeared since the last report, each with the time of that change.
     changes: BTreeMap<ConcernKey, Moment>,
@@ -52,14 +61,18 @@ impl ChangeFilter {
         // An all-clear waits for the end of the last trouble, because that trouble may be about to return.
         let times = self.changes.values();
         let since = if current.is_empty() { times.max() } else { times.min() };
-        let is_due = since.is_some_and(|since| now.since(*since) >= self.min_duration)
-            || current.difference(&self.reported).any(|key| self.is_flapping(key));
+        let has_lasted = since.is_some_and(|since| now.since(*since) >= self.min_duration);
+        let is_due = if current.is_empty() {
+            has_lasted && !self.recurrences.values().any(Recurrence::is_flapping)
+        } else {
+            let mut new = current.difference(&self.reported).filter_map(|key| self.recurrences.get(key));
+            has_lasted || new.any(|recurrence| recurrence.is_flapping() && !recurrence.is_reported)
+        };
         if is_due {
-            // A flapping trouble stays reported while it is away, or two of them would cause a report at each turn.
-            let flapping: Vec<_> =
-                self.reported.iter().filter(|key| self.is_flapping(key)).cloned().collect();
+            for recurrence in self.recurrences.values_mut() {
+                recurrence.is_reported |= recurrence.is_flapping() && recurrence.away_since.is_none();
+            }
             self.reported = current;
-            self.reported.extend(flapping);
             self.changes.clear();
         }
         is_due
@@ -73,16 +86,12 @@ impl ChangeFilter {
             recurrence.away_since.is_none_or(|since| now.since(since) < self.min_duration)
         });
         for key in current.iter().filter(|key| matches!(key, ConcernKey::OneHost(_))) {
-            let first = Recurrence { beginnings: 1, away_since: None };
+            let first = Recurrence { beginnings: 1, away_since: None, is_reported: false };
             let recurrence = self.recurrences.entry(key.clone()).or_insert(first);
             if recurrence.away_since.take().is_some() {
                 recurrence.beginnings = recurrence.beginnings.saturating_add(1);
             }
         }
-    }
-
-    fn is_flapping(&self, key: &ConcernKey) -> bool {
-        self.recurrences.get(key).is_some_and(|recurrence| recurrence.beginnings >= FLAPPING_BEGINNINGS)
     }
 }
 
@@ -135,6 +144,8 @@ mod tests {
             ("long recoveries", "A - - - A - - - A - - - A", ""),
             ("rolling restart", "Aa - Ba - Ca - Da - - - -", ""),
             ("two hosts in turn", "A B A B A B A B A B A B - - - - -", "4:A 5:B 15:-"),
+            ("lasting outage after an omission", "A - A - A Ab b Ab b Ab Ab Ab Ab", "4:A 8:b 12:Ab"),
+            ("no all-clear after an omission", "A - A - A Ab b Ab b A - A - A - - - -", "4:A 8:b 13:A 17:-"),
             ("outage that begins to flap", "A A A A - A - A - A - - - -", "3:A 13:-"),
             ("count begins again after the end", "A - A - A - - - - A - A - A", "4:A 8:- 13:A"),
         ] {
