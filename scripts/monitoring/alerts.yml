@@ -89,17 +89,23 @@ groups:
           summary: "Event handlers on {{ $labels.instance }} have failed or exceeded their time limit."
 
       - alert: SerfCheckFails
-        # Many programs exit with 1 if their service is down, so a warning counts too.
-        expr: sum by (name) (serf_check_state{state=~"warning|critical"}) > 0
-        for: 2m
+        # Many programs exit with 1 if their service is down, so a warning counts too. The average also finds a service
+        # that fails again and again, but not the short restarts of a rollout.
+        expr: >
+          count by (name)
+          (sum by (name, instance) (avg_over_time(serf_check_state{state=~"warning|critical"}[5m])) > 0.3)
+        for: 1m
         labels: { severity: warning }
         annotations:
           summary: "The check '{{ $labels.name }}' fails on {{ $value }} of its hosts."
           description: "`serf status` names them, and `sudo serf info` there shows the output of the check."
 
       - alert: SerfNoSingleLeader
-        # Each voter reports its own role. This also finds a divided pair, whose hosts both believe that they are alone.
-        expr: sum by (name) (serf_election_role{role="active"}) != 1
+        # Each voter reports its own role, which also shows a divided pair. An agent has to confirm that the leader is
+        # missing, because Prometheus may only have failed to scrape it.
+        expr: >
+          sum by (name) (serf_election_role{role="active"}) > 1
+          or (sum by (name) (serf_election_role{role="active"}) == 0 and on () serf_concerns{kind="leader"} > 0)
         for: 1m
         labels: { severity: critical }
         annotations:

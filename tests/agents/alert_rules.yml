@@ -16,7 +16,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [{ value: 2 }] }
     alert_rule_test:
       - alertname: SerfCheckFails
-        eval_time: 3m
+        eval_time: 4m
         exp_alerts:
           - exp_labels: { severity: warning, name: web }
             exp_annotations:
@@ -29,6 +29,25 @@ tests:
             exp_annotations:
               summary: "The election 'vip' has 0 leaders."
               description: "Run `serf status` on its voters."
+
+  - name: a service that keeps failing gives an alert, and a short restart gives none
+    interval: 13s
+    input_series:
+      - series: 'serf_check_state{instance="a",name="web",state="critical"}'
+        values: 0+0x30 1 1 1 0 1 1 1 0 1 1 1 0 1 1 1 0 1 1 1 0 1 1 1 0
+      - { series: 'serf_check_state{instance="a",name="api",state="critical"}', values: 0+0x30 1 1 0+0x22 }
+    promql_expr_test:
+      - expr: 'count by (name) (ALERTS{alertstate="firing"})'
+        eval_time: 11m
+        exp_samples: [{ labels: '{name="web"}', value: 1 }]
+
+  - name: a leader that is not scraped is not missing
+    interval: 1m
+    input_series:
+      - { series: 'serf_election_role{instance="b",name="vip",role="active"}', values: 0+0x10 }
+      - { series: 'serf_concerns{instance="b",kind="leader"}', values: 0+0x10 }
+    alert_rule_test:
+      - { alertname: SerfNoSingleLeader, eval_time: 10m }
 
   - name: both hosts of a divided pair lead
     interval: 1m
