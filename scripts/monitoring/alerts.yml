@@ -90,10 +90,12 @@ groups:
 
       - alert: SerfCheckFails
         # Many programs exit with 1 if their service is down, so a warning counts too. The average also finds a service
-        # that fails again and again, but not the short restarts of a rollout.
+        # that fails again and again, but not the short restarts of a rollout. It counts only after five minutes, because
+        # the first values after a boot would dominate it.
         expr: >
-          count by (name)
-          (sum by (name, instance) (avg_over_time(serf_check_state{state=~"warning|critical"}[5m])) > 0.3)
+          count by (name) (sum by (name, instance) (
+            avg_over_time(serf_check_state{state=~"warning|critical"}[5m]) and serf_check_state offset 5m
+          ) > 0.3)
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -16,7 +16,7 @@ tests:
       - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [{ value: 2 }] }
     alert_rule_test:
       - alertname: SerfCheckFails
-        eval_time: 4m
+        eval_time: 6m
         exp_alerts:
           - exp_labels: { severity: warning, name: web }
             exp_annotations:
@@ -40,6 +40,13 @@ tests:
       - expr: 'count by (name) (ALERTS{alertstate="firing"})'
         eval_time: 11m
         exp_samples: [{ labels: '{name="web"}', value: 1 }]
+
+  - name: a service that needs a minute to start after a boot gives no alert
+    interval: 1m
+    input_series:
+      - { series: 'serf_check_state{instance="a",name="web",state="critical"}', values: 1 0+0x10 }
+    promql_expr_test:
+      - { expr: 'count_over_time(ALERTS{alertstate="firing"}[10m])', eval_time: 10m, exp_samples: [] }
 
   - name: a leader that is not scraped is not missing
     interval: 1m
