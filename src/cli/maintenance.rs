@@ -112,13 +112,17 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
     else {
         return Ok(after);
     };
-    let outcome = if added.is_empty() { "Nothing was changed" } else { "The change was undone" };
+    let outcome = if added.contains(name) {
+        "The change was undone"
+    } else {
+        "To lead again, run 'serf maintenance off'"
+    };
     change_tags(client, &TagsCall { delete_tags: added, ..TagsCall::default() })?;
     let cause = match election.others {
-        Others::Unable => format!("no other member can take over '{name}'"),
-        _ => format!("no other member has taken over '{name}' within {}", format_duration(timeout)),
+        Others::Unable => format!("No other member can take over '{name}'"),
+        _ => format!("No other member has taken over '{name}' within {}", format_duration(timeout)),
     };
-    Err(Failure::Message(format!("{outcome}, because {cause}. See: serf status")))
+    Err(Failure::Message(format!("{cause}. {outcome}. See: serf status")))
 }
 
 /// Takes the host out of service, and waits only for the handovers that are possible.
@@ -165,7 +169,11 @@ fn end(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Fa
     // All elections are included, because the tag of a leader hides its maintenance until `stop` has ended.
     let delete_tags = checks.chain(before.elections.keys()).cloned().collect();
     change_tags(client, &TagsCall { delete_tags, ..TagsCall::default() })?;
-    let after = wait_for(client, timeout, |host| host.names_in_maintenance().next().is_none())?;
+    // A hidden drain shows in the tag for a moment before it ends.
+    let after = wait_for(client, timeout, |host| {
+        let is_drained = |name| host.checks.get(name) == Some(&Some(ResultTag::Drained));
+        host.names_in_maintenance().next().is_none() && !before.names_in_maintenance().any(is_drained)
+    })?;
     if let Some(name) = after.names_in_maintenance().next() {
         let timeout = format_duration(timeout);
         return Err(Failure::Message(format!(

@@ -72,6 +72,8 @@ fn leader_hands_over_before_the_command_returns_and_the_last_candidate_refuses()
     assert!(forced.expect_success().contains("no member leads") && !leads("n2"), "{forced}");
     assert!(forced.stderr.contains("A restart of the agent would end the maintenance"), "{forced}");
 
+    wait_for_role(&n1, "maintenance", 2);
+    assert!(n1.ctl(&["maintenance", "on"]).expect_failure().contains("run 'serf maintenance off'"));
     for _ in 0..2 {
         assert!(n1.ctl(&["maintenance", "off"]).expect_success().starts_with("api, web: in service\n"));
     }
@@ -86,7 +88,7 @@ fn leader_returns_to_service_if_its_successor_cannot_start() {
     fs::write(scratch.path().join("n2.broken"), "").unwrap();
     n1.ctl(&["tags", "-set=api=maintenance"]).expect_success();
     let error = n1.ctl(&["maintenance", "on", "-timeout=10s"]).expect_failure();
-    assert!(error.contains("The change was undone, because no other member"), "{error}");
+    assert!(error.contains("The change was undone"), "{error}");
     wait_until(soon(), "n1 leads again", || match read_state(&n1) {
         state if state["elections"]["vip"]["role"] == "active" => Ok(()),
         state => Err(state.to_string()),
@@ -152,8 +154,7 @@ fn drain_and_ordinary_tags_outlast_a_maintenance() {
     fail_deploy();
     assert!(agent.ctl(&["maintenance", "off"]).expect_failure().contains("repair this host first"));
     assert_eq!(read_state(&agent)["checks"]["web"], "maintenance");
-    agent.ctl(&["maintenance", "off", "-force"]).expect_success();
-    assert_eq!(read_state(&agent)["maintenance"], "off");
+    assert!(agent.ctl(&["maintenance", "off", "-force"]).expect_success().contains("web: in service"));
 }
 
 #[test]
