@@ -54,8 +54,12 @@ impl ResultTag {
 
     /// Returns the meaning of a tag's value, or `None` if no check or election publishes that value.
     pub fn parse(value: &Text) -> Option<ResultTag> {
+        ResultTag::parse_bytes(value.as_bytes())
+    }
+
+    pub fn parse_bytes(value: &[u8]) -> Option<ResultTag> {
         let mut all = ResultTag::OF_CHECKS.into_iter().chain(Role::ALL.map(ResultTag::from));
-        all.find(|tag| *value == tag.as_str() || *value == tag.as_short_str())
+        all.find(|tag| value == tag.as_str().as_bytes() || value == tag.as_short_str().as_bytes())
     }
 
     /// Returns the role that a value means in the tag of an election, or `None` if no election publishes that value.
@@ -123,7 +127,7 @@ impl TagKind {
     /// an election has only one leader, and `tier=critical` is not a check if another host has `tier=low`.
     pub fn classify<'a>(values: impl IntoIterator<Item = &'a Text>) -> TagKind {
         let mut tally = TagTally::default();
-        values.into_iter().for_each(|value| tally.add(value));
+        values.into_iter().for_each(|value| tally.add(value.as_bytes()));
         tally.kind()
     }
 }
@@ -146,9 +150,9 @@ pub struct TagTally {
 
 impl TagTally {
     /// Counts the value of one member.
-    pub fn add(&mut self, value: &Text) {
+    pub fn add(&mut self, value: &[u8]) {
         self.total += 1;
-        match ResultTag::parse(value) {
+        match ResultTag::parse_bytes(value) {
             None => {}
             Some(ResultTag::PASSING) => {
                 self.of_checks += 1;

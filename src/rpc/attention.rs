@@ -5,6 +5,7 @@
 
 mod concern;
 mod highlights;
+mod member_source;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ pub(crate) use concern::{Concern, ConcernKey, ConcernKind};
 #[cfg(test)]
 pub(crate) use highlights::MAX_CLASSIFIED_BYTES;
 pub(crate) use highlights::{Highlight, is_running};
+pub(crate) use member_source::TableCopy;
 use std::time::Duration;
 pub(crate) use summary::{ClusterSummary, Expectation};
 use summary::{ExpectedMembers, MAX_NAMES, MemberGroup};

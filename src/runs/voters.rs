@@ -27,7 +27,7 @@ impl ElectionTags {
         }
         for tags in all_tags() {
             for (key, tally) in &mut tallies {
-                tags.0.get(key).into_iter().for_each(|value| tally.add(value));
+                tags.0.get(key).into_iter().for_each(|value| tally.add(value.as_bytes()));
             }
         }
         tallies.retain(|(_, tally)| tally.kind() == TagKind::Election);

@@ -17,6 +17,19 @@ impl Meta {
     pub fn tags(&self) -> Tags {
         Tags::decode(self.as_bytes()).unwrap_or_default()
     }
+
+    /// Passes the key and the value of each tag to `visit`. This is much faster than [`Meta::tags`], because it
+    /// allocates nothing. It stops at invalid data, and does not merge repeated keys.
+    pub(crate) fn for_each_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
+        let Some((&TAG_MAGIC, map)) = self.as_bytes().split_first() else {
+            return visit(b"role", self.as_bytes());
+        };
+        let mut reader = Reader::new(map);
+        for _ in 0..reader.read_map_len().unwrap_or(0) {
+            let (Ok(key), Ok(value)) = (reader.read_bytes(), reader.read_bytes()) else { return };
+            visit(key, value);
+        }
+    }
 }
 
 impl Tags {
@@ -80,6 +93,9 @@ mod tests {
         ) {
             let tags = Tags(map.into_iter().map(|(key, value)| (key.into(), value.into())).collect());
             if let Ok(bytes) = tags.encode() {
+                let mut visited = Tags::default();
+                Meta::from(&bytes).for_each_tag(&mut |key, value| drop(visited.0.insert(key.into(), value.into())));
+                prop_assert_eq!(&visited, &tags);
                 prop_assert_eq!(Tags::decode(&bytes).unwrap(), tags);
             }
         }

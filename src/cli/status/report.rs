@@ -56,8 +56,7 @@ impl Report {
     }
 
     fn new(members: &[MemberInfo], agent: &AgentInfo, expectation: &Expectation) -> Report {
-        let cluster =
-            ClusterSummary::with_expectation(&|visit| members.iter().for_each(visit), agent, expectation);
+        let cluster = ClusterSummary::with_expectation(&members, agent, expectation);
         Report {
             name: agent.name.clone().unwrap_or_default(),
             time: None,

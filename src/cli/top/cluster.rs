@@ -149,7 +149,7 @@ impl Cluster {
                 let since_now = Some((Duration::ZERO, now)).filter(|_| !old.is_empty());
                 let unknown = AgentInfo::default();
                 let agent = self.agent.as_ref().unwrap_or(&unknown);
-                self.summary = ClusterSummary::new(&|visit| members.iter().for_each(visit), agent);
+                self.summary = ClusterSummary::new(&members.as_slice(), agent);
                 for mut info in members {
                     for tag in self.summary.tags.outdated(&info) {
                         info.tags.remove(&tag);

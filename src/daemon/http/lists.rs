@@ -5,7 +5,7 @@ use super::state::RecentEvent;
 use crate::agent::Handle;
 use crate::model::compact::CollectMap;
 use crate::model::{Member, Moment, Problem, Status, TagKind, Text, problem};
-use crate::rpc::attention::{ClusterSummary, Highlight, find_concerns, shorten};
+use crate::rpc::attention::{ClusterSummary, Highlight, TableCopy, find_concerns, shorten};
 use crate::rpc::record::AgentInfo;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use crate::rpc::server::MemberList;
@@ -135,16 +135,6 @@ struct StatusRow<'a> {
     at: Option<Vec<i32>>,
 }
 
-/// Sums up members, each with the time of its last status change, as `serf status` does.
-pub(super) fn summarize(members: &[(Member, Moment)], agent: &AgentInfo, now: Moment) -> ClusterSummary {
-    let for_each = |visit: &mut dyn FnMut(&MemberInfo)| {
-        for (member, since) in members {
-            visit(&MemberInfo { status_age: Some(now.since(*since).as_secs()), ..member.into() });
-        }
-    };
-    ClusterSummary::new(&for_each, agent)
-}
-
 /// Returns all data that the status page shows.
 pub(super) fn status_page_json(
     overview: Overview,
@@ -154,7 +144,8 @@ pub(super) fn status_page_json(
     now: Moment,
 ) -> BodyStream {
     // Reading from a clone leaves `list` at its first member.
-    let summary = summarize(list.clone().next_members(usize::MAX), agent, now);
+    let summary =
+        ClusterSummary::new(&TableCopy { members: list.clone().next_members(usize::MAX), now }, agent);
     let concerns = shorten(&find_concerns(&summary, agent));
     let classified = summary.tags;
     let before = format!(

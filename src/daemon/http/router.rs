@@ -12,7 +12,7 @@ use crate::membership::{Contact, LocalStatus};
 use crate::model::compact::CollectMap;
 use crate::model::compressed::compressed_text;
 use crate::model::{Problem, Text};
-use crate::rpc::attention::find_concerns;
+use crate::rpc::attention::{ClusterSummary, TableCopy, find_concerns};
 use crate::rpc::codec::decode;
 use crate::rpc::record::{AgentInfo, MembersFilteredCall, Stats};
 use crate::rpc::server::filter::MemberFilter;
@@ -151,7 +151,8 @@ impl Router {
         let agent = self.agent_info();
         // The concerns are found in a copy of the list, so that the table is not locked meanwhile.
         let members = self.handle.matching_members(|_| true);
-        let concerns = find_concerns(&lists::summarize(&members, &agent, self.handle.now()), &agent);
+        let cluster = ClusterSummary::new(&TableCopy { members: &members, now: self.handle.now() }, &agent);
+        let concerns = find_concerns(&cluster, &agent);
         gauges::update_prometheus_gauges(&self.handle, &agent, &concerns);
         Response::with_body("text/plain; version=0.0.4", report::format_prometheus())
     }

@@ -3,14 +3,12 @@
 //! Members publish them as ordinary tags, such as `web=critical` and `primary=active`. The agent knows its own checks
 //! and elections. The others are recognised by comparing the values of each tag across the cluster.
 
+use super::member_source::MemberSource;
 use crate::model::compact::CollectMap;
 use crate::model::{ALLOC_OVERHEAD, CheckState, ResultTag, Status, TagKind, TagTally, Text};
 use crate::rpc::record::{AgentInfo, MemberInfo};
 use serde::Serialize;
 use std::collections::BTreeMap;
-
-/// Function that passes each member of a list to a visitor. The status page does not keep a copy of the whole list.
-pub(crate) type ForEachMember<'a> = &'a dyn Fn(&mut dyn FnMut(&MemberInfo));
 
 /// Maximum size of the [`ClassifiedTags`] of one response, in bytes. It is enough for about 1,000 checks and elections
 /// with different names. Further tags are shown as ordinary ones, because members can invent any number of tags.
@@ -30,25 +28,21 @@ pub(crate) enum Highlight {
 pub(crate) struct ClassifiedTags(Vec<(Text, TagKind)>);
 
 impl ClassifiedTags {
-    pub(super) fn from_members(for_each: ForEachMember<'_>, agent: &AgentInfo) -> ClassifiedTags {
+    pub(super) fn from_members(members: &dyn MemberSource, agent: &AgentInfo) -> ClassifiedTags {
         // A tag is ordinary if none of its values is a result, so the first pass finds the few tags that need a tally.
         let mut tallies = BTreeMap::new();
         let mut bytes = 0;
-        for_each(&mut |member| {
-            for (name, value) in present_tags(member) {
-                if bytes < MAX_CLASSIFIED_BYTES
-                    && ResultTag::parse(value).is_some()
-                    && !tallies.contains_key(name)
-                {
-                    bytes += size_of::<(Text, TagKind)>() + name.len() + ALLOC_OVERHEAD;
-                    tallies.insert(name.clone(), TagTally::default());
-                }
+        members.for_each_present_tag(&mut |name, value| {
+            if bytes < MAX_CLASSIFIED_BYTES
+                && !tallies.contains_key(name)
+                && ResultTag::parse_bytes(value).is_some()
+            {
+                bytes += size_of::<(Text, TagKind)>() + name.len() + ALLOC_OVERHEAD;
+                tallies.insert(Text::from(name), TagTally::default());
             }
         });
-        for_each(&mut |member| {
-            for (name, value) in present_tags(member) {
-                tallies.get_mut(name).into_iter().for_each(|tally| tally.add(value));
-            }
+        members.for_each_present_tag(&mut |name, value| {
+            tallies.get_mut(name).into_iter().for_each(|tally| tally.add(value));
         });
         let classify = |(name, tally): (Text, TagTally)| {
             let kind = agent.kind_of_own_tag(&name).unwrap_or(tally.kind_for_report());
@@ -91,11 +85,6 @@ impl ClassifiedTags {
     }
 }
 
-/// Returns the tags of a member, unless it has left.
-fn present_tags(member: &MemberInfo) -> impl Iterator<Item = (&Text, &Text)> {
-    member.tags.iter().filter(|_| member.status != Status::Left.as_str())
-}
-
 pub(crate) fn is_running(member: &MemberInfo) -> bool {
     matches!(Status::from_name(&member.status), Some(Status::Alive | Status::Leaving))
 }
@@ -114,7 +103,7 @@ mod tests {
     }
 
     fn classify(members: &[MemberInfo]) -> ClassifiedTags {
-        ClassifiedTags::from_members(&|visit| members.iter().for_each(visit), &AgentInfo::default())
+        ClassifiedTags::from_members(&members, &AgentInfo::default())
     }
 
     #[test]

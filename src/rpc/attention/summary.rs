@@ -1,7 +1,8 @@
 //! Sums up a list of members, in a size that does not depend on their number.
 
 use super::concern::ConcernKey;
-use super::highlights::{ClassifiedTags, ForEachMember, is_running};
+use super::highlights::{ClassifiedTags, is_running};
+use super::member_source::MemberSource;
 use crate::model::compact::CollectMap;
 use crate::model::{ResultTag, Role, Status, TagKind, TagSelector, Text};
 use crate::rpc::record::{AgentInfo, MemberInfo, ReportedLeader};
@@ -95,21 +96,21 @@ pub(crate) struct ClusterSummary {
 }
 
 impl ClusterSummary {
-    pub(crate) fn new(for_each: ForEachMember<'_>, agent: &AgentInfo) -> ClusterSummary {
-        ClusterSummary::with_expectation(for_each, agent, &Expectation::default())
+    pub(crate) fn new(members: &dyn MemberSource, agent: &AgentInfo) -> ClusterSummary {
+        ClusterSummary::with_expectation(members, agent, &Expectation::default())
     }
 
     pub(crate) fn with_expectation(
-        for_each: ForEachMember<'_>,
+        members: &dyn MemberSource,
         agent: &AgentInfo,
         Expectation { selector, min_running }: &Expectation,
     ) -> ClusterSummary {
         let mut summary = ClusterSummary {
-            tags: ClassifiedTags::from_members(for_each, agent),
+            tags: ClassifiedTags::from_members(members, agent),
             expected: ExpectedMembers { min_running: *min_running, ..ExpectedMembers::default() },
             ..ClusterSummary::default()
         };
-        for_each(&mut |member| {
+        members.for_each_member(&mut |member| {
             summary.add(member);
             if selector.matches(&member.tags) {
                 summary.expected.add(member);

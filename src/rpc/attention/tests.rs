@@ -4,7 +4,7 @@ use crate::rpc::record::MemberInfo;
 
 fn concerns(members: &[MemberInfo], entries: &str) -> Vec<Concern> {
     let agent = AgentInfo::from_entries(entries);
-    find_concerns(&ClusterSummary::new(&|visit| members.iter().for_each(visit), &agent), &agent)
+    find_concerns(&ClusterSummary::new(&members, &agent), &agent)
 }
 
 /// Returns a member for each word, which is the value of its tag `x`. It is alive unless a status follows.
@@ -128,8 +128,7 @@ fn only_selected_members_count_as_failed_or_expected() {
         let agent = AgentInfo::default();
         let selector = TagSelector::compile(&[("x".into(), "web|db".into())].into()).unwrap();
         let expectation = Expectation { selector, min_running: 2 };
-        let cluster =
-            ClusterSummary::with_expectation(&|visit| members.iter().for_each(visit), &agent, &expectation);
+        let cluster = ClusterSummary::with_expectation(&members.as_slice(), &agent, &expectation);
         let found: Vec<_> = find_concerns(&cluster, &agent).into_iter().map(|it| it.message).collect();
         assert_eq!(found.join(", "), expected, "{values}");
     }

@@ -1,0 +1,44 @@
+//! Lists of members in which concerns can be found: the reply to a command, or a copy of the agent's own table.
+
+use crate::model::{Member, Moment, Status};
+use crate::rpc::record::MemberInfo;
+
+pub(crate) trait MemberSource {
+    fn for_each_member(&self, visit: &mut dyn FnMut(&MemberInfo));
+
+    /// Passes the name and the value of each tag to `visit`, except those of members that have left.
+    fn for_each_present_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8]));
+}
+
+impl MemberSource for &[MemberInfo] {
+    fn for_each_member(&self, visit: &mut dyn FnMut(&MemberInfo)) {
+        self.iter().for_each(visit);
+    }
+
+    fn for_each_present_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
+        for member in self.iter().filter(|member| member.status != Status::Left.as_str()) {
+            member.tags.iter().for_each(|(name, value)| visit(name.as_bytes(), value.as_bytes()));
+        }
+    }
+}
+
+/// Copy of the agent's table. The members are decoded one by one, because decoded tags take many times more memory.
+pub(crate) struct TableCopy<'a> {
+    /// Members, each with the time of its last status change.
+    pub(crate) members: &'a [(Member, Moment)],
+    pub(crate) now: Moment,
+}
+
+impl MemberSource for TableCopy<'_> {
+    fn for_each_member(&self, visit: &mut dyn FnMut(&MemberInfo)) {
+        for (member, since) in self.members {
+            visit(&MemberInfo { status_age: Some(self.now.since(*since).as_secs()), ..member.into() });
+        }
+    }
+
+    fn for_each_present_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
+        for (member, _) in self.members.iter().filter(|(member, _)| member.status != Status::Left) {
+            member.meta.for_each_tag(visit);
+        }
+    }
+}
