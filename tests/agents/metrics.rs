@@ -140,7 +140,7 @@ fn prometheus_sees_the_checks_and_the_concerns() {
         r#"serf_concerns{kind="critical-check"} 1"#,
         r#"serf_concerns{kind="election"} 1"#,
     ]);
-    agent.ctl(&["maintenance", "on"]).expect_success();
+    agent.ctl(&["maintenance", "on", "-force"]).expect_success();
     wait_for_gauges(&[
         r#"serf_check_state{name="api",state="maintenance"} 1"#,
         r#"serf_check_state{name="web",state="maintenance"} 1"#,
