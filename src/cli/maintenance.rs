@@ -140,7 +140,7 @@ fn begin_by_force(client: &mut Client, before: &Host, timeout: Duration) -> Resu
     }
 }
 
-/// Sets the tags to `maintenance`. Returns the names of those that had another value.
+/// Sets the tags to `maintenance`. Returns the names of the tags that had another value.
 fn set_tags(client: &mut Client, before: &Host) -> Result<Vec<Text>, Failure> {
     // A drained check is left out, because the end of its maintenance would also end the drain.
     let checks =

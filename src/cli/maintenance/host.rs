@@ -29,7 +29,7 @@ pub(super) struct Election {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Others {
     Unable,
-    /// A member begins or ends a term. Its tag does not tell which of the two.
+    /// A member begins or ends a term. Both have the same tag.
     Changing,
     /// A member leads, or is `standby`.
     Ready,

@@ -12,7 +12,7 @@ use crate::runs::history::payload::decode_release;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// What is known about the program of a member. The variants are in the order of the output.
+/// Release of a member, or the reason why it is unknown. The variants are in the order of the output.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Release {
     Reported(Text),

@@ -48,8 +48,8 @@ impl Serialize for ConcernKind {
 }
 
 impl ConcernKind {
-    /// Returns whether the metrics count this kind. Only the command knows the first two exceptions. The metrics can
-    /// be public, so they must not tell that the cluster has no key.
+    /// Returns whether the metrics count this kind. The first two exceptions arise only in the command. The metrics
+    /// can be public, so they must not reveal that the cluster has no key.
     pub(crate) fn has_metric(self) -> bool {
         !matches!(self, ConcernKind::NoAgent | ConcernKind::TooFewMembers | ConcernKind::NoKey)
     }
