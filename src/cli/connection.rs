@@ -60,9 +60,8 @@ pub(super) fn connect(flags: &Flags) -> Result<Client, Failure> {
 pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
     if !flags.rest.is_empty() {
-        let failed = |why| Failure::from_request("Error querying agent", why);
-        let info = client.agent_info().map_err(failed)?;
-        let members = client.members().map_err(failed)?;
+        let info = client.agent_info().map_err(agent_query_error)?;
+        let members = client.members().map_err(agent_query_error)?;
         let own = info.name.as_ref();
         let is_named =
             |member: &&MemberInfo| flags.rest.iter().any(|word| names_host(&word.to_lossy(), member));
@@ -77,6 +76,11 @@ pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
         }
     }
     Ok(client)
+}
+
+/// Returns the failure of a request that only reads the state of the agent.
+pub(super) fn agent_query_error(error: ClientError) -> Failure {
+    Failure::from_request("Error querying agent", error)
 }
 
 /// Returns whether a word is the address of a member, or its name in any case, with or without a domain.

@@ -1,6 +1,6 @@
 //! `serf leader`: prints the leaders of elections, or checks whether this host is the leader.
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, agent_query_error, connect};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
@@ -119,10 +119,6 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-}
-
-fn agent_query_error(error: ClientError) -> Failure {
-    Failure::from_request("Error querying agent", error)
 }
 
 pub(super) fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberInfo>, ClientError> {

@@ -4,15 +4,15 @@
 
 mod host;
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, agent_query_error, connect};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
 use crate::model::compact::CollectMap;
 use crate::model::{ResultTag, Text, format_duration};
+use crate::rpc::Client;
 use crate::rpc::record::TagsCall;
-use crate::rpc::{Client, ClientError};
 use host::{Election, Host, Others};
 use std::time::{Duration, Instant};
 
@@ -201,8 +201,4 @@ fn wait_for(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-}
-
-fn agent_query_error(error: ClientError) -> Failure {
-    Failure::from_request("Error querying agent", error)
 }
