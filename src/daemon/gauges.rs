@@ -1,4 +1,5 @@
-//! Gauges for the membership table, the checks, the concerns and the process. They are updated each time metrics are reported.
+//! Gauges for the membership table and the process, which are updated each time metrics are reported. The gauges for
+//! checks and concerns are updated only for a scrape of Prometheus.
 
 use crate::agent::Handle;
 use crate::model::{ResultTag, Role};

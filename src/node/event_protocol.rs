@@ -83,7 +83,7 @@ enum QueryOwner {
     NameVote,
 }
 
-/// History survey of `serf jobs`, with the id of the RPC request that has started it.
+/// Survey of `serf jobs` or `serf version -all`, with the id of the RPC request that has started it.
 #[derive(Debug)]
 struct ClientSurvey {
     request_id: RequestId,

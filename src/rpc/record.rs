@@ -7,7 +7,7 @@
 //! | `members` | list of members, join, leave, tags, information about an agent |
 //! | `agent_info` | a typed view of the reply to `stats`, for the commands of this program |
 //! | `messages` | user events and queries |
-//! | `runs`, `jobs` | the commands `run` and `jobs` |
+//! | `runs`, `jobs` | the commands `run`, `jobs` and `versions` |
 //! | `keys` | encryption keys of the cluster |
 //! | `coordinates` | network coordinates |
 

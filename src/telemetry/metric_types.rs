@@ -182,7 +182,7 @@ impl CounterFamily {
 #[derive(Debug)]
 pub struct GaugeFamily(Lock<Vec<LabelledValue>>);
 
-/// One gauge of a [`GaugeFamily`].
+/// Labels and value of a single gauge in a [`GaugeFamily`].
 #[derive(Debug)]
 pub struct LabelledValue {
     /// Names and values of the labels. For statsd, the values are appended to the name of the metric.

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// restart of its agent interrupts the drain.
 const FLAPPING_BEGINNINGS: u32 = 3;
 
-/// History of a trouble of one host, since it has last been away for the minimum time.
+/// Recent history of a trouble of one host. It is dropped when the trouble has been away for `min_duration`.
 struct Recurrence {
     beginnings: u32,
     /// `None` while the trouble is present.

@@ -69,7 +69,7 @@ fn ask_for_releases(client: &mut Client) -> Result<BTreeMap<Text, Release>, Clie
             releases.insert(name, number.map_or(Release::Earlier, Release::Reported));
         }
     })?;
-    // HashiCorp's agents come before the list `unsupported`, which contains them too.
+    // The first entry for a member counts. The list `unsupported` also contains HashiCorp's agents, so it comes last.
     for (names, release) in [
         (reply.asked, Release::NoResponse),
         (reply.down, Release::Down),

@@ -1,4 +1,5 @@
-//! Sends and receives the messages of `serf jobs`. `runs/history/survey.rs` describes the protocol.
+//! Sends and receives the messages of `serf jobs` and `serf version -all`. `runs/history/survey.rs` describes the
+//! protocol.
 
 use super::{ClientSurvey, EventContext, EventProtocol, EventReply};
 use crate::membership::Transmit;
@@ -8,7 +9,7 @@ use crate::node::inputs::RequestId;
 use crate::runs::{MAX_HISTORY_BYTES, Survey, SurveyParams};
 use crate::wire::message::{Message, Query, QueryResponse};
 
-/// Maximum number of concurrent `serf jobs` requests. Read-only clients are counted separately, so that they cannot
+/// Maximum number of concurrent surveys for clients. Read-only clients are counted separately, so that they cannot
 /// lock out the other clients.
 const MAX_SURVEYS: usize = 8;
 /// Maximum size of a response, in bytes. It leaves room for entries that have grown since the limits were applied.

@@ -53,7 +53,7 @@ pub enum AgentRequest {
     Jobs(Box<JobsRequest>),
 }
 
-/// Validated `jobs` request.
+/// Validated `jobs` or `versions` request.
 #[derive(Clone, Debug)]
 pub struct JobsRequest {
     pub(crate) selection: Selection,

@@ -1,7 +1,7 @@
 //! Payloads of the query `_serf_jobs` and of its response, and the file in which an agent stores its history.
 //!
-//! The file has the form of a response, followed by a checksum. Without the checksum, damage could turn the record of
-//! one run into a plausible record of another.
+//! The file has the form of a response without the release, followed by a checksum. Without the checksum, damage could
+//! turn the record of one run into a plausible record of another.
 
 use crate::model::{
     Audience, CallerPart, DatedRun, FNV_START, HistoryEntry, HistoryRequest, HistoryStorage, JobId,

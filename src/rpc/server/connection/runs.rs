@@ -1,4 +1,5 @@
-//! Handles a client's `run` requests (`serf run`), and streams their progress to the client. Also handles `jobs`.
+//! Handles a client's `run` requests (`serf run`), and streams their progress to the client. Also handles `jobs` and
+//! `versions`.
 
 use super::state::{Connection, ConnectionPhase};
 use crate::model::{Audience, HistoryRequest, JobId, MAX_LISTED_RUNS, Problem, RunSelection, problem};
