@@ -121,7 +121,7 @@ impl Silence {
             problem!(
                 "A connection to {seed} {what}. Check that its agent is running. Allow it on that host, for example \
                  with {}.",
-                firewall_rule(own_ip, seed, "tcp")
+                firewall_commands(own_ip, seed, "tcp")
             )
         };
         match self {
@@ -141,9 +141,14 @@ pub(super) fn describe_too_old(seed: SocketAddr) -> Problem {
     problem!("{seed} runs an agent that is too old for 'serf init'.")
 }
 
-/// Returns an example of a command that opens a firewall, in quotes.
-pub(super) fn firewall_rule(from: IpAddr, to: SocketAddr, protocol: &str) -> String {
-    format!("'ufw allow from {from} to any port {} proto {protocol}'", to.port())
+/// Returns the commands that open a port in ufw and in firewalld, in quotes. By default, firewalld blocks both
+/// protocols, so its command opens both at once.
+pub(super) fn firewall_commands(from: IpAddr, to: SocketAddr, protocol: &str) -> String {
+    let port = to.port();
+    format!(
+        "'ufw allow from {from} to any port {port} proto {protocol}', or for firewalld with \
+         'firewall-cmd --permanent --add-port={port}/tcp --add-port={port}/udp' and 'firewall-cmd --reload'"
+    )
 }
 
 /// Response of a seed that accepts this host.

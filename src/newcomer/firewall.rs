@@ -1,7 +1,7 @@
 //! Checks that this host and a member reach each other over TCP and UDP.
 
 use super::Newcomer;
-use super::answer::firewall_rule;
+use super::answer::firewall_commands;
 use crate::model::{NodeName, Problem, problem};
 use crate::wire::message::{Message, Ping, ProbeMessage, Source};
 use crate::wire::{Dialect, decode_datagram, encode};
@@ -51,7 +51,7 @@ impl Newcomer {
         }
         Err(problem!(
             "This host does not reach {seed} by UDP. Allow it on that host, for example with {}.",
-            firewall_rule(self.source.addr.ip(), seed, "udp")
+            firewall_commands(self.source.addr.ip(), seed, "udp")
         ))
     }
 
@@ -70,7 +70,7 @@ impl Newcomer {
             problem!(
                 "{seed} does not reach this host by {}. Allow it on this host, for example with {}.",
                 protocol.to_uppercase(),
-                firewall_rule(seed.ip(), self.source.addr, protocol)
+                firewall_commands(seed.ip(), self.source.addr, protocol)
             )
         };
         match seed_name {

@@ -313,11 +313,23 @@ fn refused_host_names_the_cause_and_changes_nothing() {
     second.run("hostname n1");
     refuse(&token, "the name 'n1' belongs to the member at 10.99.0.1:7946");
     second.run("hostname n2");
-    for (machine, from, protocol) in
-        [(first, 2, "tcp"), (first, 2, "udp"), (second, 1, "tcp"), (second, 1, "udp")]
-    {
-        machine.run(&format!("nft 'table ip t {{ chain c {{ type filter hook input priority 0; {protocol} dport 7946 drop; }}; }}'"));
-        refuse(&token, &format!("'ufw allow from 10.99.0.{from} to any port 7946 proto {protocol}'"));
+    // ufw drops packets, and firewalld rejects them.
+    let reject = "reject with icmp type admin-prohibited";
+    for (machine, from, protocol, verdict) in [
+        (first, 2, "tcp", "drop"),
+        (first, 2, "tcp", reject),
+        (first, 2, "udp", "drop"),
+        (second, 1, "tcp", "drop"),
+        (second, 1, "udp", "drop"),
+    ] {
+        machine.run(&format!("nft 'table ip t {{ chain c {{ type filter hook input priority 0; {protocol} dport 7946 {verdict}; }}; }}'"));
+        refuse(
+            &token,
+            &format!(
+                "'ufw allow from 10.99.0.{from} to any port 7946 proto {protocol}', or for firewalld with \
+                 'firewall-cmd --permanent --add-port=7946/tcp --add-port=7946/udp' and 'firewall-cmd --reload'"
+            ),
+        );
         machine.run("nft delete table ip t");
     }
     assert_eq!(first.run("serf members -format=names"), "n1\n");
