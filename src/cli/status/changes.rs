@@ -1,8 +1,8 @@
 //! Decides when `serf status -watch` sends a new report.
 //!
-//! A report is due when a trouble has begun or ended since the last report, and that change has lasted for some time.
-//! The report then covers all current troubles, including younger ones, so that the effects of an outage arrive in the
-//! same message as its cause. A trouble of one host is also due when it begins for the third time without having been
+//! A report is due when a concern has begun or ended since the last report, and that change has lasted for some time.
+//! The report then covers all current concerns, including younger ones, so that the effects of an outage arrive in the
+//! same message as its cause. A concern of one host is also due when it begins for the third time without having been
 //! away for that time.
 
 use crate::model::Moment;
@@ -11,16 +11,16 @@ use crate::rpc::attention::{Concern, ConcernKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Number of beginnings from which a trouble counts as flapping. A host's turn in a rollout can cause two, because a
+/// Number of beginnings from which a concern counts as flapping. A host's turn in a rollout can cause two, because a
 /// restart of its agent interrupts the drain.
 const FLAPPING_BEGINNINGS: u32 = 3;
 
-/// Recent history of a trouble of one host. It is dropped when the trouble has been away for `min_duration`.
+/// Recent history of a concern of one host. It is dropped when the concern has been away for `min_duration`.
 struct Recurrence {
     beginnings: u32,
-    /// `None` while the trouble is present.
+    /// `None` while the concern is present.
     away_since: Option<Moment>,
-    /// Whether a report has contained the trouble since it began to flap. A later report omits the trouble if it is
+    /// Whether a report has contained the concern since it began to flap. A later report omits the concern if it is
     /// away at that moment, and its next beginning must not cause yet another report.
     is_reported: bool,
 }
@@ -58,7 +58,7 @@ impl ChangeFilter {
         self.count_beginnings(&current, now);
         let with_time = |key: &ConcernKey| (key.clone(), self.changes.get(key).copied().unwrap_or(now));
         self.changes = current.symmetric_difference(&self.reported).map(with_time).collect_map();
-        // An all-clear waits for the end of the last trouble, because that trouble may be about to return.
+        // An all-clear waits for the end of the last concern, because that concern may be about to return.
         let times = self.changes.values();
         let since = if current.is_empty() { times.max() } else { times.min() };
         let has_lasted = since.is_some_and(|since| now.since(*since) >= self.min_duration);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_of_one_host_is_reported_when_it_begins_for_the_third_time() {
+    fn concern_of_one_host_is_reported_when_it_begins_for_the_third_time() {
         for (situation, timeline, expected) in [
             ("flapping service", "A A - A A - A A - A A - A A - - - - -", "6:A 17:-"),
             ("two beginnings", "A A - A A - - - - -", ""),

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_after_an_absence_of_the_agent_is_a_new_trouble() {
+    fn refusal_after_an_absence_of_the_agent_is_a_new_concern() {
         let keys = |why| Report::without_agent("a".into(), &why).attention.remove(0).keys;
         assert_eq!(keys(ClientError::Closed), keys(ClientError::TimedOut(std::time::Duration::ZERO)));
         assert_ne!(keys(ClientError::Closed), keys(ClientError::Server("Authentication required".into())));

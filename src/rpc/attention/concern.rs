@@ -1,4 +1,4 @@
-//! Concerns, each of which describes a trouble that needs the attention of an operator.
+//! Concerns, each of which describes something that needs the attention of an operator.
 
 use serde::{Serialize, Serializer};
 
@@ -66,12 +66,12 @@ impl ConcernKind {
     }
 }
 
-/// Key by which `serf status -watch` recognises a trouble in a later report. Unlike a message, it contains no age.
+/// Key by which `serf status -watch` recognises a concern in a later report. Unlike a message, it contains no age.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConcernKey {
-    /// Trouble of one member, or of the local agent.
+    /// Concern of one member, or of the local agent.
     OneHost(String),
-    /// Trouble that any of several members can cause. In a rolling restart, it can begin once for each host.
+    /// Concern that any of several members can cause. In a rolling restart, it can begin once for each host.
     Shared(String),
 }
 
@@ -85,8 +85,8 @@ pub(crate) struct Concern {
     /// Tag of the affected members, as `name=value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tag: Option<String>,
-    /// Keys of the troubles. Most concerns have a key for each member, so that a flapping member cannot hide a lasting
-    /// trouble of another one.
+    /// Keys that identify this concern across reports. Most concerns have a key for each member, so that a flapping
+    /// member cannot hide the lasting failure of another one.
     #[serde(skip)]
     pub(crate) keys: Vec<ConcernKey>,
 }

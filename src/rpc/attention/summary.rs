@@ -26,11 +26,10 @@ impl MemberGroup {
         self.names.extend((self.count <= MAX_NAMES).then(|| name.clone()));
     }
 
-    /// Returns the keys for a trouble of these members. The number stands for the members beyond [`MAX_NAMES`].
-    pub(super) fn keys(&self, trouble: &str) -> Vec<ConcernKey> {
-        let count =
-            (self.count > MAX_NAMES).then(|| ConcernKey::Shared(format!("{trouble}, {}", self.count)));
-        self.names.iter().map(|name| ConcernKey::OneHost(format!("{trouble}: {name}"))).chain(count).collect()
+    /// Returns the keys for a concern of these members. The number stands for the members beyond [`MAX_NAMES`].
+    pub(super) fn keys(&self, cause: &str) -> Vec<ConcernKey> {
+        let count = (self.count > MAX_NAMES).then(|| ConcernKey::Shared(format!("{cause}, {}", self.count)));
+        self.names.iter().map(|name| ConcernKey::OneHost(format!("{cause}: {name}"))).chain(count).collect()
     }
 }
 

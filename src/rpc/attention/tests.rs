@@ -196,7 +196,7 @@ fn agent_that_may_be_cut_off_advises_no_prune() {
 }
 
 #[test]
-fn keys_of_a_trouble_change_neither_with_its_age_nor_with_other_members() {
+fn keys_of_a_concern_change_neither_with_its_age_nor_with_other_members() {
     let keys = |values, age: u64| {
         let mut members = members(values);
         members.iter_mut().for_each(|member| member.status_age = Some(age));
@@ -212,7 +212,7 @@ fn keys_of_a_trouble_change_neither_with_its_age_nor_with_other_members() {
 }
 
 #[test]
-fn further_member_behind_a_firewall_is_no_new_trouble() {
+fn further_member_behind_a_firewall_is_no_new_concern() {
     let keys = |entries| concerns(&members("a a a"), entries).remove(0).keys;
     assert_eq!(keys("unreached.m1=TCP"), keys("unreached.m1=TCP unreached.m2=TCP"));
     assert_ne!(keys("unreached.m1=TCP"), keys("unreached.m1=UDP"));
