@@ -7,6 +7,7 @@
 //! | `plain` | formats topics as plain text |
 //! | `roff` | formats topics as manual pages for `man` |
 //! | `search` | finds the sections that contain given words |
+//! | `sections` | divides a topic into sections, each with the command that prints it |
 //! | `table` | formats tables as plain text |
 //!
 //! To add a topic, write its file and add its name to [`TOPICS`]. A guide explains how to complete a task; a reference
@@ -19,10 +20,12 @@ mod markdown;
 mod plain;
 pub(crate) mod roff;
 pub(crate) mod search;
+mod sections;
 mod table;
 mod text;
 
 use crate::model::compressed::compressed_text;
+pub(crate) use sections::{Section, format_commands};
 use std::sync::LazyLock;
 pub(crate) use text::wrap_words;
 
@@ -77,10 +80,12 @@ topics![
     Guide "checks",
     Guide "rollouts",
     Guide "recipes",
+    Guide "addresses",
     Guide "elections",
     Guide "dns",
     Guide "security" takes in "encryption",
     Guide "monitoring" takes in "http" "metrics",
+    Guide "hosts",
     Guide "upgrades",
     Guide "compatibility" takes in "changes" "mixed",
     Guide "troubleshooting",
@@ -110,11 +115,6 @@ impl Topic {
         let text = self.text();
         let title = text.lines().next().unwrap_or_default();
         title.split_once(": ").map_or("", |(_, about)| about).to_string()
-    }
-
-    /// Returns the topic as plain text, without a final line break.
-    pub(crate) fn plain_text(&self) -> String {
-        plain::render(&self.text())
     }
 }
 

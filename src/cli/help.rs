@@ -1,4 +1,4 @@
-//! `help WORD`: prints the help of a command, a topic of the manual, or the sections that contain the word.
+//! `help WORDS`: prints the help of a command, a topic of the manual, or the section that the words describe.
 
 use super::console::{Console, Failure};
 use super::pager::print_page;
@@ -6,13 +6,15 @@ use super::usage;
 use crate::config::Flags;
 use crate::config::nearest::most_similar_word;
 use crate::config::options::CommandSpec;
-use crate::manual::search::{render_only_match, search_sections};
-use crate::manual::{Topic, TopicKind};
+use crate::manual::search::{Match, Place, search_sections, split_answer};
+use crate::manual::{Topic, TopicKind, format_commands};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Maximum number of sections that `help WORD` lists.
+/// Maximum number of sections that a search lists.
 const MAX_SECTIONS: usize = 12;
+/// Maximum number of sections that a search lists below the one that it has printed.
+const MAX_OTHER_SECTIONS: usize = 5;
 
 /// A program with its name, its commands and its manual.
 ///
@@ -81,8 +83,8 @@ pub(super) fn format_topic_list(program: &str, topics: &[Topic]) -> String {
     )
 }
 
-/// Prints the help of the command or the topic with this name. If there is neither, lists the sections of the manual
-/// that contain all the words. If only one section has the words in its heading, that section is printed first.
+/// Prints the topic with this name, or else searches the manual for the words. For the name of a command, prints the
+/// command's help, followed by the sections that have the name in their titles.
 pub(super) fn print_help(
     program: Program,
     words: &[String],
@@ -91,25 +93,19 @@ pub(super) fn print_help(
     let commands = || program.command_specs();
     let topics = program.topics;
     let program = program.name;
-    if let [word] = words {
-        if let Some(command) = commands().find(|command| command.name == word) {
-            return print_page(&usage::command_help(program, command), console);
-        }
-        if let Some(topic) = topics.iter().find(|topic| topic.has_name(word)) {
-            return print_page(&topic.plain_text(), console);
-        }
-    }
     let wanted = words.join(" ");
-    let sections = search_sections(topics, words);
-    if !sections.is_empty() {
-        let rows = sections.iter().take(MAX_SECTIONS);
-        let list = usage::format_name_table(rows.map(|row| (row.topic, row.heading.clone())).collect());
-        let mut page = render_only_match(&sections).map(|section| section + "\n\n\n").unwrap_or_default();
-        page += &format!(
-            "Sections of the manual that contain '{wanted}':\n\n{list}\n\
-             To print one section, give words that only its title contains."
-        );
-        return print_page(&page, console);
+    if let Some(topic) = topics.iter().find(|topic| topic.has_name(&wanted)) {
+        return print_page(&topic.plain_text(), console);
+    }
+    let mut found = search_sections(topics, &wanted);
+    let mut parts = Vec::new();
+    if let Some(command) = commands().find(|command| command.name == wanted) {
+        parts.push(usage::command_help(program, command));
+        found.retain(|found| found.place >= Place::PartOfTitle);
+    }
+    parts.extend(format_matches(&found));
+    if !parts.is_empty() {
+        return print_page(&parts.join("\n\n\n"), console);
     }
     let known = commands().map(|command| command.name).chain(topics.iter().map(|topic| topic.name));
     let meant = match most_similar_word(&wanted.to_lowercase(), known) {
@@ -120,4 +116,19 @@ pub(super) fn print_help(
     Err(Failure::Message(format!(
         "{program} has no help on '{wanted}'.{meant} '{program} help' lists {listed}."
     )))
+}
+
+/// Formats the section that answers a search, if there is one, and a list of the other sections.
+fn format_matches(found: &[Match]) -> Vec<String> {
+    let (answer, others) = split_answer(found);
+    let mut parts = Vec::from_iter(answer.map(|answer| answer.section.plain_text()));
+    if !others.is_empty() {
+        let (heading, limit) = match answer {
+            Some(_) => ("Other sections with these words:", MAX_OTHER_SECTIONS),
+            None => ("To print a section with these words, run its line:", MAX_SECTIONS),
+        };
+        let commands = format_commands(others.iter().take(limit).map(|found| &found.section));
+        parts.push(format!("{heading}\n\n{commands}"));
+    }
+    parts
 }

@@ -28,7 +28,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Lists or changes the encryption keys of the cluster",
     about: "Lists or changes the encryption keys of all members of the cluster. Set exactly one of the flags \
             -rotate, -install, -use, -remove and -list. To replace the key of a cluster, use -rotate. That \
-            does not exclude a compromised host ('serf help exclude'). To choose the key yourself, install \
+            does not exclude a compromised host ('serf help lock out'). To choose the key yourself, install \
             it, then use it, then remove the old key. Continue with the next step only if the exit status is \
             0 and there is no warning about missed members. You can repeat each step. Write '-' instead of a \
             key to read it from standard input, where other users cannot see it.",

@@ -23,7 +23,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Shows the leader of an election",
     about: "Prints the name of the leader of an election, for example the member with a floating address. The \
             exit status is 1 if there is no leader. Without a name, lists all elections with their leaders. \
-            'serf help elections' explains how to set up an election.",
+            'serf help addresses' and 'serf help elections' explain how to set up an election.",
     options: &[IS_SELF.spec, WAIT.spec, ALLOW_ADDRESSES.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 

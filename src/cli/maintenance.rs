@@ -23,8 +23,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Takes this host out of service, or returns it",
     about: "'on' sets the tags of all checks and elections of this host to 'maintenance', and waits until other \
             members lead the elections. If no other member takes over, it fails, and the host stays in service. \
-            'off' ends the maintenance. Without an argument, the command only shows the state. 'serf help checks' \
-            has an example.",
+            'off' ends the maintenance. Without an argument, the command only shows the state.",
     options: &[FORCE.spec, TIMEOUT.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 

@@ -20,15 +20,15 @@ const PAGES: [Page; 4] = [
         name: "serf",
         section: 1,
         about: "cluster membership, failure detection and events",
-        topics: "tour cluster rollouts troubleshooting commands upgrades compatibility rpc glossary",
+        topics: "tour cluster rollouts hosts troubleshooting commands upgrades compatibility rpc glossary",
     },
     Page { name: "serf-ctl", section: 1, about: "control a running Serf agent", topics: "" },
     Page {
         name: "serf-agent",
         section: 8,
         about: "agent that runs on every host of a Serf cluster",
-        topics: "running containers joining events root checks recipes elections dns security monitoring timings \
-                 limits performance",
+        topics: "running containers joining events root checks recipes addresses elections dns security monitoring \
+                 timings limits performance",
     },
     Page { name: "serf.json", section: 5, about: "configuration files of a Serf agent", topics: "settings" },
 ];

@@ -4,6 +4,7 @@
 mod examples;
 mod figures;
 mod option_tables;
+mod searches;
 
 use crate::cli::tests::{CommandOutput, serf};
 use crate::config::options::{AGENT, settings};
@@ -222,41 +223,4 @@ fn layout_problems_are_detected() {
     {
         assert_eq!(find_layout_problems("a", bad).len(), 1, "{bad}");
     }
-}
-
-// ---- README and references to topics ----
-
-#[test]
-fn readme_refers_only_to_existing_topics() {
-    let text = read_readme();
-    let named = find_topic_references(&text);
-    assert!(named.len() > 5, "the README says where the rest is: {named:?}");
-    let missing: Vec<_> = named.iter().filter(|name| !has_succeeded(&run_help(&[name]))).collect();
-    assert!(missing.is_empty(), "'serf help' has nothing on {missing:?}");
-}
-
-#[test]
-fn topics_refer_only_to_existing_topics() {
-    for topic in topic_names() {
-        let text = std::fs::read_to_string(topic_path(&topic)).unwrap();
-        let missing: Vec<_> = find_topic_references(&text)
-            .into_iter()
-            .filter(|name| !has_succeeded(&run_help(&[name])))
-            .collect();
-        assert!(missing.is_empty(), "{topic}: 'serf help' has nothing on {missing:?}");
-    }
-}
-
-/// Returns the word after each `serf help` in a text. Skips placeholders in capitals, such as `TOPIC`.
-fn find_topic_references(text: &str) -> Vec<String> {
-    let joined = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let after = joined.split("serf help ").skip(1);
-    let words = after.map(|rest| rest.chars().take_while(char::is_ascii_alphabetic).collect::<String>());
-    words.filter(|word| word.starts_with(|c: char| c.is_ascii_lowercase())).collect()
-}
-
-#[test]
-fn topic_references_are_found() {
-    let text = "See `serf help\nlimits` and `serf help rpc`; `serf help TOPIC`, `serf help`.";
-    assert_eq!(find_topic_references(text), ["limits", "rpc"]);
 }

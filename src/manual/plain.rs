@@ -1,17 +1,13 @@
 //! Formats Markdown as plain text with lines of at most 80 columns.
 
-use super::markdown::{Block, parse_blocks};
+use super::markdown::Block;
 use super::table;
 use super::text::{WIDTH, strip_markup, wrap_text};
 
 /// Indentation of examples in columns.
 const EXAMPLE_INDENT: usize = 4;
 
-/// Formats a Markdown text as plain text, without a final line break.
-pub(super) fn render(markdown: &str) -> String {
-    render_blocks(&parse_blocks(markdown))
-}
-
+/// Formats blocks as plain text, without a final line break.
 pub(super) fn render_blocks(blocks: &[Block]) -> String {
     // A blank line separates the blocks, except for the items of one list.
     let groups = blocks.chunk_by(is_same_list).map(|group| group.iter().flat_map(render_block).collect());
@@ -51,9 +47,14 @@ fn render_block(block: &Block) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::markdown::parse_blocks;
     use super::super::text::NO_BREAK_SPACE;
     use super::*;
     use proptest::prelude::*;
+
+    fn render(markdown: &str) -> String {
+        render_blocks(&parse_blocks(markdown))
+    }
 
     #[test]
     fn text_has_the_expected_layout() {

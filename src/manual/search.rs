@@ -1,100 +1,88 @@
-//! Finds the sections of the manual that contain given words, for `serf help WORD`.
+//! Finds the sections of the manual that contain given words, for `serf help WORDS`.
 
-use super::Topic;
-use super::markdown::{Block, parse_blocks};
-use super::plain::render_blocks;
-use super::text::plain_text;
+use super::{Section, Topic};
 use crate::model::compact;
 use std::cmp::Reverse;
 
-/// Weight of a match in a heading. A match in the text of a section has the weight 1.
-const HEADING_WEIGHT: usize = 10;
+/// Weight of a match in a title. A match in the text of a section has the weight 1.
+const TITLE_WEIGHT: usize = 10;
+/// Words that are ignored, so that `pair` is the whole title of "A pair".
+const ARTICLES: [&str; 3] = ["a", "an", "the"];
 
-/// A section of the manual that contains all search words.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Section {
-    pub(crate) topic: &'static str,
-    pub(crate) heading: String,
-    /// Whether the heading alone contains all search words.
-    has_matching_heading: bool,
-    /// The heading, the text and the subsections. For the title of a topic, this is the whole topic.
-    blocks: Vec<Block>,
-    /// Sort key: how often the rarest search word occurs, and how often all search words occur in total. Occurrences in
-    /// headings count more.
+/// Place in which a section has the search words, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Place {
+    Text,
+    /// The description of the topic has all words. Applies only to the introduction.
+    Description,
+    PartOfTitle,
+    WholeTitle,
+}
+
+/// A section that contains all search words.
+#[derive(Debug)]
+pub(crate) struct Match {
+    pub(crate) section: Section,
+    pub(crate) place: Place,
+    /// How often the rarest search word occurs, and how often all search words occur in total.
     score: (usize, usize),
 }
 
-/// Returns the sections that contain all the words, the most relevant first.
-pub(crate) fn search_sections(topics: &[Topic], words: &[String]) -> Vec<Section> {
-    let stems: Vec<String> = words.iter().map(|word| stem(word)).collect();
-    if stems.iter().any(String::is_empty) {
-        return Vec::new();
-    }
-    let mut found: Vec<Section> = Vec::new();
-    for (mut section, text) in topics.iter().flat_map(split_sections) {
-        let heading = section.heading.to_lowercase();
-        let score = |stem: &String| {
-            HEADING_WEIGHT * count_occurrences(&heading, stem) + count_occurrences(&text, stem)
+/// Returns the sections that contain all the words, the most relevant first. If the first of several words is the name
+/// of a topic, the sections of that topic need to contain only the other words.
+pub(crate) fn search_sections(topics: &[Topic], words: &str) -> Vec<Match> {
+    let mut found = Vec::new();
+    for topic in topics {
+        let stems = match words.split_once(' ') {
+            Some((first, others)) if first.eq_ignore_ascii_case(topic.name) => split_into_stems(others),
+            _ => split_into_stems(words),
         };
-        let scores: Vec<usize> = stems.iter().map(score).collect();
-        let rarest = scores.iter().copied().min().unwrap_or(0);
-        if rarest > 0 {
-            section.score = (rarest, scores.iter().sum());
-            section.has_matching_heading = stems.iter().all(|stem| count_occurrences(&heading, stem) > 0);
-            found.push(section);
-        }
+        found.extend(topic.sections().into_iter().filter_map(|section| match_section(section, &stems)));
     }
-    compact::sort_by_key(&mut found, |section| Reverse(section.score));
+    compact::sort_by_key(&mut found, |found| Reverse((found.place, found.score)));
     found
 }
 
-/// Returns the section whose heading matches as plain text. Returns `None` unless exactly one heading matches.
-pub(crate) fn render_only_match(found: &[Section]) -> Option<String> {
-    let mut matches = found.iter().filter(|section| section.has_matching_heading);
-    let section = matches.next()?;
-    matches.next().is_none().then(|| render_blocks(&section.blocks))
+/// Splits sorted matches into the one that answers the search, and the others. There is no answer if the first two have
+/// the words in the same place.
+pub(crate) fn split_answer(found: &[Match]) -> (Option<&Match>, &[Match]) {
+    match found {
+        [first, others @ ..] if others.iter().all(|other| other.place < first.place) => (Some(first), others),
+        _ => (None, found),
+    }
 }
 
-/// Splits a topic into its sections, each with its text in lower case.
-fn split_sections(topic: &Topic) -> Vec<(Section, String)> {
-    let mut sections: Vec<(Section, String)> = Vec::new();
-    let all_blocks = parse_blocks(&topic.text());
-    for (start, block) in all_blocks.iter().enumerate() {
-        let text = match block {
-            Block::Heading(level, text) => {
-                let heading = if *level == 1 { topic.description() } else { plain_text(text) };
-                let is_inside = |next: &&Block| !matches!(next, Block::Heading(other, _) if other <= level);
-                let length = all_blocks[start + 1..].iter().take_while(is_inside).count();
-                let blocks = all_blocks[start..=start + length].to_vec();
-                let section = Section {
-                    topic: topic.name,
-                    heading,
-                    has_matching_heading: false,
-                    blocks,
-                    score: (0, 0),
-                };
-                sections.push((section, String::new()));
-                continue;
-            }
-            Block::Paragraph(text) | Block::Item(_, text) => text.clone(),
-            Block::Example(lines) => lines.join("\n"),
-            Block::Table(rows) => rows.iter().map(|row| row.join("\n")).collect::<Vec<_>>().join("\n"),
-        };
-        if let Some((_, all)) = sections.last_mut() {
-            all.push_str(&text.to_lowercase());
-            all.push('\n');
-        }
-    }
-    sections
+fn match_section(section: Section, stems: &[String]) -> Option<Match> {
+    let title = section.title.to_lowercase();
+    let text = section.searchable_text().to_lowercase();
+    let score =
+        |stem: &String| TITLE_WEIGHT * count_occurrences(&title, stem) + count_occurrences(&text, stem);
+    let scores: Vec<usize> = stems.iter().map(score).collect();
+    let rarest = scores.iter().copied().min().filter(|rarest| *rarest > 0)?;
+    let place = if stems.iter().any(|stem| count_occurrences(&title, stem) == 0) {
+        Place::Text
+    } else if section.is_introduction() {
+        Place::Description
+    } else if split_into_stems(&title) == stems {
+        Place::WholeTitle
+    } else {
+        Place::PartOfTitle
+    };
+    Some(Match { section, place, score: (rarest, scores.iter().sum()) })
 }
 
-/// Reduces a word to the part that its singular and plural have in common. Removes the dashes of a flag.
-fn stem(word: &str) -> String {
-    let word = word.trim_start_matches('-').to_lowercase();
-    match word.strip_suffix('s') {
-        Some(singular) if singular.len() > 2 => singular.to_string(),
-        _ => word,
-    }
+/// Returns the stems of the words in lower case, without articles, punctuation and the dashes of flags.
+fn split_into_stems(text: &str) -> Vec<String> {
+    let text = text.to_lowercase();
+    let words = text.split_whitespace().map(|word| word.trim_matches(|c: char| !c.is_alphanumeric()));
+    words.filter(|word| !word.is_empty() && !ARTICLES.contains(word)).map(|word| stem(word).into()).collect()
+}
+
+/// Reduces a word to the part that its singular and plural have in common.
+fn stem(word: &str) -> &str {
+    let singular = word.strip_suffix("es").filter(|rest| rest.ends_with("ss"));
+    let singular = singular.or(word.strip_suffix('s').filter(|rest| rest.len() > 2 && !rest.ends_with('s')));
+    singular.unwrap_or(word)
 }
 
 /// Returns how many words of the text begin with the stem.
@@ -108,52 +96,65 @@ mod tests {
     use super::*;
     use crate::manual::TOPICS;
 
-    fn found(words: &[&str]) -> Vec<Section> {
-        search_sections(TOPICS, &words.iter().map(|word| word.to_string()).collect::<Vec<_>>())
-    }
-
     #[test]
     fn words_of_an_operator_lead_to_the_right_topic() {
         for (words, topic) in [
-            (&["firewall"][..], "cluster"),
-            (&["Ports"], "troubleshooting"),
-            (&["docker"], "containers"),
-            (&["upgrade"], "upgrades"),
-            (&["mail"], "recipes"),
-            (&["notification"], "recipes"),
-            (&["prometheus"], "monitoring"),
-            (&["cannot", "connect"], "troubleshooting"),
-            (&["replace", "host"], "troubleshooting"),
-            (&["-retry-join"], "joining"),
-            (&["statsd"], "monitoring"),
-            (&["keepalived"], "elections"),
-            (&["vrrp"], "elections"),
+            ("firewall", "cluster"),
+            ("firewalld", "cluster"),
+            ("Ports", "troubleshooting"),
+            ("docker", "containers"),
+            ("upgrade", "upgrades"),
+            ("mail", "monitoring"),
+            ("notification", "monitoring"),
+            ("prometheus", "monitoring"),
+            ("cannot connect", "troubleshooting"),
+            ("replace host", "hosts"),
+            ("-retry-join", "joining"),
+            ("statsd", "monitoring"),
+            ("keepalived", "addresses"),
+            ("vrrp", "addresses"),
+            ("virtual IP", "addresses"),
         ] {
-            let found = found(words);
-            let topics: Vec<&str> = found.iter().take(3).map(|section| section.topic).collect();
-            assert!(topics.contains(&topic), "{words:?}: {found:?}");
+            let found = search_sections(TOPICS, words);
+            let topics: Vec<&str> = found.iter().take(3).map(|found| found.section.topic.name).collect();
+            assert!(topics.contains(&topic), "{words}: {topics:?}");
         }
-        assert_eq!(found(&["nonsense"]), []);
-        assert_eq!(found(&["firewall", "nonsense"]), []);
-        assert_eq!(found(&["-"]), []);
+        for words in ["nonsense", "firewall nonsense", "-", "the", ""] {
+            assert!(search_sections(TOPICS, words).is_empty(), "{words}");
+        }
     }
 
     #[test]
-    fn section_is_printed_if_only_its_heading_matches() {
-        let texts = || "# tour: first steps\n\nUse cron.\n\n## Cron jobs\n\nOne.\n\n### Details\n\nTwo.\n\n## Other jobs\n\nThree.\n";
-        let printed = |words: &str| {
-            let words: Vec<String> = words.split(' ').map(String::from).collect();
-            render_only_match(&search_sections(&[Topic { texts, ..TOPICS[0] }], &words))
+    fn answer_is_the_only_section_with_the_words_in_the_strongest_place() {
+        let texts = || {
+            "# tour: first steps with jobs\n\nUse cron.\n\n## Cron jobs\n\nOne.\n\n## Other jobs\n\nTwo, or one.\n\n\
+             ## The log\n\n## Log levels\n\0# cluster: hosts\n\n## The log\n\n## Tour guides\n"
         };
-        assert_eq!(printed("cron").unwrap(), "Cron jobs\n---------\n\nOne.\n\nDetails\n-------\n\nTwo.");
-        assert_eq!(printed("other job").unwrap(), "Other jobs\n----------\n\nThree.");
-        assert!(printed("steps").unwrap().ends_with("Three."));
-        assert_eq!([printed("jobs"), printed("three"), printed("cron one")], [None, None, None]);
+        let topics = [Topic { texts, ..TOPICS[0] }, Topic { texts, ..TOPICS[1] }];
+        for (words, expected) in [
+            ("cron", Some("serf help tour Cron jobs")),
+            ("other job", Some("serf help tour Other jobs")),
+            ("two", Some("serf help tour Other jobs")),
+            ("steps", Some("serf help tour")),
+            ("tour log", Some("serf help tour The log")),
+            ("cluster The log", Some("serf help cluster The log")),
+            ("tour guide", Some("serf help cluster Tour guides")),
+            ("log", None),
+            ("jobs", None),
+            ("one", None),
+        ] {
+            let found = search_sections(&topics, words);
+            assert!(!found.is_empty(), "{words}");
+            assert_eq!(split_answer(&found).0.map(|it| it.section.command()).as_deref(), expected, "{words}");
+        }
     }
 
     #[test]
     fn only_the_beginning_of_a_word_counts() {
-        assert_eq!(count_occurrences("report the port, ports", &stem("Ports")), 2);
-        assert_eq!(stem("dns"), "dns");
+        assert_eq!(count_occurrences("report the port, ports", stem("ports")), 2);
+        assert_eq!(
+            split_into_stems("The DNS (Addresses), address: -flags"),
+            ["dns", "address", "address", "flag"]
+        );
     }
 }

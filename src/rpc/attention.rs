@@ -127,7 +127,7 @@ impl Concerns {
         };
         let concern = Concern::new(kind, format!("{tag} {state} on {members}"), advice);
         let mut keys = members.keys(&filter);
-        // A check that alternates between its two bad results is still a lasting trouble.
+        // A check that alternates between its two bad results is still a lasting concern.
         if matches!(value, ResultTag::Check(_)) {
             keys.extend(members.keys(&format!("{tag} does not pass")));
         }
@@ -179,7 +179,8 @@ impl Concerns {
             }
         }
         for (name, warnings) in agent.election_warnings() {
-            self.add(ConcernKind::Election, format!("{name}: {warnings}"), "See: serf help elections");
+            let advice = "See: serf help addresses, serf help elections";
+            self.add(ConcernKind::Election, format!("{name}: {warnings}"), advice);
         }
     }
 

@@ -90,7 +90,7 @@ fn address_moves_after_each_kind_of_failure_and_the_neighbours_learn_of_it() {
     for (number, machine) in (1..).zip(&machines) {
         machine.run(&format!("ip addr add fd00::{number}/64 dev eth0 nodad"));
     }
-    let config = examples("elections", "A floating address").remove(0);
+    let config = examples("addresses", "A floating address").remove(0);
     let config = config.replace(r#""10.0.0.100/24""#, r#"["10.99.0.100/24", "fd00::100/64"]"#);
     let holders = hosts.watch_address(hosts.ip(100));
     let mut agents = start_agents(&hosts, servers, &config);

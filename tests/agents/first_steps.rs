@@ -159,7 +159,7 @@ fn the_configuration_for_two_hosts_makes_an_encrypted_cluster() {
 /// Starts an alert script of the manual. It soon reports that there is no agent.
 fn start_alerts(part: &str, server: &TcpListener, scratch: &Scratch) -> RunningCommand {
     let address = server.local_addr().unwrap().to_string();
-    let script = example("recipes", "serf status -watch", part)
+    let script = example("monitoring", "serf status -watch", part)
         .replace("serf status -watch", &format!("exec {} status -watch -for=0s", serf().display()))
         .replace("smtp://mail.example.com", &format!("smtp://{address}"))
         .replace("https://chat.example.com", &format!("http://{address}"));

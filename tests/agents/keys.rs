@@ -329,7 +329,7 @@ fn no_event_is_lost_during_a_key_rotation() {
     wait_for_all(&agents);
 }
 
-/// Follows the steps of `serf help security` that exclude a member.
+/// Follows the steps of `serf help lock out`.
 #[test]
 fn member_is_excluded_by_new_keyring_files() {
     let net = Network::claim();

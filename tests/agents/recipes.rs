@@ -1,11 +1,12 @@
-//! Runs the recipes of the manual (`serf help recipes`) with the shells and programs for which they are written.
+//! Runs the recipes of the manual (`serf help recipes` and `serf help hosts`) with the shells and programs for which
+//! they are written.
 
 mod release;
 
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
 use crate::harness::peers::tool;
-use crate::harness::virtual_host::{MAX_LINES, Machine, boot, examples, responding_hosts};
+use crate::harness::virtual_host::{Machine, boot, examples, responding_hosts};
 use crate::harness::{
     Agent, Scratch, check_throughout, command, run, run_command, serf, soon, wait_until, within,
 };
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 /// Heading of the recipe for deploys.
 const DEPLOY: &str = "A deploy, one host after the other";
+/// Heading of the recipe for patches, in the topic `hosts`.
+const PATCH: &str = "Patch and reboot: upgrade the packages of all hosts";
 
 /// Returns the only example below a heading.
 fn recipe(heading: &str) -> String {
@@ -239,19 +242,23 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
     let machines: [Machine; 3] = boot(&hosts);
     let directory = Scratch::new("reboots");
     let reboots = directory.file("reboots", "");
-    let [prepare, handler, job] = steps("Nightly reboots, one host after the other");
+    let [upgrade, prepare, handlers, patch] = examples("hosts", PATCH).try_into().unwrap();
+    let [tag, job] = examples("hosts", "Nightly reboots").try_into().unwrap();
     let election = examples("elections", "Run a cron job on one host").remove(0);
     let seeds = [2, 3].map(|host| format!("-retry-join={}", hosts.ip(host)));
     let start = |at: usize| {
         machines[at].agent(&hosts, at as u8 + 1, &["-config-dir=/etc/serf", &seeds[0], &seeds[1]])
     };
     for machine in &machines {
-        machine.write("etc/serf/reboot.json", &handler);
+        machine.write("etc/serf/patch.json", &handlers);
+        machine.write("etc/serf/reboot.json", &tag);
+        machine.write("etc/upgrade", &upgrade);
         machine.write("etc/serf/cron.json", &election);
-        // The fake comes first in the search path of the program.
+        // The fakes come first in the search path of the programs.
+        machine.write("etc/apt-get", "#!/bin/sh\necho \"$*\" | grep -o '[a-z]*$'");
         machine.write("etc/reboot", &format!("#!/bin/sh\nhostname >> {reboots}"));
-        machine.run("mount -t tmpfs -o mode=755 none /usr/local/sbin; install /etc/reboot /usr/local/sbin");
-        machine.run(&format!("mkdir -m 755 /etc/serf/root\n{prepare}"));
+        machine.run("mount -t tmpfs -o mode=755 none /usr/local/sbin; install /etc/reboot /etc/apt-get /usr/local/sbin");
+        machine.run(&format!("mkdir -m 755 /etc/serf/root; cd /etc\n{prepare}"));
     }
     // With cron's search path, the script finds the program and reports that no agent is running.
     machines[0].run("ln -s $(command -v serf) /usr/local/bin/");
@@ -265,6 +272,9 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
             Err(format!("{leaders:?}"))
         }
     });
+    let (upgrade_all, _) = patch.trim().trim_start_matches("sudo ").split_once("&&").unwrap();
+    let report = machines[0].run(upgrade_all);
+    assert!(report.starts_with("n1, n2, n3: ok\n    update\n    upgrade\n"), "{report}");
     let jobs = machines.each_ref().map(|machine| machine.start_recipe(&job));
     let mut order = [0, 1, 2];
     order.sort_by_key(|at| machines[*at].name == leader.trim());
@@ -319,15 +329,7 @@ fn prometheus_discovers_all_agents() {
 
 #[test]
 fn systemd_unit_for_recipes_is_valid() {
-    let printed = run(&serf(), ["help", "recipes"]);
-    let unit: String = printed
-        .expect_success()
-        .lines()
-        .skip_while(|line| !line.contains("/etc/systemd/"))
-        .take_while(|line| !line.is_empty())
-        .map(|line| format!("{line}\n"))
-        .collect();
-    assert!(unit.lines().count() <= MAX_LINES && unit.contains("ExecStart"), "{unit}");
+    let unit = include_str!("../../scripts/packaging/serf-recipe@.service");
     // By default, systemd refuses to start a service more than five times within ten seconds.
     let pause = unit.lines().find_map(|line| line.trim().strip_prefix("RestartSec=")?.parse::<u32>().ok());
     assert!(
@@ -336,7 +338,7 @@ fn systemd_unit_for_recipes_is_valid() {
     );
     let Some(verify) = tool("systemd-analyze") else { return };
     let directory = Scratch::new("unit");
-    let unit = directory.file("serf-recipe@.service", &unit);
+    let unit = directory.file("serf-recipe@.service", unit);
     let mut command = command(&verify);
     command.args(["verify", "--man=no", "--recursive-errors=no", &unit]).stdin(Stdio::null());
     let result = run_command(command, Duration::from_secs(30));

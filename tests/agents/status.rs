@@ -234,7 +234,7 @@ fn tcp_that_stops_working_is_a_concern_until_a_sync_succeeds() {
 fn recipe_asks_all_hosts_for_their_status() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let [first, second]: [Machine; 2] = boot(&hosts);
-    let [config, command] = examples("recipes", "Ask all hosts for their status").try_into().unwrap();
+    let [config, command] = examples("monitoring", "Ask all hosts for their status").try_into().unwrap();
     let config = config.replace("-expect=3", "-expect=2");
     let key = format!("-encrypt={}", first.run("serf keygen").trim());
     let flags = [key.as_str(), "-config-dir=/etc/serf"];

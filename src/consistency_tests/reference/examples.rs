@@ -58,10 +58,11 @@ fn arguments_were_accepted(ran: &CommandOutput) -> bool {
     ran.err.is_empty() || absent.iter().any(|why| ran.err.contains(why)) && !ran.err.contains("Usage:")
 }
 
-/// Returns whether a command would change this machine, or read its configuration or the terminal, even without an
-/// agent. `tests/agents` runs such commands on virtual hosts.
+/// Returns whether a command would change this machine, run a script, or read the configuration or the terminal, even
+/// without an agent. `tests/agents` runs such commands on virtual hosts.
 fn uses_this_machine(command: &[String]) -> bool {
     ["as-root", "init"].contains(&command[0].as_str())
+        || command.iter().any(|word| word.starts_with("-run="))
         || command
             .iter()
             .any(|word| word == "-allow-addresses" || word.ends_with("=/etc/serf") || word.ends_with("=-"))

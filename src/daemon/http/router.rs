@@ -125,7 +125,8 @@ impl Router {
         let is_ours = host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok();
         (self.is_local && !is_ours).then(|| {
             let why = "At a loopback address, the agent only serves requests whose Host is an IP address or 'localhost'.\n\
-                       If a proxy sent this request, set the header 'Host: localhost' there; see 'serf help recipes'.\n";
+                       If a proxy sent this request, set the header 'Host: localhost' there; see \
+                       'serf help behind a proxy'.\n";
             Response::plain_text("421 Misdirected Request", why)
         })
     }

@@ -64,7 +64,7 @@ impl Switch {
         start_stall_detector();
         let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("drills").join(name);
         let site = Site::build(&PAIR, Lan::First, &serf(), logs)?;
-        let printed = examples("elections", "Switch from keepalived (VRRP)");
+        let printed = examples("addresses", "Switch from keepalived (VRRP)");
         let printed: Vec<_> = printed.iter().map(|text| text.replace("10.0.0.", "10.99.0.")).collect();
         let [
             mut old_config,

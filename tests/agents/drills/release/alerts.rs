@@ -44,7 +44,7 @@ impl Alerts {
         let arguments = arguments.iter().map(String::as_str).chain(["python3", "-c", RECEIVER]);
         let receiver = RunningCommand::watch(Path::new(enter), &arguments.collect::<Vec<_>>());
         wait_until(soon(), "the web hook listens", || receiver.shows("listening"));
-        let recipe = examples("recipes", "Send alerts: notify people by web hook, chat or mail").remove(0);
+        let recipe = examples("monitoring", "Send alerts: notify people by web hook, chat or mail").remove(0);
         let recipe = recipe.replace("https://ntfy.example.com", &format!("http://{}", site.hosts.ip(CLIENT)));
         let script = format!("export no_proxy='*'\n{recipe}");
         Some(Alerts {

@@ -1,0 +1,127 @@
+//! Checks that `serf help` leads a reader to each section of the manual.
+
+use super::{has_succeeded, read_readme, run_help, topic_names, topic_path};
+use crate::consistency_tests::read_production_sources;
+use crate::manual::TOPICS;
+
+/// First line of a search result that has no answer.
+const LIST_HEADING: &str = "To print a section with these words, run its line:";
+/// Maximum number of words that a reader has to read for an everyday task.
+const MAX_WORDS: usize = 600;
+
+fn search(words: &str) -> String {
+    let ran = run_help(&words.split(' ').collect::<Vec<_>>());
+    assert!(has_succeeded(&ran), "{words}: {}", ran.err);
+    ran.out
+}
+
+/// Returns the rows of the lists of sections in a page, without `serf help`.
+fn listed_rows(page: &str) -> Vec<&str> {
+    page.lines().filter_map(|line| line.strip_prefix("  serf help ")).collect()
+}
+
+/// Returns the arguments that a shell makes of a command line.
+#[allow(clippy::disallowed_methods, reason = "only a shell shows what a reader's shell does with a row")]
+fn split_with_shell(line: &str) -> Vec<String> {
+    let output = std::process::Command::new("sh").args(["-c", &format!("printf '%s\\n' {line}")]).output();
+    String::from_utf8(output.unwrap().stdout).unwrap().lines().map(String::from).collect()
+}
+
+#[test]
+fn command_of_each_section_prints_that_section() {
+    for section in TOPICS.iter().flat_map(|topic| topic.sections()) {
+        let command = section.command();
+        assert!(command.len() <= 78, "the row does not fit into 80 columns: {command}");
+        let words = split_with_shell(&command);
+        let ran = run_help(&words.iter().skip(2).map(String::as_str).collect::<Vec<_>>());
+        assert!(ran.out.starts_with(&section.plain_text()), "{command}\n{}{}", ran.out, ran.err);
+    }
+}
+
+#[test]
+fn long_topic_begins_with_its_sections() {
+    let page = search("hosts");
+    let (contents, _) = page.split_once("To add a host").unwrap();
+    let text = std::fs::read_to_string(topic_path("hosts")).unwrap();
+    let titles: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+    assert_eq!(
+        listed_rows(contents),
+        titles.iter().map(|title| format!("hosts {title}")).collect::<Vec<_>>()
+    );
+    assert!(listed_rows(&search("checks")).is_empty());
+}
+
+#[test]
+fn everyday_searches_print_their_section() {
+    for (words, title) in [
+        ("floating address", "A floating address"),
+        ("floating addresses", "A floating address"),
+        ("pair", "A pair"),
+        ("alerts", "Send alerts: notify people by web hook, chat or mail"),
+        ("Firewall", "Open the firewall"),
+        ("recipes haproxy", "haproxy"),
+        ("patch", "Patch and reboot: upgrade the packages of all hosts"),
+        ("maintenance", "Maintenance: take a host out of service"),
+        ("version", "Which version runs where"),
+        ("dead host", "Replace or remove a dead or failed host"),
+        ("replace a failed host", "Replace or remove a dead or failed host"),
+        ("lock out", "Lock a host out: exclude a member"),
+        ("exclude", "Lock a host out: exclude a member"),
+    ] {
+        let page = search(words);
+        assert!(format!("\n{page}").contains(&format!("\n{title}\n---")), "{words}: {page}");
+        assert!(page.split_whitespace().count() <= MAX_WORDS, "{words}: {page}");
+    }
+}
+
+#[test]
+fn searches_with_two_answers_list_them_first() {
+    for (words, expected) in [
+        ("haproxy", ["dns haproxy", "recipes haproxy"]),
+        ("reboot", ["hosts Nightly reboots", "hosts Patch and reboot: upgrade the packages of all hosts"]),
+        (
+            "remove host",
+            [
+                "hosts Replace or remove a dead or failed host",
+                "hosts Retire a running host, and remove it from the cluster",
+            ],
+        ),
+    ] {
+        let page = search(words);
+        assert!(page.starts_with(LIST_HEADING), "{page}");
+        let mut rows = listed_rows(&page);
+        rows[..2].sort_unstable();
+        assert_eq!(rows[..2], expected);
+    }
+}
+
+/// A new title can make a reference ambiguous. The reader would then get a list instead of the section.
+#[test]
+fn references_print_a_topic_or_a_section() {
+    let topics = topic_names().into_iter().map(|topic| std::fs::read_to_string(topic_path(&topic)).unwrap());
+    let texts = topics.chain([read_readme()]).chain(read_production_sources());
+    let mut references: Vec<String> = texts.flat_map(|text| find_references(&text)).collect();
+    references.sort_unstable();
+    references.dedup();
+    assert!(references.len() > 30, "{references:?}");
+    for words in references {
+        let page = search(&words);
+        assert!(!page.starts_with(LIST_HEADING), "{words}: {page}");
+    }
+}
+
+/// Returns the words after each `serf help` in a text, up to the next punctuation. Skips placeholders in capitals,
+/// such as `TOPIC`, and string literals that begin with the command, because these are inputs of tests.
+fn find_references(text: &str) -> Vec<String> {
+    let joined = text.split_whitespace().collect::<Vec<_>>().join(" ").replace("\"serf help", "");
+    let is_part = |c: &char| c.is_ascii_lowercase() || *c == ' ';
+    let words =
+        joined.split("serf help ").skip(1).map(|rest| rest.chars().take_while(is_part).collect::<String>());
+    words.map(|words| words.trim().to_string()).filter(|words| !words.is_empty()).collect()
+}
+
+#[test]
+fn references_are_found() {
+    let text = "See `serf help\nlimits` and 'serf help dead host'; `serf help TOPIC`, `serf help`.";
+    assert_eq!(find_references(text), ["limits", "dead host"]);
+}
