@@ -28,6 +28,7 @@ jobs:
           # Only the upload gets the token, not the build scripts of the dependencies.
           persist-credentials: false
       - run: rustup toolchain install --profile minimal "$RUSTUP_TOOLCHAIN"
+      - run: sudo apt-get update && sudo apt-get install --yes rpm
       - run: scripts/publish build "$GITHUB_REF_NAME"
       - run: scripts/publish upload "$GITHUB_REF_NAME"
         env:
