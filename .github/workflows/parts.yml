@@ -1,4 +1,5 @@
-# Runs each part of `scripts/test release` as a job of its own. The other two workflows call this one.
+# Runs each part of `scripts/test release` as a job of its own, and tests the RPM package in Rocky Linux. The other two
+# workflows call this one.
 name: parts
 
 on:
@@ -68,3 +69,40 @@ jobs:
         with:
           name: fuzz-artifacts
           path: tests/fuzz/artifacts
+
+  # The part `packages` runs the same script with Debian's rpm. This job adds dnf, and Red Hat's rpm and systemd.
+  rocky:
+    name: Rocky Linux ${{ matrix.release }}
+    strategy:
+      fail-fast: false
+      matrix:
+        release: [8, 9, 10]
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    env:
+      # The same compiler as in the other jobs.
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install --profile minimal "$RUSTUP_TOOLCHAIN"
+      - run: sudo apt-get update && sudo apt-get install --yes rpm
+      - name: Build the package, and a later version of it
+        run: |
+          scripts/package x86_64
+          tests/packages/rebuild target/package/serf-*-x86_64-linux.tar.gz 99.0.0 target/later
+      # The key `container` would not do, because systemd has to be the first process.
+      - name: Boot Rocky Linux
+        run: |
+          docker run --detach --name=rocky --privileged --volume="$PWD:/source:ro" --workdir=/source \
+            rockylinux/rockylinux:${{ matrix.release }}-ubi-init
+          timeout 60 sh -c 'until docker exec rocky systemctl is-active multi-user.target; do sleep 1; done'
+          docker exec rocky dnf install --assumeyes findutils gzip tar
+      - name: Install, upgrade, downgrade and remove the package
+        run: |
+          address=$(docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' rocky)
+          docker exec rocky tests/packages/rpm-host target/package/*.rpm target/later/target/package/*.rpm \
+            target/package/*.tar.gz "$address"
+      - if: failure()
+        run: docker exec rocky journalctl --no-pager --lines=200
