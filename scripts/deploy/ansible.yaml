@@ -7,7 +7,8 @@
 # Variables:
 #   serf_packages   absolute path of the folder with the packages of one release, on the machine that runs Ansible
 #                   (default: target/package, where scripts/package puts them). Debian and its relatives get the Debian
-#                   package, and all other systems get the archive
+#                   package. Red Hat's systems and SUSE get the RPM package, unless they already have the archive. All
+#                   other systems get the archive
 #   serf_bind       address of a host for the cluster. The first host needs it if it has several addresses
 - name: Find the members of an existing cluster
   hosts: serf
@@ -24,6 +25,13 @@
       changed_when: false
       failed_when: false
       check_mode: false
+
+    # The RPM package refuses to be installed beside the archive.
+    - name: Look for an installation from the archive
+      ansible.builtin.stat:
+        path: /usr/local/bin/serf
+        get_checksum: false
+      register: serf_archive_program
 
     - name: Ask a running agent for its name
       ansible.builtin.command: serf info -format=json
@@ -58,8 +66,12 @@
          | default(serf_renamed_processors[ansible_facts.architecture]) | default(ansible_facts.architecture) }}
     serf_debian_processors: {x86_64: amd64, i686: i386, aarch64: arm64, armv7: armhf, riscv64: riscv64}
     serf_uses_deb: "{{ ansible_facts.os_family == 'Debian' and serf_processor in serf_debian_processors }}"
+    serf_uses_rpm: >-
+      {{ ansible_facts.os_family in ['RedHat', 'Suse'] and serf_processor in ['x86_64', 'aarch64']
+         and not serf_archive_program.stat.exists }}
     serf_pattern: >-
       {{ 'serf_*_' ~ serf_debian_processors[serf_processor] ~ '.deb' if serf_uses_deb
+         else 'serf-*.' ~ serf_processor ~ '.rpm' if serf_uses_rpm
          else 'serf-*-' ~ serf_processor ~ '-linux.tar.gz' }}
     serf_files: "{{ query('ansible.builtin.fileglob', serf_folder ~ '/' ~ serf_pattern) }}"
     serf_copy: /var/cache/serf/{{ serf_files[0] | basename }}
@@ -142,6 +154,21 @@
         deb: "{{ serf_copy }}"
       when: serf_uses_deb
 
+    # rpm works on all of these systems, whereas ansible-core has no module for zypper. An interrupted installation
+    # leaves the file `.new-installation`, and an interrupted upgrade leaves two versions in the database.
+    - name: Install the RPM package
+      ansible.builtin.shell: |
+        set -e
+        if [ "$(rpm --query serf)" != "$(rpm --query --package "$PACKAGE")" ] \
+            || [ -e /etc/serf/.new-installation ]; then
+            rpm --upgrade --verbose --replacepkgs "$PACKAGE"
+        fi
+      environment:
+        PACKAGE: "{{ serf_copy }}"
+      register: serf_rpm_installation
+      changed_when: serf_rpm_installation.stdout != ''
+      when: serf_uses_rpm
+
     # The file `installed` is written last, so that the next run repeats an installation that was interrupted.
     - name: Install the archive
       ansible.builtin.shell: |
@@ -161,7 +188,7 @@
         ARCHIVE: "{{ serf_copy }}"
       register: serf_installation
       changed_when: serf_installation.stdout != ''
-      when: not serf_uses_deb
+      when: not serf_uses_deb and not serf_uses_rpm
 
     - name: Create the cluster
       ansible.builtin.command:
