@@ -119,8 +119,8 @@ impl Silence {
     pub(super) fn describe(&self, own_ip: IpAddr, seed: SocketAddr) -> Problem {
         let describe_connection = |what: &str| {
             problem!(
-                "A connection to {seed} {what}. Check that its agent is running. Allow it on that host, for example \
-                 with {}.",
+                "A connection to {seed} {what}. Check that its agent is running, and open the firewall of that host, \
+                 for example with {}.",
                 firewall_commands(own_ip, seed, "tcp")
             )
         };
