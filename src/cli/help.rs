@@ -84,7 +84,7 @@ pub(super) fn format_topic_list(program: &str, topics: &[Topic]) -> String {
 }
 
 /// Prints the topic with this name, or else searches the manual for the words. For the name of a command, prints the
-/// command's help, followed by the sections that have the name in their titles.
+/// command's help, followed by the sections that show the command and have its name in their titles.
 pub(super) fn print_help(
     program: Program,
     words: &[String],
@@ -101,7 +101,7 @@ pub(super) fn print_help(
     let mut parts = Vec::new();
     if let Some(command) = commands().find(|command| command.name == wanted) {
         parts.push(usage::command_help(program, command));
-        found.retain(|found| found.place >= Place::PartOfTitle);
+        found.retain(|found| found.place >= Place::PartOfTitle && found.section.shows_command(command.name));
     }
     parts.extend(format_matches(&found));
     if !parts.is_empty() {

@@ -13,7 +13,7 @@ const ARTICLES: [&str; 3] = ["a", "an", "the"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     Text,
-    /// The description of the topic has all words. Applies only to the introduction.
+    /// The name and the description of the topic have all words. Applies only to the introduction.
     Description,
     PartOfTitle,
     WholeTitle,

@@ -12,7 +12,7 @@ const LONG_TOPIC_WORDS: usize = 600;
 #[derive(Debug)]
 pub(crate) struct Section {
     pub(crate) topic: Topic,
-    /// Text of the heading. The heading of an introduction is the description of its topic.
+    /// Text of the heading. For an introduction, that is the name and the description of the topic.
     pub(super) title: String,
     /// The heading and the text.
     blocks: Vec<Block>,
@@ -36,9 +36,26 @@ impl Section {
         }
     }
 
-    /// Returns the section as plain text. An introduction is of little use alone, so it returns the whole topic.
+    /// Returns the section as plain text. The introduction of a long topic lists the other sections below the title.
     pub(crate) fn plain_text(&self) -> String {
-        if self.is_introduction() { self.topic.plain_text() } else { render_blocks(&self.blocks) }
+        if !self.is_introduction() || self.topic.text().split_whitespace().count() < LONG_TOPIC_WORDS {
+            return render_blocks(&self.blocks);
+        }
+        let commands = format_commands(&self.topic.sections()[1..]);
+        if commands.is_empty() {
+            return render_blocks(&self.blocks);
+        }
+        let (title, text) = self.blocks.split_at(1);
+        format!(
+            "{}\n\nTo print only one section:\n\n{commands}\n\n{}",
+            render_blocks(title),
+            render_blocks(text)
+        )
+    }
+
+    /// Returns whether the text has this command, as in `serf members`.
+    pub(crate) fn shows_command(&self, name: &str) -> bool {
+        self.searchable_text().contains(&format!("serf {name}"))
     }
 
     /// Returns the text below the heading, in Markdown without its structure.
@@ -62,9 +79,8 @@ impl Topic {
     pub(crate) fn sections(&self) -> Vec<Section> {
         let mut sections: Vec<Section> = Vec::new();
         for block in parse_blocks(&self.text()) {
-            if let Block::Heading(level, heading) = &block {
-                let title = if *level == 1 { self.description() } else { plain_text(heading) };
-                sections.push(Section { topic: *self, title, blocks: Vec::new() });
+            if let Block::Heading(_, heading) = &block {
+                sections.push(Section { topic: *self, title: plain_text(heading), blocks: Vec::new() });
             }
             if let Some(section) = sections.last_mut() {
                 section.blocks.push(block);
@@ -73,20 +89,8 @@ impl Topic {
         sections
     }
 
-    /// Returns the topic as plain text, without a final line break. A long topic lists its sections below its title.
+    /// Returns the topic as plain text, without a final line break.
     pub(crate) fn plain_text(&self) -> String {
-        let text = self.text();
-        let blocks = parse_blocks(&text);
-        let sections = self.sections();
-        if sections.len() <= 1 || text.split_whitespace().count() < LONG_TOPIC_WORDS {
-            return render_blocks(&blocks);
-        }
-        let (title, rest) = blocks.split_at(1);
-        let commands = format_commands(&sections[1..]);
-        format!(
-            "{}\n\nTo print only one section:\n\n{commands}\n\n{}",
-            render_blocks(title),
-            render_blocks(rest)
-        )
+        self.sections().iter().map(Section::plain_text).collect::<Vec<_>>().join("\n\n")
     }
 }

@@ -65,13 +65,21 @@ fn everyday_searches_print_their_section() {
         ("version", "Which version runs where"),
         ("dead host", "Replace or remove a dead or failed host"),
         ("replace a failed host", "Replace or remove a dead or failed host"),
-        ("lock out", "Lock a host out: exclude a member"),
-        ("exclude", "Lock a host out: exclude a member"),
+        ("lock out", "Lock out a compromised host: exclude a member"),
+        ("exclude", "Lock out a compromised host: exclude a member"),
     ] {
         let page = search(words);
         assert!(format!("\n{page}").contains(&format!("\n{title}\n---")), "{words}: {page}");
         assert!(page.split_whitespace().count() <= MAX_WORDS, "{words}: {page}");
     }
+}
+
+#[test]
+fn search_prints_neither_a_whole_topic_nor_a_section_about_another_command() {
+    let page = search("floating ip");
+    assert!(listed_rows(&page).contains(&"addresses A pair"), "{page}");
+    assert!(page.split_whitespace().count() <= MAX_WORDS, "{page}");
+    assert!(!search("jobs").contains("cron"));
 }
 
 #[test]
