@@ -28,7 +28,14 @@ fn recipe(heading: &str) -> String {
 
 /// Returns the examples below a heading: the preparation, then the script.
 fn steps<const N: usize>(heading: &str) -> [String; N] {
-    examples("recipes", heading).try_into().unwrap_or_else(|found| panic!("{heading}: {found:?}"))
+    // The virtual hosts have no systemd.
+    let without_systemd = |example: String| {
+        example
+            .replace("systemctl reload haproxy", "service haproxy reload")
+            .replace("systemctl kill -s HUP dnsmasq", "kill -HUP $(cat /run/dnsmasq/dnsmasq.pid)")
+    };
+    let steps: Vec<String> = examples("recipes", heading).into_iter().map(without_systemd).collect();
+    steps.try_into().unwrap_or_else(|found| panic!("{heading}: {found:?}"))
 }
 
 /// Returns the configuration of the check `web`.
@@ -76,7 +83,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
 
     let [prepare, script] = steps("A name server: dnsmasq");
     let start = "dnsmasq -C /dev/null -7 /etc/dnsmasq.d -x /run/dnsmasq/dnsmasq.pid --no-resolv";
-    balancer.run(&prepare.replace("service dnsmasq restart", start));
+    balancer.run(&prepare.replace("systemctl restart dnsmasq", start));
     let _dnsmasq = balancer.start_recipe(&script);
     let address = |name: &str| balancer.try_run(&format!("getent ahostsv4 {name}"));
     wait_until(soon(), "n3 has an address", || address("n3"));
