@@ -20,12 +20,11 @@ mod markdown;
 mod plain;
 pub(crate) mod roff;
 pub(crate) mod search;
-mod sections;
+pub(crate) mod sections;
 mod table;
 mod text;
 
 use crate::model::compressed::compressed_text;
-pub(crate) use sections::{Section, format_commands};
 use std::sync::LazyLock;
 pub(crate) use text::wrap_words;
 

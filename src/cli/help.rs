@@ -7,13 +7,14 @@ use crate::config::Flags;
 use crate::config::nearest::most_similar_word;
 use crate::config::options::CommandSpec;
 use crate::manual::search::{Match, Place, search_sections, split_answer};
-use crate::manual::{Topic, TopicKind, format_commands};
+use crate::manual::sections::format_commands;
+use crate::manual::{Topic, TopicKind};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 /// Maximum number of sections that a search lists.
 const MAX_SECTIONS: usize = 12;
-/// Maximum number of sections that a search lists below the one that it has printed.
+/// Maximum number of sections that a search lists below its answer.
 const MAX_OTHER_SECTIONS: usize = 5;
 
 /// A program with its name, its commands and its manual.

@@ -1,6 +1,7 @@
 //! Finds the sections of the manual that contain given words, for `serf help WORDS`.
 
-use super::{Section, Topic};
+use super::Topic;
+use super::sections::Section;
 use crate::model::compact;
 use std::cmp::Reverse;
 
@@ -24,7 +25,7 @@ pub(crate) enum Place {
 pub(crate) struct Match {
     pub(crate) section: Section,
     pub(crate) place: Place,
-    /// How often the rarest search word occurs, and how often all search words occur in total.
+    /// Number of occurrences of the rarest search word, and of all search words together.
     score: (usize, usize),
 }
 
@@ -43,8 +44,8 @@ pub(crate) fn search_sections(topics: &[Topic], words: &str) -> Vec<Match> {
     found
 }
 
-/// Splits sorted matches into the one that answers the search, and the others. There is no answer if the first two have
-/// the words in the same place.
+/// Splits sorted matches into the answer to the search, and the other matches. There is no answer if the first two
+/// matches have the words in the same place.
 pub(crate) fn split_answer(found: &[Match]) -> (Option<&Match>, &[Match]) {
     match found {
         [first, others @ ..] if others.iter().all(|other| other.place < first.place) => (Some(first), others),
