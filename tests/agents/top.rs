@@ -191,8 +191,8 @@ fn long_help_goes_through_the_pager() {
     terminal.wait_for_texts(&["paged FRX", "quits=0"]);
     show("own", "LESS=S PAGER='head -1; echo paged $LESS'", "settings");
     terminal.wait_for_texts(&["settings: ", "paged S", "own=0"]);
-    show("short", "PAGER=true", "version");
-    terminal.wait_for_texts(&["Usage: serf version", "short=0"]);
+    show("short", "PAGER=true", "keygen");
+    terminal.wait_for_texts(&["Usage: serf keygen", "short=0"]);
     for (case, variables) in [
         ("empty", "PAGER="),
         ("wrong", "PAGER=/nowhere"),
