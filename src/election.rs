@@ -28,7 +28,7 @@
 //! | `pair` | when one of two hosts leads alone, and which of two leaders gives way |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
-//! | `address` | floating addresses |
+//! | `address_health` | whether the leader or a candidate is unreachable in the network of the floating addresses |
 //! | `ballots` | how a message is built and sent |
 //! | `reason` | why this member is not the leader |
 //! | `exchange`, `step` | types for the callers, and for all rules |
@@ -37,7 +37,7 @@
 //! [`Scripts`](crate::tasks::Scripts), and returns an [`ElectionResult`]. It runs on `serf-probe`. On `serf-handlers`,
 //! `tasks/elections.rs` decides which scripts run, and the main thread announces the tags (`daemon/changes.rs`).
 
-pub mod address;
+mod address_health;
 mod agreement;
 mod ballots;
 mod contest;
@@ -55,18 +55,16 @@ use crate::membership::{Effects, Members, Row, StreamRequest};
 use crate::model::{Lock, Moment, Role};
 use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
-use address::inquiries;
+use address_health::inquiries;
 use agreement::{SETTINGS_INTERVAL, own_settings};
 use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
-#[cfg(any(doc, feature = "internals"))]
-pub use exchange::ADDRESS_EXPIRY_DELAY;
-#[cfg(test)]
-pub(crate) use exchange::Questioning;
 pub use exchange::{
-    Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, MAX_STOP_TIME, Readiness, Stray,
-    TermLimit, Voters, VotingRules,
+    ADDRESS_EXPIRY_DELAY, Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, Holder,
+    LeaderHardware, MAX_STOP_TIME, Observation, Questioning, Readiness, Stray, TermLimit, Trial, Voters,
+    VotingRules,
 };
+pub(crate) use exchange::{MAX_ADDRESSES, MIN_ADDRESS_LIFETIME};
 use fastrand::Rng;
 use older_agents::Pings;
 use pair::Ambition;

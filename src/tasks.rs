@@ -12,6 +12,7 @@
 //! | `storage` | a drain is stored before it takes effect, and a write that has failed is repeated |
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
+//! | `floating` | the leader holds the floating addresses of an election, and the candidates test them with ARP |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
 //! The owner executes the [`Action`]s of [`Scripts::tick`], and then passes [`Scripts::take_progress`] to the snapshot.
@@ -25,6 +26,7 @@ mod drop_log;
 mod elections;
 mod event_names;
 mod execution;
+pub mod floating;
 mod handlers;
 mod jobs;
 mod progress;
@@ -32,9 +34,6 @@ mod responses;
 mod storage;
 mod tags;
 
-use crate::election::address::{
-    AddressResult, AddressTask, ArpBudget, WatchResult, WatchTask, next_watch_tasks,
-};
 use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
@@ -55,6 +54,7 @@ pub use execution::{
 #[cfg(feature = "programs")]
 pub(crate) use execution::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
 use fastrand::Rng;
+use floating::{AddressResult, AddressTask, ArpBudget, WatchResult, WatchTask, next_watch_tasks};
 use handlers::HandlerQueues;
 #[cfg(feature = "internals")]
 pub use handlers::MAX_QUEUED_BYTES;

@@ -11,14 +11,14 @@ mod sweeper;
 mod watcher;
 
 use crate::election::AddressObstacle;
-use crate::election::address::{
-    AddressConfig, AddressResult, AddressStep, AddressTask, WatchResult, WatchTask, address_lifetime,
-};
 use crate::model::{Network, Text};
 use crate::system::clock::Clock;
 use crate::system::connections::close_local_connections;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
+use crate::tasks::floating::{
+    AddressConfig, AddressResult, AddressStep, AddressTask, WatchResult, WatchTask, address_lifetime,
+};
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
 pub(super) use listeners::check_listeners;

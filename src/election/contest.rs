@@ -2,7 +2,7 @@
 
 mod status;
 
-use super::address::watch::AddressWatch;
+use super::address_health::AddressWatch;
 use super::exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, Holder, Readiness, TermLimit, TestedReach, Voters,
 };

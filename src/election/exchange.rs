@@ -15,6 +15,9 @@ pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
 /// default settings of VRRP.
 pub const DEFAULT_SPARE_TIME: Duration = Duration::from_millis(900);
 
+/// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
+pub(crate) const MAX_ADDRESSES: usize = 64;
+
 /// Shortest lifetime that Linux accepts for an address.
 pub(crate) const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
 

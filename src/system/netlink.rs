@@ -3,8 +3,8 @@
 //!
 //! The kernel has queued its reply when a request has been sent, so no function waits for one.
 
-use crate::election::address::MAX_ADDRESS_LIFETIME;
 use crate::model::{HardwareAddress, Network};
+use crate::tasks::floating::MAX_ADDRESS_LIFETIME;
 use rustix::io::Errno;
 use std::io;
 use std::net::IpAddr;

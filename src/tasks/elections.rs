@@ -6,7 +6,7 @@ mod config;
 mod effect;
 
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
-use crate::election::address::{
+use super::floating::{
     AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, Segments, Tenure,
     WatchResult, WatchTask,
 };

@@ -1,6 +1,6 @@
 //! An execution of a script: the request to start or to interrupt it, and its result.
 
-use crate::election::address::{AddressTask, WatchTask};
+use super::floating::{AddressTask, WatchTask};
 use crate::model::{
     CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
 };

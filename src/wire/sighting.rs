@@ -1,5 +1,5 @@
 //! Messages in which the candidates of an election report the results of their ARP requests for floating addresses
-//! (`election/address/watch.rs`).
+//! (`election/address_health.rs`).
 
 use crate::model::HardwareAddress;
 use serde::{Deserialize, Serialize};

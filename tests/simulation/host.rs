@@ -7,10 +7,10 @@ use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
 use crate::switch::Port;
 use crate::world::{Event, World};
-use serf::election::address::{AddressResult, AddressStep, address_lifetime};
 use serf::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle};
 use serf::membership::Config;
 use serf::model::{self, JobId, JobOutcome, JobRecord, JobResult, Moment, NodeName, Problem, Tags};
+use serf::tasks::floating::{AddressResult, AddressStep, address_lifetime};
 use serf::tasks::{
     Check, DrainMap, ElectionConfig, ElectionScript, EventScript, IfUnstored, Launch, ScriptId,
 };

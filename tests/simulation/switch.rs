@@ -6,8 +6,8 @@ use crate::host::HostId;
 use crate::releases::Release;
 use crate::world::World;
 use serf::election::Asking;
-use serf::election::address::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use serf::model::{HardwareAddress, Moment, Network};
+use serf::tasks::floating::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use std::net::IpAddr;
 
 pub(crate) const NETWORKS: usize = 2;

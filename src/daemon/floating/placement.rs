@@ -1,9 +1,9 @@
 //! Finds the interface of this host on which a floating address belongs.
 
 use crate::election::AddressObstacle;
-use crate::election::address::AddressConfig;
 use crate::model::{Network, Problem, problem};
 use crate::system::netlink::{InterfaceAddress, Netlink};
+use crate::tasks::floating::AddressConfig;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Floating address, and the interface of this host on which it belongs.

@@ -2,9 +2,9 @@
 //! takes the traffic for its whole network away from the router.
 
 use super::placement::{Placement, Routing, place_addresses};
-use crate::election::address::AddressConfig;
 use crate::model::{Network, Text};
 use crate::system::netlink::{InterfaceAddress, Netlink};
+use crate::tasks::floating::AddressConfig;
 use std::io;
 use std::net::IpAddr;
 

@@ -7,11 +7,11 @@
 //! socket, on which the agent sends a byte before each check of the addresses that it holds.
 
 use crate::daemon::signals::{ignore_unused_signals, survive_signals};
-use crate::election::address::MAX_ADDRESS_LIFETIME;
 use crate::model::Moment;
 use crate::system::clock::Clock;
 use crate::system::netlink::Netlink;
 use crate::system::shell::own_program;
+use crate::tasks::floating::MAX_ADDRESS_LIFETIME;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;

@@ -1,5 +1,5 @@
 //! Sends ARP requests and neighbour solicitations (*questions*) for floating addresses, and receives the replies and
-//! the requests of other candidates (`election/address/questions.rs`).
+//! the requests of other candidates (`tasks/floating/requests.rs`).
 //!
 //! The sockets are not polled, so other traffic never wakes the thread. They are drained before each request, so that
 //! the reply fits into the socket buffer even in a busy network.
@@ -8,9 +8,9 @@ use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
 use super::placement::{Placement, find_stray_address, is_near, place_addresses};
 use crate::election::Asking;
-use crate::election::address::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
+use crate::tasks::floating::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
 use nix::sys::socket::{
     ControlMessageOwned, MsgFlags, SockaddrIn6, SockaddrStorage, recvmsg, sendto, setsockopt, sockopt,
 };

@@ -1,8 +1,8 @@
 //! Settings of an election, as the scripts need them. `config/leader.rs` reads them from the files.
 
 use crate::election::VotingRules;
-use crate::election::address::AddressConfig;
 use crate::model::Text;
+use crate::tasks::floating::AddressConfig;
 use std::sync::Arc;
 use std::time::Duration;
 

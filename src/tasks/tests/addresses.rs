@@ -1,9 +1,9 @@
 //! Tests of a leader with a floating address, on an imitated host.
 
 use super::*;
-use crate::election::address::{AddressConfig, AddressStep, Arrivals, Asker, WatchStep, address_lifetime};
 use crate::election::{Asking, Questioning};
 use crate::model::{HardwareAddress, Network, NodeName};
+use crate::tasks::floating::{AddressConfig, AddressStep, Arrivals, Asker, WatchStep, address_lifetime};
 
 struct Host {
     bench: Bench,

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::election::AddressObstacle;
-use crate::election::address::{AddressConfig, AddressStep};
 use crate::model::Network;
+use crate::tasks::floating::{AddressConfig, AddressStep};
 
 fn is_reported(bench: &Bench) -> bool {
     bench.scripts.failed_stops() == ["vip"]

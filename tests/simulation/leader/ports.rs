@@ -18,9 +18,9 @@ use crate::setup::{by_effort, lan};
 use crate::switch::{NETWORKS, Port, PortState, hardware_address};
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::election::address::AddressConfig;
 use serf::election::{Asking, Reason};
 use serf::model::{Moment, Network, Role};
+use serf::tasks::floating::AddressConfig;
 use std::sync::Arc;
 use std::time::Duration;
 

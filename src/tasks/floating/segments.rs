@@ -4,8 +4,8 @@
 
 use super::addresses::AddressConfig;
 use super::budget::ArpBudget;
-use super::questions::{Asker, Purpose, QuestionSchedule, WatchResult, WatchTask};
-use crate::election::exchange::{Holder, Observation, Questioning, Trial};
+use super::requests::{Asker, Purpose, QuestionSchedule, WatchResult, WatchTask};
+use crate::election::{Holder, Observation, Questioning, Trial};
 use crate::model::{Moment, Network, Text};
 use std::sync::Arc;
 

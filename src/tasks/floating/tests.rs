@@ -1,9 +1,8 @@
 //! Tests of the conclusions from ARP requests. `tests/simulation/leader` runs them in whole networks.
 
-use super::questions::{Purpose, QuestionSchedule};
-use super::watch::AddressWatch;
+use super::requests::{Purpose, QuestionSchedule};
 use super::{Arrivals, Asker, WatchResult};
-use crate::election::exchange::{Asking, Holder, LeaderHardware};
+use crate::election::{Asking, Holder, LeaderHardware};
 use crate::membership::tests::S;
 use crate::model::{HardwareAddress, Moment, Network};
 use crate::wire::sighting::Sighting;
@@ -68,17 +67,4 @@ fn host_that_can_no_longer_ask_reports_no_old_results() {
     assert_eq!(has_results(standby.sighting()), [true; 3]);
     standby.ask(Asking::NoSource);
     assert_eq!(has_results(standby.sighting()), [false; 3]);
-}
-
-#[test]
-fn candidate_is_no_longer_passed_over_once_the_leader_has_other_addresses() {
-    let mut standby = Standby::new();
-    standby.play_round(&[], &[]);
-    let mut watch = AddressWatch::default();
-    watch.record_leader_digest(1);
-    watch.handle_better_sighting(&standby.sighting().convert_times(|_| 0));
-    watch.record_leader_digest(1);
-    assert!(watch.is_passed_over());
-    watch.record_leader_digest(2);
-    assert!(!watch.is_passed_over());
 }

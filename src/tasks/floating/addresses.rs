@@ -7,15 +7,12 @@
 //! change of an address for the other programs on the host, and some of them wait until such changes have ceased.
 
 use super::budget::ArpBudget;
-use crate::election::exchange::{ADDRESS_EXPIRY_DELAY, ElectionResult, MIN_ADDRESS_LIFETIME};
-use crate::election::reason::AddressObstacle;
+use crate::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, MIN_ADDRESS_LIFETIME};
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
-pub(crate) const MAX_ADDRESSES: usize = 64;
 /// Interval at which the leader checks the addresses, and thereby notices a lost link or a missing address.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which the leader renews addresses with a long lifetime. ntpd looks for new addresses only after two

@@ -1,5 +1,5 @@
 //! Schedules the ARP and neighbour discovery requests (*questions*) with which a candidate tests the floating addresses
-//! of one network segment (`segments.rs`), and summarizes the replies. `election/address/watch.rs` evaluates the
+//! of one network segment (`segments.rs`), and summarizes the replies. `election/address_health.rs` evaluates the
 //! summaries.
 //!
 //! A broken switch port affects all addresses of the segment, so a candidate tests only the first address that it can
@@ -8,7 +8,7 @@
 
 use super::addresses::AddressConfig;
 use super::budget::Urgency;
-use crate::election::exchange::{Asking, Holder, LeaderHardware, Observation, Stray, Trial};
+use crate::election::{Asking, Holder, LeaderHardware, Observation, Stray, Trial};
 use crate::model::{HardwareAddress, Moment, Network, Text};
 use crate::wire::sighting::{Answer, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
 use std::sync::Arc;

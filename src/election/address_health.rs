@@ -11,16 +11,17 @@
 //! over if no other member can. The candidate keeps this state itself, because it has to outlast the leader that has
 //! noticed it.
 //!
-//! Each candidate asks for the addresses (`questions.rs`), and thereby also receives the questions of the other
+//! Each candidate asks for the addresses (`tasks/floating/requests.rs`), and thereby also receives the questions of the other
 //! candidates. The leader requests their [`Sighting`]s, and judges each of its interfaces separately. Only answers from
 //! the leader's hardware addresses count, because a router with proxy ARP also answers in the wrong network.
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 
-use super::addresses::MAX_ADDRESSES;
-use crate::election::exchange::{Asking, Candidacy, LeaderHardware, Observation, Questioning, Stray};
-use crate::election::group::Electorate;
-use crate::election::step::StepContext;
+pub(super) mod inquiries;
+
+use super::exchange::{Asking, Candidacy, LeaderHardware, MAX_ADDRESSES, Observation, Questioning, Stray};
+use super::group::Electorate;
+use super::step::StepContext;
 use crate::model::{HardwareAddress, Moment, NodeName, Role};
 use crate::wire::ballot::{BallotKind, to_millis};
 use crate::wire::sighting::{Answer, Claim, LeaderNote, MAX_LEADER_HARDWARE, Sighting};
@@ -146,38 +147,38 @@ impl HeldSegment {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::election) struct AddressWatch {
+pub(super) struct AddressWatch {
     /// State for each network segment in which this member holds floating addresses. Empty if it holds none.
     segments: Vec<HeldSegment>,
     next_inquiry: Moment,
     /// Whether this member has given up the addresses because they had stopped answering.
-    pub(super) has_given_up: bool,
+    has_given_up: bool,
     /// Addresses that have not answered this member since it has learned that they answer another candidate.
     answer_only_others: Vec<IpAddr>,
     /// Checksum of the leader's addresses. Its ARP results apply to this member only if both have the same addresses.
     leader_digest: u32,
     /// Whether this member knows of no leader that has had a quorum recently.
-    pub(super) is_vacant: bool,
+    is_vacant: bool,
     /// Senders whose answers count for this member.
-    pub(super) leader_hardware: LeaderHardware,
+    leader_hardware: LeaderHardware,
     /// Parameters for this member's ARP requests. `None` while it sends none.
-    pub(in crate::election) questioning: Option<Questioning>,
+    pub(super) questioning: Option<Questioning>,
     /// Answer of a host that is not the leader, and the time at which the leader last reported it.
     intruder: Option<(Claim, Moment)>,
 }
 
 impl AddressWatch {
     /// Returns whether this member must not lead. A vacancy only suspends that, because this member may be cut off.
-    pub(in crate::election) fn is_unreachable(&self) -> bool {
+    pub(super) fn is_unreachable(&self) -> bool {
         self.has_given_up && !self.is_vacant
     }
 
     /// Returns whether all other candidates take precedence over this member, whatever its priority is.
-    pub(in crate::election) fn is_passed_over(&self) -> bool {
+    pub(super) fn is_passed_over(&self) -> bool {
         !self.answer_only_others.is_empty()
     }
 
-    pub(in crate::election) fn intruder(&self) -> Option<Claim> {
+    pub(super) fn intruder(&self) -> Option<Claim> {
         self.intruder.map(|(claim, _)| claim)
     }
 
@@ -192,11 +193,7 @@ impl AddressWatch {
 
     /// Returns the message with which the leader asks the other candidates for their ARP results, if the message is
     /// due.
-    pub(super) fn next_inquiry(
-        &mut self,
-        candidacy: &Candidacy,
-        ctx: &StepContext<'_>,
-    ) -> Option<BallotKind> {
+    fn next_inquiry(&mut self, candidacy: &Candidacy, ctx: &StepContext<'_>) -> Option<BallotKind> {
         if self.segments.is_empty() || !ctx.has_passed(self.next_inquiry) {
             return None;
         }
@@ -217,7 +214,7 @@ impl AddressWatch {
 
     /// Handles a request for ARP results from a member that has the same floating addresses. Returns this member's
     /// results for each network segment.
-    pub(super) fn handle_inquiry(
+    fn handle_inquiry(
         &mut self,
         candidacy: &Candidacy,
         note: Option<LeaderNote>,
@@ -232,22 +229,18 @@ impl AddressWatch {
     }
 
     /// Returns the sightings to pass on to a candidate: one for each segment in which its answers lag behind.
-    pub(super) fn better_sightings(
-        &self,
-        candidate: &NodeName,
-        now: Moment,
-    ) -> impl Iterator<Item = Sighting<u32>> {
+    fn better_sightings(&self, candidate: &NodeName, now: Moment) -> impl Iterator<Item = Sighting<u32>> {
         self.segments.iter().filter_map(|it| it.better_sighting(candidate)).map(move |it| to_message(it, now))
     }
 
-    pub(super) fn record_leader_digest(&mut self, digest: u32) {
+    fn record_leader_digest(&mut self, digest: u32) {
         if std::mem::replace(&mut self.leader_digest, digest) != digest {
             self.answer_only_others.clear();
         }
     }
 
     /// Handles the sighting of another candidate that gets answers, which the leader has passed on.
-    pub(super) fn handle_better_sighting(&mut self, sighting: &Sighting<u32>) {
+    fn handle_better_sighting(&mut self, sighting: &Sighting<u32>) {
         let is_new = !self.answer_only_others.contains(&sighting.segment);
         if is_new && self.answer_only_others.len() < MAX_ADDRESSES {
             self.answer_only_others.push(sighting.segment);
@@ -255,7 +248,7 @@ impl AddressWatch {
     }
 
     /// Records the ARP results with which a voter has responded to the request that was sent at `sent`.
-    pub(super) fn handle_sighting(&mut self, from: &NodeName, sent: Moment, sighting: &Sighting<u32>) {
+    fn handle_sighting(&mut self, from: &NodeName, sent: Moment, sighting: &Sighting<u32>) {
         if let Some(segment) = self.segments.iter_mut().find(|it| it.addresses.contains(&sighting.segment)) {
             let sighting = sighting.convert_times(|age| sent.minus(Duration::from_millis(age.into())));
             segment.record_sighting(from, sent, sighting);
@@ -263,7 +256,7 @@ impl AddressWatch {
     }
 
     /// Updates the verdict and the intruder.
-    pub(super) fn update(&mut self, candidacy: &Candidacy, group: &Electorate, now: Moment) {
+    fn update(&mut self, candidacy: &Candidacy, group: &Electorate, now: Moment) {
         self.intruder.take_if(|(_, reported)| now >= *reported + REPORT_LIFETIME);
         // If the whole agent was paused until the address expired, its ARP results are outdated and are ignored.
         let has_address = candidacy.address_expires.is_some_and(|expires| now < expires);
@@ -307,7 +300,7 @@ impl AddressWatch {
         }
     }
 
-    pub(in crate::election) fn add_warnings(&self, candidacy: &Candidacy, warnings: &mut Vec<String>) {
+    pub(super) fn add_warnings(&self, candidacy: &Candidacy, warnings: &mut Vec<String>) {
         if let Some(Claim { address, hardware }) = self.intruder() {
             warnings.push(format!(
                 "the host with the hardware address {hardware} answers for {address}, but is not the leader; remove \
@@ -352,4 +345,31 @@ impl AddressWatch {
 fn to_message(sighting: &Sighting<Moment>, now: Moment) -> Sighting<u32> {
     // A leader of release 1.3.0 ignores a candidate whose last question is a few seconds old.
     Sighting { last_asked: 0, ..sighting.convert_times(|at| to_millis(now.since(at))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn candidate_is_no_longer_passed_over_once_the_leader_has_other_addresses() {
+        let sighting = Sighting {
+            segment: [10, 0, 0, 100].into(),
+            hardware: HardwareAddress([2; 6]),
+            last_asked: 0,
+            window_start: None,
+            held_since: None,
+            last_answered: Some(0),
+            all_answered: Some(0),
+            answers: Vec::new(),
+            neighbours: Vec::new(),
+        };
+        let mut watch = AddressWatch::default();
+        watch.record_leader_digest(1);
+        watch.handle_better_sighting(&sighting);
+        watch.record_leader_digest(1);
+        assert!(watch.is_passed_over());
+        watch.record_leader_digest(2);
+        assert!(!watch.is_passed_over());
+    }
 }

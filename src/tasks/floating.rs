@@ -1,0 +1,28 @@
+//! Rules for the floating addresses on this host: when the leader holds them, and when a candidate tests them with ARP.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `addresses` | the leader adds, renews and removes the addresses of an [`AddressConfig`] |
+//! | `tenure` | the lapses of these addresses are counted |
+//! | `segments`, `requests` | each candidate sends ARP requests on each interface of the addresses, and sums up the replies |
+//! | `budget` | how many ARP packets the agent sends |
+//!
+//! `tasks/elections.rs` calls these rules, and `daemon/floating.rs` changes the interfaces and has the sockets.
+//! `election/address_health.rs` draws the conclusions from the replies. `election/holds.rs` explains why two members
+//! never hold an address at once, and which pauses an address outlasts.
+
+mod addresses;
+mod budget;
+mod requests;
+mod segments;
+mod tenure;
+
+pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
+pub(crate) use addresses::{AddressSchedule, MAX_ADDRESS_LIFETIME};
+pub(crate) use budget::ArpBudget;
+pub use requests::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
+pub(super) use segments::{Segments, next_watch_tasks};
+pub(super) use tenure::Tenure;
+
+#[cfg(test)]
+mod tests;
