@@ -60,9 +60,9 @@ use agreement::{SETTINGS_INTERVAL, own_settings};
 use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, Asking, Candidacy, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, Holder,
-    LeaderHardware, MAX_STOP_TIME, Observation, Questioning, Readiness, Stray, TermLimit, Trial, Voters,
-    VotingRules,
+    ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, DEFAULT_SPARE_TIME, ElectionResult,
+    ElectionStatus, Holder, LeaderHardware, MAX_STOP_TIME, MisplacedAddress, Observation, Readiness,
+    TermLimit, Voters, VotingRules,
 };
 pub(crate) use exchange::{MAX_ADDRESSES, MIN_ADDRESS_LIFETIME};
 use fastrand::Rng;
@@ -152,7 +152,7 @@ impl Elections {
                     // New ARP results do not trigger a step. The regular requests of a leader or a candidate cause the
                     // next step soon enough.
                     known.candidacy.observations.clone_from(&new.observations);
-                    known.candidacy.trial = new.trial;
+                    known.candidacy.arp_evidence = new.arp_evidence;
                     if known.candidacy == new {
                         continue;
                     }
@@ -263,7 +263,7 @@ impl Elections {
                     send_ballot(response, sender, effects);
                 }
             }
-            BallotKind::Inquiry { .. } | BallotKind::Sighting { .. } => {
+            BallotKind::Inquiry { .. } | BallotKind::ArpSummary { .. } => {
                 let Some(election) = election else { return };
                 for response in inquiries::handle_ballot(election, ballot, self.process, members, now) {
                     send_ballot(response, sender, effects);
@@ -331,7 +331,7 @@ impl Elections {
                 election.group.update_from_table(&election.candidacy, members, now);
             }
             self.advance_election(election, &ctx, rng, effects);
-            inquiries::update_watch(election, &ctx);
+            inquiries::update_address_health(election, &ctx);
             inquiries::send_if_due(election, self.process, &ctx, effects);
             agreement::update_warnings(election, &ctx);
             if election.pair.as_mut().is_some_and(|pair| pair.begin_search(&election.group, &ctx)) {

@@ -54,7 +54,7 @@ pub use execution::{
 #[cfg(feature = "programs")]
 pub(crate) use execution::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
 use fastrand::Rng;
-use floating::{AddressResult, AddressTask, ArpBudget, WatchResult, WatchTask, next_watch_tasks};
+use floating::{AddressResult, AddressTask, ArpBudget, ArpResult, ArpTask, next_arp_tasks};
 use handlers::HandlerQueues;
 #[cfg(feature = "internals")]
 pub use handlers::MAX_QUEUED_BYTES;
@@ -299,10 +299,10 @@ impl Scripts {
         }
     }
 
-    /// Records the result of an [`Action::Watch`].
-    pub fn finish_watch_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) {
+    /// Records the result of an [`Action::Arp`].
+    pub fn finish_arp_step(&mut self, task: &ArpTask, result: ArpResult, now: Moment) {
         if let Some(election) = self.elections.get_mut(&task.election) {
-            election.finish_watch_step(task, result, now);
+            election.finish_arp_step(task, result, now);
         }
     }
 
@@ -337,11 +337,13 @@ impl Scripts {
             actions.extend(election.tick(election_result, check, in_maintenance, &self.arp_budget, now));
             !election.has_ended()
         });
-        let mut questions: Vec<_> =
-            self.elections.values_mut().filter_map(|it| it.update_questions(&self.arp_budget, now)).collect();
-        actions.extend(
-            next_watch_tasks(&mut questions, &mut self.arp_budget, now).into_iter().map(Action::Watch),
-        );
+        let mut questions: Vec<_> = self
+            .elections
+            .values_mut()
+            .filter_map(|it| it.update_arp_requests(&self.arp_budget, now))
+            .collect();
+        actions
+            .extend(next_arp_tasks(&mut questions, &mut self.arp_budget, now).into_iter().map(Action::Arp));
         actions.extend(self.report_seats());
         self.checks.retain(|_, check| {
             actions.extend(check.tick(now, rng));

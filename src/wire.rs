@@ -20,6 +20,7 @@
 //! All received bytes are untrusted. Decoders check lengths before they allocate memory, refuse nested compound and
 //! compressed messages, and never panic.
 
+pub mod arp_summary;
 pub mod ballot;
 pub mod base64_text;
 mod bounded;
@@ -39,7 +40,6 @@ pub(crate) mod msgpack;
 mod native;
 pub mod payload;
 pub mod seal;
-pub mod sighting;
 mod stamps;
 pub mod stream;
 mod stream_message;

@@ -360,9 +360,9 @@ impl ExecutorActor {
                     let result = self.addresses.execute(&task, &self.settings.is_member_address);
                     self.scripts.finish_address_step(&task, result, self.clock.now());
                 }
-                Action::Watch(task) => {
-                    let result = self.addresses.watch(&task);
-                    self.scripts.finish_watch_step(&task, result, self.clock.now());
+                Action::Arp(task) => {
+                    let result = self.addresses.run_arp_step(&task);
+                    self.scripts.finish_arp_step(&task, result, self.clock.now());
                 }
                 Action::Interrupt(id) => self.running.interrupt(&id, self.clock.now(), INTERRUPT_GRACE),
             }

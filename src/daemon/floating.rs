@@ -1,14 +1,14 @@
-//! Executes the steps for the floating addresses of elections (`election/address/`) on this host's interfaces.
+//! Executes the steps for the floating addresses of elections (`tasks/floating/`) on this host's interfaces.
 
 mod announcer;
 #[cfg(target_os = "linux")]
 mod frames;
 mod listeners;
 mod placement;
+#[cfg(target_os = "linux")]
+mod requester;
 mod routes;
 mod sweeper;
-#[cfg(target_os = "linux")]
-mod watcher;
 
 use crate::election::AddressObstacle;
 use crate::model::{Network, Text};
@@ -17,7 +17,7 @@ use crate::system::connections::close_local_connections;
 use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::system::with_context;
 use crate::tasks::floating::{
-    AddressConfig, AddressResult, AddressStep, AddressTask, WatchResult, WatchTask, address_lifetime,
+    AddressConfig, AddressResult, AddressStep, AddressTask, ArpResult, ArpTask, address_lifetime,
 };
 use crate::telemetry::RateLimit;
 use announcer::Announcer;
@@ -47,7 +47,7 @@ pub(super) struct FloatingAddresses {
     error_limit: RateLimit<usize>,
     clock: Clock,
     #[cfg(target_os = "linux")]
-    watcher: watcher::Watcher,
+    requester: requester::ArpRequester,
 }
 
 impl FloatingAddresses {
@@ -61,26 +61,26 @@ impl FloatingAddresses {
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
             #[cfg(target_os = "linux")]
-            watcher: watcher::Watcher::default(),
+            requester: requester::ArpRequester::default(),
         }
     }
 
     /// Sends an ARP request for a floating address, or collects the replies. Fails until an [`AddressStep::Inspect`]
     /// has opened the sockets.
     #[cfg(target_os = "linux")]
-    pub(super) fn watch(&mut self, task: &WatchTask) -> WatchResult {
+    pub(super) fn run_arp_step(&mut self, task: &ArpTask) -> ArpResult {
         let (Some(netlink), Some(announcer)) = (&mut self.netlink, &mut self.announcer) else {
-            return WatchResult::Failed;
+            return ArpResult::Failed;
         };
-        self.watcher.execute(task, netlink, announcer).unwrap_or_else(|why| {
+        self.requester.execute(task, netlink, announcer).unwrap_or_else(|why| {
             self.log_error(&task.election, "ask for", &why);
-            WatchResult::Failed
+            ArpResult::Failed
         })
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(super) fn watch(&mut self, _: &WatchTask) -> WatchResult {
-        WatchResult::Failed
+    pub(super) fn run_arp_step(&mut self, _: &ArpTask) -> ArpResult {
+        ArpResult::Failed
     }
 
     pub(super) fn execute(

@@ -321,7 +321,7 @@ mod tests {
             finished_term: 0,
             retest_from: Moment::ZERO,
             observations: Vec::new(),
-            trial: Default::default(),
+            arp_evidence: Default::default(),
         }]);
         counters::DATAGRAMS_SHED.inc();
         let mut source =

@@ -11,29 +11,31 @@
 //! over if no other member can. The candidate keeps this state itself, because it has to outlast the leader that has
 //! noticed it.
 //!
-//! Each candidate asks for the addresses (`tasks/floating/requests.rs`), and thereby also receives the questions of the other
-//! candidates. The leader requests their [`Sighting`]s, and judges each of its interfaces separately. Only answers from
-//! the leader's hardware addresses count, because a router with proxy ARP also answers in the wrong network.
+//! Each candidate asks for the addresses (`tasks/floating/requests.rs`), and thereby also receives the ARP requests of
+//! the others. The leader collects an [`ArpSummary`] from each, and judges each of its interfaces separately. Only
+//! replies from the leader's hardware addresses count, because a router with proxy ARP also answers in the wrong network.
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 
 pub(super) mod inquiries;
 
-use super::exchange::{Asking, Candidacy, LeaderHardware, MAX_ADDRESSES, Observation, Questioning, Stray};
+use super::exchange::{
+    ArpAbility, ArpPlan, Candidacy, LeaderHardware, MAX_ADDRESSES, MisplacedAddress, Observation,
+};
 use super::group::Electorate;
 use super::step::StepContext;
 use crate::model::{HardwareAddress, Moment, NodeName, Role};
+use crate::wire::arp_summary::{Answer, ArpSummary, Claim, LeaderNote, MAX_LEADER_HARDWARE};
 use crate::wire::ballot::{BallotKind, to_millis};
-use crate::wire::sighting::{Answer, Claim, LeaderNote, MAX_LEADER_HARDWARE, Sighting};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Interval at which the leader asks the other candidates for the results of their ARP requests ([`Sighting`]s).
+/// Interval at which the leader asks the other candidates for the results of their ARP requests ([`ArpSummary`]s).
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a candidate's ARP results stay valid. The same limit applies to the leader's report that another host
 /// answers for the address.
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);
-/// Longest time between two sightings of a candidate that does not count as a pause. It allows for one lost message.
+/// Longest time between two summaries of a candidate that does not count as a pause. It allows for one lost message.
 const MAX_REPORT_GAP: Duration = Duration::from_millis(2500);
 /// Maximum time by which the last answer to a candidate may lag behind the newest answer to any candidate. Beyond it,
 /// the leader passes on the newer result. A small lag is normal, because candidates ask at different times.
@@ -52,7 +54,7 @@ struct Report {
     /// unanswered during an interruption are ignored, because only `stop_time` decides how long a pause may last before
     /// the address moves.
     unbroken_since: Moment,
-    sighting: Sighting<Moment>,
+    summary: ArpSummary<Moment>,
 }
 
 /// The leader's state for the floating addresses that it holds on one interface.
@@ -69,11 +71,11 @@ struct HeldSegment {
 
 impl HeldSegment {
     fn is_for(&self, own: &Observation) -> bool {
-        self.addresses == own.addresses && Some(self.held_since) == own.sighting.held_since
+        self.addresses == own.addresses && Some(self.held_since) == own.summary.held_since
     }
 
-    fn record_sighting(&mut self, from: &NodeName, sent: Moment, sighting: Sighting<Moment>) {
-        let mut report = Report { from: from.clone(), sent, unbroken_since: sent, sighting };
+    fn record_summary(&mut self, from: &NodeName, sent: Moment, summary: ArpSummary<Moment>) {
+        let mut report = Report { from: from.clone(), sent, unbroken_since: sent, summary };
         let at = self.reports.partition_point(|known| known.from < *from);
         match self.reports.get_mut(at).filter(|known| known.from == *from) {
             Some(known) if known.sent >= sent => {}
@@ -89,24 +91,23 @@ impl HeldSegment {
 
     /// Returns the ARP replies of this host that the other candidates have received during its current term as leader.
     fn own_answers(&self, own: &Observation) -> impl Iterator<Item = &Answer<Moment>> {
-        let reported = self.reports.iter().flat_map(|report| &report.sighting.answers);
+        let reported = self.reports.iter().flat_map(|report| &report.summary.answers);
         reported.filter(|it| it.asked >= self.held_since && own.own_hardware.contains(&it.claim.hardware))
     }
 
     /// Returns the reports of the candidates that have received no reply to any of their recent ARP requests.
     fn unanswered(&self) -> impl Iterator<Item = &Report> + Clone {
         self.reports.iter().filter(|report| {
-            report.sighting.unanswered_since().is_some_and(|since| since >= report.unbroken_since)
+            report.summary.unanswered_since().is_some_and(|since| since >= report.unbroken_since)
         })
     }
 
-    /// Returns the sighting of a candidate that gets answers, if the candidate `name` has had none for longer.
-    fn better_sighting(&self, name: &NodeName) -> Option<&Sighting<Moment>> {
-        let answered =
-            self.reports.iter().map(|it| &it.sighting).filter(|it| it.unanswered_since().is_none());
-        let best = answered.max_by_key(|sighting| sighting.last_answered)?;
+    /// Returns the summary of a candidate that gets answers, if the candidate `name` has had none for longer.
+    fn summary_to_forward(&self, name: &NodeName) -> Option<&ArpSummary<Moment>> {
+        let answered = self.reports.iter().map(|it| &it.summary).filter(|it| it.unanswered_since().is_none());
+        let best = answered.max_by_key(|summary| summary.last_answered)?;
         let own = self.reports.iter().find(|report| report.from == *name);
-        let expected = own.and_then(|report| report.sighting.last_answered).map(|at| at + MAX_ANSWER_LAG);
+        let expected = own.and_then(|report| report.summary.last_answered).map(|at| at + MAX_ANSWER_LAG);
         (best.last_answered > expected).then_some(best)
     }
 
@@ -118,16 +119,16 @@ impl HeldSegment {
         // hardware addresses since then. A changed hardware address would otherwise look like missing replies.
         let accusers = self.unanswered().filter(|report| {
             report
-                .sighting
+                .summary
                 .window_start
-                .is_some_and(|start| last_answer < start && start < own.sighting.last_asked)
+                .is_some_and(|start| last_answer < start && start < own.summary.last_asked)
         });
         accusers.clone().any(|report| {
             // A standby that is passed over makes no offer.
             let can_lead = group
                 .peer(&report.from)
                 .is_some_and(|peer| peer.record.offer.is_some() || peer.role == Role::Standby);
-            can_lead && accusers.clone().any(|other| other.sighting.is_in_contact_with(&report.sighting))
+            can_lead && accusers.clone().any(|other| other.summary.is_in_contact_with(&report.summary))
         })
     }
 
@@ -147,7 +148,7 @@ impl HeldSegment {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct AddressWatch {
+pub(super) struct AddressHealth {
     /// State for each network segment in which this member holds floating addresses. Empty if it holds none.
     segments: Vec<HeldSegment>,
     next_inquiry: Moment,
@@ -162,12 +163,12 @@ pub(super) struct AddressWatch {
     /// Senders whose answers count for this member.
     leader_hardware: LeaderHardware,
     /// Parameters for this member's ARP requests. `None` while it sends none.
-    pub(super) questioning: Option<Questioning>,
+    pub(super) arp_plan: Option<ArpPlan>,
     /// Answer of a host that is not the leader, and the time at which the leader last reported it.
     intruder: Option<(Claim, Moment)>,
 }
 
-impl AddressWatch {
+impl AddressHealth {
     /// Returns whether this member must not lead. A vacancy only suspends that, because this member may be cut off.
     pub(super) fn is_unreachable(&self) -> bool {
         self.has_given_up && !self.is_vacant
@@ -202,7 +203,7 @@ impl AddressWatch {
         // interface that receives a request, and some bonds reply with the address of one of their ports.
         let mut hardware: Vec<HardwareAddress> = Vec::new();
         for (segment, own) in self.held(candidacy) {
-            hardware.push(own.sighting.hardware);
+            hardware.push(own.summary.hardware);
             hardware.extend(segment.own_answers(own).map(|answer| answer.claim.hardware));
         }
         hardware.sort();
@@ -219,18 +220,25 @@ impl AddressWatch {
         candidacy: &Candidacy,
         note: Option<LeaderNote>,
         now: Moment,
-    ) -> Vec<Sighting<u32>> {
+    ) -> Vec<ArpSummary<u32>> {
         if let Some(LeaderNote { mut hardware, intruder }) = note {
             hardware.truncate(MAX_LEADER_HARDWARE);
             self.leader_hardware = LeaderHardware::Reported(hardware);
             self.intruder = intruder.map(|claim| (claim, now)).or(self.intruder);
         }
-        candidacy.observations.iter().map(|own| to_message(&own.sighting, now)).collect()
+        candidacy.observations.iter().map(|own| to_message(&own.summary, now)).collect()
     }
 
-    /// Returns the sightings to pass on to a candidate: one for each segment in which its answers lag behind.
-    fn better_sightings(&self, candidate: &NodeName, now: Moment) -> impl Iterator<Item = Sighting<u32>> {
-        self.segments.iter().filter_map(|it| it.better_sighting(candidate)).map(move |it| to_message(it, now))
+    /// Returns the summaries to pass on to a candidate: one for each segment in which its answers lag behind.
+    fn summaries_to_forward(
+        &self,
+        candidate: &NodeName,
+        now: Moment,
+    ) -> impl Iterator<Item = ArpSummary<u32>> {
+        self.segments
+            .iter()
+            .filter_map(|it| it.summary_to_forward(candidate))
+            .map(move |it| to_message(it, now))
     }
 
     fn record_leader_digest(&mut self, digest: u32) {
@@ -239,19 +247,19 @@ impl AddressWatch {
         }
     }
 
-    /// Handles the sighting of another candidate that gets answers, which the leader has passed on.
-    fn handle_better_sighting(&mut self, sighting: &Sighting<u32>) {
-        let is_new = !self.answer_only_others.contains(&sighting.segment);
+    /// Handles the summary of another candidate that gets answers, which the leader has passed on.
+    fn handle_forwarded_summary(&mut self, summary: &ArpSummary<u32>) {
+        let is_new = !self.answer_only_others.contains(&summary.segment);
         if is_new && self.answer_only_others.len() < MAX_ADDRESSES {
-            self.answer_only_others.push(sighting.segment);
+            self.answer_only_others.push(summary.segment);
         }
     }
 
     /// Records the ARP results with which a voter has responded to the request that was sent at `sent`.
-    fn handle_sighting(&mut self, from: &NodeName, sent: Moment, sighting: &Sighting<u32>) {
-        if let Some(segment) = self.segments.iter_mut().find(|it| it.addresses.contains(&sighting.segment)) {
-            let sighting = sighting.convert_times(|age| sent.minus(Duration::from_millis(age.into())));
-            segment.record_sighting(from, sent, sighting);
+    fn handle_summary(&mut self, from: &NodeName, sent: Moment, summary: &ArpSummary<u32>) {
+        if let Some(segment) = self.segments.iter_mut().find(|it| it.addresses.contains(&summary.segment)) {
+            let summary = summary.convert_times(|age| sent.minus(Duration::from_millis(age.into())));
+            segment.record_summary(from, sent, summary);
         }
     }
 
@@ -263,7 +271,7 @@ impl AddressWatch {
         let mut previous = std::mem::take(&mut self.segments);
         let mut foreign = Vec::new();
         for own in &candidacy.observations {
-            let Some(held_since) = own.sighting.held_since.filter(|_| has_address) else { continue };
+            let Some(held_since) = own.summary.held_since.filter(|_| has_address) else { continue };
             let mut segment = match previous.iter().position(|it| it.is_for(own)) {
                 Some(at) => previous.swap_remove(at),
                 None => HeldSegment {
@@ -280,11 +288,11 @@ impl AddressWatch {
             self.segments.push(segment);
             // Detect other hosts with the address only from replies to the leader's own requests, because the other
             // candidates may be connected to the wrong network.
-            let settled = own.sighting.answers.iter().filter(|it| it.asked >= held_since + TAKEOVER_MARGIN);
+            let settled = own.summary.answers.iter().filter(|it| it.asked >= held_since + TAKEOVER_MARGIN);
             foreign.extend(settled.map(|it| it.claim).filter(|it| !own.own_hardware.contains(&it.hardware)));
         }
         let mut testable =
-            candidacy.observations.iter().filter(|own| own.asking == Asking::Possible).peekable();
+            candidacy.observations.iter().filter(|own| own.ability == ArpAbility::Possible).peekable();
         let is_answered = testable.peek().is_some() && testable.all(|own| own.is_answered);
         // There are no observations after a reload has changed the addresses.
         self.has_given_up &= !(is_answered || candidacy.observations.is_empty());
@@ -307,24 +315,24 @@ impl AddressWatch {
                  the address there, or choose an unused one, unless that host is a router with proxy ARP"
             ));
         }
-        if let Some(Stray { address, named, home }) =
-            candidacy.observations.iter().find_map(|own| own.stray.as_ref())
+        if let Some(MisplacedAddress { address, named, home }) =
+            candidacy.observations.iter().find_map(|own| own.misplaced.as_ref())
         {
             warnings.push(format!(
                 "\"interface\" puts {address} on {named}, but its network is on {home}; remove \"interface\", and add \
                  \" dev {named}\" to each address that belongs on {named}"
             ));
         }
-        if let Some(own) = candidacy.observations.iter().find(|own| own.asking == Asking::NoSource) {
+        if let Some(own) = candidacy.observations.iter().find(|own| own.ability == ArpAbility::NoSource) {
             warnings.push(format!(
                 "this host cannot verify {}, because it has no address of its own in that network; give it one",
-                own.sighting.segment
+                own.summary.segment
             ));
         }
         let is_lasting = |address: &&IpAddr| {
             let mut observations = candidacy.observations.iter();
             observations
-                .any(|own| own.addresses.contains(address) && own.sighting.unanswered_since().is_some())
+                .any(|own| own.addresses.contains(address) && own.summary.unanswered_since().is_some())
         };
         // The leader has warnings of its own, and a member that has given up the addresses has the role `failed`.
         if let Some(address) = self.answer_only_others.iter().find(is_lasting)
@@ -336,15 +344,14 @@ impl AddressWatch {
                  only if no other one can; check its switch port"
             ));
         }
-        warnings
-            .extend(self.held(candidacy).find_map(|(segment, own)| segment.warning(own.sighting.segment)));
+        warnings.extend(self.held(candidacy).find_map(|(segment, own)| segment.warning(own.summary.segment)));
     }
 }
 
-/// Converts the times of a sighting to ages.
-fn to_message(sighting: &Sighting<Moment>, now: Moment) -> Sighting<u32> {
-    // A leader of release 1.3.0 ignores a candidate whose last question is a few seconds old.
-    Sighting { last_asked: 0, ..sighting.convert_times(|at| to_millis(now.since(at))) }
+/// Converts the times of a summary to ages.
+fn to_message(summary: &ArpSummary<Moment>, now: Moment) -> ArpSummary<u32> {
+    // A leader of release 1.3.0 ignores a candidate whose last ARP request is a few seconds old.
+    ArpSummary { last_asked: 0, ..summary.convert_times(|at| to_millis(now.since(at))) }
 }
 
 #[cfg(test)]
@@ -353,7 +360,7 @@ mod tests {
 
     #[test]
     fn candidate_is_no_longer_passed_over_once_the_leader_has_other_addresses() {
-        let sighting = Sighting {
+        let summary = ArpSummary {
             segment: [10, 0, 0, 100].into(),
             hardware: HardwareAddress([2; 6]),
             last_asked: 0,
@@ -364,12 +371,12 @@ mod tests {
             answers: Vec::new(),
             neighbours: Vec::new(),
         };
-        let mut watch = AddressWatch::default();
-        watch.record_leader_digest(1);
-        watch.handle_better_sighting(&sighting);
-        watch.record_leader_digest(1);
-        assert!(watch.is_passed_over());
-        watch.record_leader_digest(2);
-        assert!(!watch.is_passed_over());
+        let mut address_health = AddressHealth::default();
+        address_health.record_leader_digest(1);
+        address_health.handle_forwarded_summary(&summary);
+        address_health.record_leader_digest(1);
+        assert!(address_health.is_passed_over());
+        address_health.record_leader_digest(2);
+        assert!(!address_health.is_passed_over());
     }
 }

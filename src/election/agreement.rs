@@ -81,7 +81,7 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     if let Some(pair) = &election.pair {
         pair.add_warnings(&election.candidacy, &mut warnings);
     }
-    election.watch.add_warnings(&election.candidacy, &mut warnings);
+    election.address_health.add_warnings(&election.candidacy, &mut warnings);
     for warning in warnings.iter().filter(|warning| !election.warnings.contains(warning)) {
         log::warn!(target: "agent", "Election '{}': {warning}", election.candidacy.name);
     }

@@ -2,7 +2,7 @@
 
 mod status;
 
-use super::address_health::AddressWatch;
+use super::address_health::AddressHealth;
 use super::exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, Holder, Readiness, TermLimit, TestedReach, Voters,
 };
@@ -63,7 +63,7 @@ pub(super) struct Election {
     pub(super) is_removed: bool,
     pub(super) group: Electorate,
     pub(super) reach: ReachTest,
-    pub(super) watch: AddressWatch,
+    pub(super) address_health: AddressHealth,
     /// Additional state of a pair. `None` in other elections.
     pub(super) pair: Option<Pair>,
     pub(super) stage: ContestStage,
@@ -126,7 +126,7 @@ impl Election {
             is_removed: false,
             group: Electorate::default(),
             reach: ReachTest::default(),
-            watch: AddressWatch::default(),
+            address_health: AddressHealth::default(),
             pair: None,
             stage: ContestStage::Standby,
             reason: Reason::WaitsForVotes,
@@ -172,8 +172,8 @@ impl Election {
             role: self.role_and_reason(now).0,
             grants_votes: self.can_vote && !self.withholds_vote,
             reach: (self.reach.valid_from >= since).then_some(reach),
-            is_unreachable: self.watch.is_unreachable(),
-            questioning: self.watch.questioning.clone(),
+            is_unreachable: self.address_health.is_unreachable(),
+            arp_plan: self.address_health.arp_plan.clone(),
         };
         let summary = |result: &ElectionResult| {
             let for_address = (result.held_until, result.reunions, result.has_other_leader);
@@ -183,7 +183,7 @@ impl Election {
         };
         let has_changed = summary(&new) != summary(&self.result)
             || new.is_unreachable != self.result.is_unreachable
-            || new.questioning != self.result.questioning;
+            || new.arp_plan != self.result.arp_plan;
         self.result = new;
         has_changed
     }
@@ -213,7 +213,7 @@ impl Election {
 
     /// Returns this member's offer to become the leader, or `None` if the member is not ready or is passed over.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
-        let since = self.ready_since.filter(|_| self.can_vote && !self.watch.is_passed_over())?;
+        let since = self.ready_since.filter(|_| self.can_vote && !self.address_health.is_passed_over())?;
         let is_steady =
             self.contact_since.is_some_and(|contact| now.since(since.max(contact)) >= STEADY_TIME);
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
@@ -404,7 +404,7 @@ impl Election {
     /// Returns the number of candidates whose turn comes before the turn of this member.
     fn candidate_rank(&self, ctx: &StepContext<'_>, last_holder: Option<&NodeName>) -> u32 {
         let goes_last = matches!(self.candidacy.readiness, Readiness::Penalized | Readiness::LastResort)
-            || self.watch.is_passed_over();
+            || self.address_health.is_passed_over();
         let precedes = |peer: &&Peer| {
             let is_candidate = is_waiting(peer) && Some(&peer.name) != last_holder;
             is_candidate && (goes_last || peer.name < *ctx.members.local_name()) && !ctx.is_suspected(peer)
@@ -492,7 +492,7 @@ impl Election {
         if let Some(pair) = &self.pair {
             // The candidacy lasts until this member wins, or withdraws in favour of the other host.
             let has_won = pair.may_lead_alone(&self.candidacy, &self.group, self.round_since, ctx);
-            if has_won && !self.is_successor && self.candidacy.trial.holder == Holder::Untestable {
+            if has_won && !self.is_successor && self.candidacy.arp_evidence.holder == Holder::Untestable {
                 log::warn!(
                     target: "agent",
                     "Election '{}': this host cannot send ARP requests for the address, so it takes over although the \

@@ -2,7 +2,7 @@
 
 use super::reason::Reason;
 use crate::model::{HardwareAddress, Moment, NodeName, Role, Text};
-use crate::wire::sighting::Sighting;
+use crate::wire::arp_summary::ArpSummary;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,25 +89,25 @@ pub enum Readiness {
 pub struct Observation {
     pub addresses: Vec<IpAddr>,
     /// Part of the result that is reported to other members.
-    pub sighting: Sighting<Moment>,
+    pub summary: ArpSummary<Moment>,
     /// Hardware addresses of all interfaces of this host.
     pub own_hardware: Vec<HardwareAddress>,
-    pub asking: Asking,
+    pub ability: ArpAbility,
     /// Whether the leader has replied to the last few ARP requests.
     pub is_answered: bool,
-    pub stray: Option<Stray>,
+    pub misplaced: Option<MisplacedAddress>,
 }
 
 impl Observation {
     /// Returns whether this member can ask for the addresses, and has had no answer to its latest ARP request.
     pub(super) fn lacks_answer(&self) -> bool {
-        self.asking == Asking::Possible && self.sighting.last_answered != Some(self.sighting.last_asked)
+        self.ability == ArpAbility::Possible && self.summary.last_answered != Some(self.summary.last_asked)
     }
 }
 
 /// Result of this member's ARP requests on all interfaces, by which a pair decides while its hosts cannot talk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trial {
+pub struct ArpEvidence {
     pub holder: Holder,
     /// Time after which an ARP request or reply of the other host has arrived. `None` if none has arrived recently.
     pub other_seen: Option<Moment>,
@@ -129,7 +129,7 @@ pub enum Holder {
 
 /// Floating address that the setting `interface` puts on one interface, although its network is only on another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stray {
+pub struct MisplacedAddress {
     pub address: IpAddr,
     /// The setting `interface`.
     pub named: String,
@@ -139,7 +139,7 @@ pub struct Stray {
 
 /// Whether an interface can send ARP requests or neighbour solicitations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asking {
+pub enum ArpAbility {
     Possible,
     /// The interface has no IP address to use as the sender. RFC 5227 forbids periodic ARP requests without a sender
     /// address.
@@ -152,7 +152,7 @@ pub enum Asking {
 
 /// Parameters for the ARP requests with which this member tests the leader's floating addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Questioning {
+pub struct ArpPlan {
     /// `None` in a pair whose leader is silent, or that has no leader.
     pub leader: Option<NodeName>,
     pub leader_hardware: LeaderHardware,
@@ -210,7 +210,7 @@ pub struct Candidacy {
     /// Results of the ARP requests for the current floating addresses, one for each interface that this member has
     /// tested.
     pub observations: Vec<Arc<Observation>>,
-    pub trial: Trial,
+    pub arp_evidence: ArpEvidence,
     /// Time at which a script of a rollout last ended on this host. The script may have cut the host off from the
     /// voters, so connectivity has to be tested again.
     pub retest_from: Moment,
@@ -255,7 +255,7 @@ pub struct ElectionResult {
     pub is_unreachable: bool,
     /// Parameters for testing the leader's floating addresses. `None` in an election without an address. Except in a
     /// pair, it is also `None` while there is no leader.
-    pub questioning: Option<Questioning>,
+    pub arp_plan: Option<ArpPlan>,
 }
 
 impl ElectionResult {

@@ -84,7 +84,7 @@ impl Pair {
         self.request.take_if(|request| ctx.has_passed(request.arrived + ctx.lease / 2));
         let is_eligible = !matches!(candidacy.readiness, Readiness::Excluded(_));
         self.eligible_since = is_eligible.then(|| self.eligible_since.unwrap_or(ctx.now));
-        let is_muted = candidacy.trial.other_seen.is_some() && !has_response(group, ctx);
+        let is_muted = candidacy.arp_evidence.other_seen.is_some() && !has_response(group, ctx);
         self.muted_since = is_muted.then(|| self.muted_since.unwrap_or(ctx.now));
     }
 
@@ -110,10 +110,10 @@ impl Pair {
         }
         // A host whose link or check has just recovered may have been cut off, so the leader's requests need time.
         let has_listened = self.eligible_since.is_some_and(|since| ctx.has_passed(since + ctx.lease));
-        let must_wait = candidacy.trial.other_goes_first
+        let must_wait = candidacy.arp_evidence.other_goes_first
             && !has_response(group, ctx)
             && !ctx.has_passed(round_since + HEAD_START);
-        let is_vacant = match candidacy.trial.holder {
+        let is_vacant = match candidacy.arp_evidence.holder {
             Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
             // A host that responds without its vote may have the address through another program.
             Holder::Untestable => !has_response(group, ctx),
@@ -134,8 +134,8 @@ impl Pair {
             let rival = self.other_leader()?;
             return (rival < ctx.members.local_name()).then_some(Duration::ZERO);
         }
-        let answers = matches!(candidacy.trial.holder, Holder::Other(_));
-        if answers && candidacy.trial.other_goes_first {
+        let answers = matches!(candidacy.arp_evidence.holder, Holder::Other(_));
+        if answers && candidacy.arp_evidence.other_goes_first {
             return Some(ctx.lease / 2);
         }
         // A rival that neither responds nor answers may receive nothing at all, and could not serve the clients.
@@ -156,11 +156,11 @@ impl Pair {
     }
 
     pub(super) fn add_warnings(&self, candidacy: &Candidacy, warnings: &mut Vec<String>) {
-        let trial = candidacy.trial;
-        if self.muted_since.is_none_or(|since| trial.other_seen < Some(since + FIREWALL_NOTICE_TIME)) {
+        let arp_evidence = candidacy.arp_evidence;
+        if self.muted_since.is_none_or(|since| arp_evidence.other_seen < Some(since + FIREWALL_NOTICE_TIME)) {
             return;
         }
-        warnings.push(match trial.holder {
+        warnings.push(match arp_evidence.holder {
             Holder::Other(hardware) => format!(
                 "the host with the hardware address {hardware} answers ARP requests for the address, but does not \
                  respond as a member of the pair; open the gossip port in both directions, and check \"retry_join\" \

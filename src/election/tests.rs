@@ -6,9 +6,9 @@ use super::*;
 use crate::membership::Transmit;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
 use crate::model::{HardwareAddress, NodeName, Tags, Versions};
+use crate::wire::arp_summary::{Claim, LeaderNote};
 use crate::wire::ballot::Offer;
 use crate::wire::message::{Alive, Message, ProbeMessage, Source};
-use crate::wire::sighting::{Claim, LeaderNote};
 
 /// A member called `me`. Its scripts end at once.
 struct Candidate {
@@ -51,7 +51,7 @@ impl Candidate {
             finished_term: 0,
             retest_from: Moment::ZERO,
             observations: Vec::new(),
-            trial: Default::default(),
+            arp_evidence: Default::default(),
         };
         let mut candidate = Candidate {
             member,

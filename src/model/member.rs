@@ -193,7 +193,7 @@ impl Versions {
 
     /// Returns whether the member reports the results of its ARP requests for floating addresses. This feature was
     /// added in the same protocol version as stamps.
-    pub fn supports_sightings(&self) -> bool {
+    pub fn supports_arp_summaries(&self) -> bool {
         self.supports_native_dialect() && self.has_feature(Versions::STAMPS)
     }
 

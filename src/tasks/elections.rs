@@ -7,8 +7,8 @@ mod effect;
 
 use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
 use super::floating::{
-    AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, Segments, Tenure,
-    WatchResult, WatchTask,
+    AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, ArpResult, ArpTask,
+    Segments, Tenure,
 };
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
@@ -329,7 +329,7 @@ impl ElectionSchedule {
 
     /// Updates and returns the schedule of the ARP requests for the floating addresses. A member sends these requests
     /// even if it cannot lead, because the leader needs its results.
-    pub(super) fn update_questions(&mut self, budget: &ArpBudget, now: Moment) -> Option<&mut Segments> {
+    pub(super) fn update_arp_requests(&mut self, budget: &ArpBudget, now: Moment) -> Option<&mut Segments> {
         if self.questions.as_ref().map(|questions| &questions.config) != self.config.address.as_ref() {
             self.questions =
                 self.config.address.clone().map(|it| Segments::new(self.config.name.clone(), it));
@@ -338,13 +338,12 @@ impl ElectionSchedule {
             ADDRESS_LAPSES.add(&self.config.name.to_lossy(), 0);
         }
         let questions = self.questions.as_mut()?;
-        let questioning =
-            self.election_result.questioning.as_ref().filter(|_| self.address.obstacle.is_none());
-        questions.update(questioning, self.tenure.held_since(&questions.config), budget, now);
+        let arp_plan = self.election_result.arp_plan.as_ref().filter(|_| self.address.obstacle.is_none());
+        questions.update(arp_plan, self.tenure.held_since(&questions.config), budget, now);
         Some(questions)
     }
 
-    pub(super) fn finish_watch_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) {
+    pub(super) fn finish_arp_step(&mut self, task: &ArpTask, result: ArpResult, now: Moment) {
         let Some(questions) = &mut self.questions else { return };
         if questions.finish_step(task, result, now) {
             self.address.restart_announcements(now);
@@ -542,7 +541,7 @@ impl ElectionSchedule {
             role,
             finished_term: self.finished_term,
             retest_from: self.retest_from,
-            trial: self.questions.as_ref().map(Segments::trial).unwrap_or_default(),
+            arp_evidence: self.questions.as_ref().map(Segments::arp_evidence).unwrap_or_default(),
             observations: self.questions.as_ref().map(Segments::observations).unwrap_or_default(),
         }
     }

@@ -1,6 +1,6 @@
 //! An execution of a script: the request to start or to interrupt it, and its result.
 
-use super::floating::{AddressTask, WatchTask};
+use super::floating::{AddressTask, ArpTask};
 use crate::model::{
     CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
 };
@@ -97,7 +97,7 @@ pub enum Action {
     /// Completes the files of a job, and records in them that its result is in the log.
     Archive(EndedJob),
     Address(AddressTask),
-    Watch(WatchTask),
+    Arp(ArpTask),
 }
 
 /// Whether another attempt to start a script can succeed.

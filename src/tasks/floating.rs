@@ -20,8 +20,8 @@ mod tenure;
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub(crate) use addresses::{AddressSchedule, MAX_ADDRESS_LIFETIME};
 pub(crate) use budget::ArpBudget;
-pub use requests::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
-pub(super) use segments::{Segments, next_watch_tasks};
+pub use requests::{ArpResult, ArpSender, ArpStep, ArpTask, Arrivals};
+pub(super) use segments::{Segments, next_arp_tasks};
 pub(super) use tenure::Tenure;
 
 #[cfg(test)]

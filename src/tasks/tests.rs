@@ -90,7 +90,7 @@ impl Bench {
             | Action::Report(_)
             | Action::Archive(_)
             | Action::Address(_)
-            | Action::Watch(_) => None,
+            | Action::Arp(_) => None,
         };
         let text = actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",");
         self.scripts.take_progress();

@@ -1,6 +1,6 @@
 //! Messages of elections (`election.rs`). They exist only in the native dialect.
 
-use super::sighting::{LeaderNote, Sighting};
+use super::arp_summary::{ArpSummary, LeaderNote};
 use crate::model::{NodeName, Text};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub enum BallotKind {
     },
     /// Response to an `Inquiry`, with the ARP results for one interface of the sender. The leader also forwards the
     /// results of a candidate that gets answers to the candidates that get none. It then uses its own process id.
-    Sighting { sent: u64, sighting: Box<Sighting<u32>> },
+    ArpSummary { sent: u64, summary: Box<ArpSummary<u32>> },
 }
 
 /// Value of [`SharedSettings::voters`] for a pair. Releases before 1.5.0 report it as a number that differs from

@@ -15,6 +15,9 @@ use serf::model::{
     Ceilings, ClockReading, Coordinate, HardwareAddress, Incarnation, LamportTime, MAX_ERROR, MAX_EXTENT,
     Member, Moment, NodeName, QueryKey, Status, Tags, Text, UserEvent, Versions,
 };
+use serf::wire::arp_summary::{
+    self, ArpSummary, Claim, LeaderNote, MAX_LEADER_HARDWARE, MAX_SUMMARY_HOSTS, Neighbour,
+};
 use serf::wire::ballot::{Ballot, BallotKind, Offer, Precedence, SharedSettings};
 use serf::wire::coordinate;
 use serf::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
@@ -26,9 +29,6 @@ use serf::wire::message::{
 };
 use serf::wire::payload::keys::{NodeKeyResponse, write_key_request, write_key_response};
 use serf::wire::payload::write_conflict_response;
-use serf::wire::sighting::{
-    self, Claim, LeaderNote, MAX_LEADER_HARDWARE, MAX_SIGHTED_HOSTS, Neighbour, Sighting,
-};
 use serf::wire::stream::StreamMessage;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -327,7 +327,7 @@ impl<C: Choices> Liar<'_, C> {
                 });
                 BallotKind::Inquiry { sent, address_digest: self.millis(), note }
             }
-            6 => BallotKind::Sighting { sent, sighting: Box::new(self.sighting()) },
+            6 => BallotKind::ArpSummary { sent, summary: Box::new(self.summary()) },
             _ => BallotKind::Release(self.pick(&[Precedence::ByName, Precedence::First, Precedence::Later])),
         };
         let election = self.pick(&[ELECTION, ELECTION, ELECTION, "version", ""]).into();
@@ -338,10 +338,10 @@ impl<C: Choices> Liar<'_, C> {
         Claim { address: self.addr().ip(), hardware: HardwareAddress([self.pick(&[0, 2, 255]); 6]) }
     }
 
-    fn sighting(&mut self) -> Sighting<u32> {
-        let answer = sighting::Answer { claim: self.claim(), asked: self.millis() };
+    fn summary(&mut self) -> ArpSummary<u32> {
+        let answer = arp_summary::Answer { claim: self.claim(), asked: self.millis() };
         let neighbour = Neighbour { hardware: self.claim().hardware, is_steady: self.coin() };
-        Sighting {
+        ArpSummary {
             segment: self.claim().address,
             hardware: self.claim().hardware,
             last_asked: self.millis(),
@@ -349,8 +349,8 @@ impl<C: Choices> Liar<'_, C> {
             held_since: self.coin().then(|| self.millis()),
             last_answered: self.coin().then(|| self.millis()),
             all_answered: self.coin().then(|| self.millis()),
-            answers: vec![answer; self.pick(&[0, 1, MAX_SIGHTED_HOSTS + 1])],
-            neighbours: vec![neighbour; self.pick(&[0, 1, MAX_SIGHTED_HOSTS + 1])],
+            answers: vec![answer; self.pick(&[0, 1, MAX_SUMMARY_HOSTS + 1])],
+            neighbours: vec![neighbour; self.pick(&[0, 1, MAX_SUMMARY_HOSTS + 1])],
         }
     }
 

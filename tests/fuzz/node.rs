@@ -256,7 +256,7 @@ impl Environment {
             finished_term: 0,
             retest_from: Moment::ZERO,
             observations: Vec::new(),
-            trial: Default::default(),
+            arp_evidence: Default::default(),
         };
         self.node.datagram_protocol.elections.lock().set_candidacies(vec![candidacy]);
         let tags = Tags::from_pairs([format!("{ELECTION}=standby")]).expect("a small tag");

@@ -352,9 +352,9 @@ impl World {
                 }
                 return scripts.finish_address_step(&task, result, clock.local(self.now));
             }
-            Action::Watch(task) => {
+            Action::Arp(task) => {
                 let result = self.execute_watch_step(at, &task);
-                return scripts.finish_watch_step(&task, result, clock.local(self.now));
+                return scripts.finish_arp_step(&task, result, clock.local(self.now));
             }
             Action::Interrupt(id) => {
                 for run in self.hosts[at].runs.iter_mut().filter(|run| run.id == id) {

@@ -86,7 +86,7 @@ impl Coverage {
             BallotKind::Settings { wants_response: true, .. },
             BallotKind::Settings { wants_response: false, .. },
             BallotKind::Inquiry { note, .. } => cover!(self, note, Some(_), None),
-            BallotKind::Sighting { sighting, .. } => cover!(self, sighting.window_start, Some(_), None),
+            BallotKind::ArpSummary { summary, .. } => cover!(self, summary.window_start, Some(_), None),
         }
     }
 

@@ -5,9 +5,9 @@
 use crate::host::HostId;
 use crate::releases::Release;
 use crate::world::World;
-use serf::election::Asking;
+use serf::election::ArpAbility;
 use serf::model::{HardwareAddress, Moment, Network};
-use serf::tasks::floating::{Arrivals, Asker, WatchResult, WatchStep, WatchTask};
+use serf::tasks::floating::{ArpResult, ArpSender, ArpStep, ArpTask, Arrivals};
 use std::net::IpAddr;
 
 pub(crate) const NETWORKS: usize = 2;
@@ -43,7 +43,7 @@ pub(crate) struct Port {
     /// Whether another interface of the host, which always works, also answers the questions in each network.
     pub has_twin: bool,
     /// Reason why the host cannot ask. Without ARP, it does not answer either.
-    pub asking: Option<Asking>,
+    pub ability: Option<ArpAbility>,
     /// Whether a bridge replaces the hardware address in the frames of this host.
     pub is_behind_bridge: bool,
     /// Hosts whose frames do not arrive at this port.
@@ -76,25 +76,25 @@ fn network_of(address: &Network) -> usize {
 }
 
 impl World {
-    pub(crate) fn execute_watch_step(&mut self, at: HostId, task: &WatchTask) -> WatchResult {
+    pub(crate) fn execute_watch_step(&mut self, at: HostId, task: &ArpTask) -> ArpResult {
         if self.hosts[at].release != Release::Current {
-            return WatchResult::Failed;
+            return ArpResult::Failed;
         }
         let network = network_of(&task.address);
-        if task.step == WatchStep::Collect {
-            return WatchResult::Collected(std::mem::take(&mut self.hosts[at].port.arrivals[network]));
+        if task.step == ArpStep::Collect {
+            return ArpResult::Collected(std::mem::take(&mut self.hosts[at].port.arrivals[network]));
         }
-        let asker = Asker {
-            asking: self.hosts[at].port.asking.unwrap_or(Asking::Possible),
+        let sender = ArpSender {
+            ability: self.hosts[at].port.ability.unwrap_or(ArpAbility::Possible),
             hardware: hardware_address(at),
             own_hardware: vec![hardware_address(at), twin_address(at)],
             interfaces: task.config.addresses.iter().map(|address| network_of(address) as u32).collect(),
-            stray: None,
+            misplaced: None,
         };
-        if asker.asking == Asking::Possible {
-            self.hosts[at].port.arrivals[network].answerers = self.ask(at, network);
+        if sender.ability == ArpAbility::Possible {
+            self.hosts[at].port.arrivals[network].repliers = self.ask(at, network);
         }
-        WatchResult::Asked(asker)
+        ArpResult::Requested(sender)
     }
 
     /// Delivers a question, and returns the senders of the answers.
@@ -102,31 +102,31 @@ impl World {
         let hardware = self.visible_address(at);
         self.hosts[at].port.sent.push(self.now);
         let state = self.hosts[at].port.state_in(network);
-        let mut answerers = Vec::new();
+        let mut repliers = Vec::new();
         if state == PortState::WrongVlan && self.hosts[at].port.has_proxy {
-            answerers.push(PROXY);
+            repliers.push(PROXY);
         }
         for other in (0..self.hosts.len()).filter(|other| *other != at) {
             let host = &self.hosts[other];
             let answers = self.now < host.address_until
                 && !host.port.is_mute
-                && host.port.asking != Some(Asking::NoArp);
+                && host.port.ability != Some(ArpAbility::NoArp);
             if answers && host.port.has_twin && state == PortState::Working {
-                answerers.push(twin_address(other));
+                repliers.push(twin_address(other));
             }
             if !self.passes_frame(at, other, network) {
                 continue;
             }
             let port = &mut self.hosts[other].port;
-            if !port.arrivals[network].askers.contains(&hardware) {
-                port.arrivals[network].askers.push(hardware);
+            if !port.arrivals[network].requesters.contains(&hardware) {
+                port.arrivals[network].requesters.push(hardware);
             }
             port.sent.extend(answers.then_some(self.now));
             if (answers || port.is_intruder) && self.passes_frame(other, at, network) {
-                answerers.push(self.visible_address(other));
+                repliers.push(self.visible_address(other));
             }
         }
-        answerers
+        repliers
     }
 
     fn visible_address(&self, at: HostId) -> HardwareAddress {

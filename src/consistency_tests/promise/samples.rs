@@ -13,12 +13,12 @@ use crate::model::{
 };
 use crate::node::snapshot::line::Clocks;
 use crate::node::snapshot::reader::SnapshotReader;
+use crate::wire::arp_summary::{self, ArpSummary, Claim, LeaderNote, Neighbour};
 use crate::wire::ballot::{Ballot, BallotKind, Offer, Precedence};
 use crate::wire::datagram::Packer;
 use crate::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use crate::wire::departures::{AgedDeparture, Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 use crate::wire::message::*;
-use crate::wire::sighting::{self, Claim, LeaderNote, Neighbour, Sighting};
 use crate::wire::stream::{self, StreamMessage};
 use crate::wire::{Dialect, WireError, broadcast_id, decode, encode, serf_encoded_size};
 use std::collections::BTreeMap;
@@ -34,8 +34,8 @@ fn sample_leader_note() -> LeaderNote {
     LeaderNote { hardware: vec![HardwareAddress([2, 0, 0, 0, 0, 4])], intruder: Some(sample_claim()) }
 }
 
-fn sample_sighting() -> Sighting<u32> {
-    Sighting {
+fn sample_arp_summary() -> ArpSummary<u32> {
+    ArpSummary {
         segment: [10, 0, 0, 99].into(),
         hardware: HardwareAddress([2, 0, 0, 0, 0, 2]),
         last_asked: 250,
@@ -43,7 +43,7 @@ fn sample_sighting() -> Sighting<u32> {
         held_since: None,
         last_answered: Some(3500),
         all_answered: Some(4000),
-        answers: vec![sighting::Answer { claim: sample_claim(), asked: 5000 }],
+        answers: vec![arp_summary::Answer { claim: sample_claim(), asked: 5000 }],
         neighbours: vec![Neighbour { hardware: HardwareAddress([2, 0, 0, 0, 0, 3]), is_steady: true }],
     }
 }
@@ -148,7 +148,10 @@ fn sample_messages() -> Vec<(&'static str, Message)> {
                 note: Some(sample_leader_note()),
             }),
         ),
-        ("sighting", ballot(BallotKind::Sighting { sent: 1 << 38, sighting: Box::new(sample_sighting()) })),
+        (
+            "sighting",
+            ballot(BallotKind::ArpSummary { sent: 1 << 38, summary: Box::new(sample_arp_summary()) }),
+        ),
         ("suspect", Suspect { incarnation: Incarnation(8), node: name("db"), from: name("web") }.into()),
         (
             "alive",

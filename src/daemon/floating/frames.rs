@@ -27,9 +27,9 @@ const NONCE: u8 = 14;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PacketKind {
     /// A candidate's ARP request or neighbour solicitation for the address.
-    Question,
+    Request,
     /// An ARP reply or neighbour advertisement from a host that has the address.
-    Answer,
+    Reply,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,9 +57,9 @@ pub(super) fn parse_arp(bytes: &[u8]) -> Option<Packet> {
     let address_at = |offset| read_at::<4>(bytes, offset).map(IpAddr::from);
     match read_at(bytes, 6)? {
         ARP_REQUEST if read_at(bytes, 28) == Some(MARK) => {
-            Some(Packet { kind: PacketKind::Question, address: address_at(24)?, sender })
+            Some(Packet { kind: PacketKind::Request, address: address_at(24)?, sender })
         }
-        ARP_REPLY => Some(Packet { kind: PacketKind::Answer, address: address_at(14)?, sender }),
+        ARP_REPLY => Some(Packet { kind: PacketKind::Reply, address: address_at(14)?, sender }),
         _ => None,
     }
 }
@@ -84,12 +84,12 @@ pub(super) fn parse_discovery(bytes: &[u8]) -> Option<Packet> {
     let option = |wanted| find_option(bytes.get(24..)?, wanted);
     match message_type {
         SOLICITATION if option(NONCE) == Some(MARK) => Some(Packet {
-            kind: PacketKind::Question,
+            kind: PacketKind::Request,
             address,
             sender: HardwareAddress(option(SOURCE_HARDWARE)?),
         }),
         ADVERTISEMENT if flags & SOLICITED != 0 => Some(Packet {
-            kind: PacketKind::Answer,
+            kind: PacketKind::Reply,
             address,
             sender: HardwareAddress(option(TARGET_HARDWARE)?),
         }),
@@ -118,7 +118,7 @@ mod tests {
         let ipv4 = Ipv4Addr::new(10, 0, 0, 100);
         let ipv6 = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
         let check = |parse: fn(&[u8]) -> Option<Packet>, bytes: &[u8], address| {
-            assert_eq!(parse(bytes), Some(Packet { kind: PacketKind::Question, address, sender }));
+            assert_eq!(parse(bytes), Some(Packet { kind: PacketKind::Request, address, sender }));
             assert!((0..bytes.len()).all(|length| parse(&bytes[..length]).is_none()));
         };
         check(parse_arp, &build_arp_request(ipv4, Ipv4Addr::new(10, 0, 0, 1), sender)[14..], ipv4.into());

@@ -105,12 +105,12 @@ pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
 
 /// Returns an address that the setting `interface` takes away from the only interface in its network.
 #[cfg(target_os = "linux")]
-pub(super) fn find_stray_address(
+pub(super) fn find_misplaced_address(
     config: &AddressConfig,
     placements: &[Placement],
     all: &[InterfaceAddress],
     netlink: &Netlink,
-) -> Option<crate::election::Stray> {
+) -> Option<crate::election::MisplacedAddress> {
     let named = config.interface.as_ref()?;
     let own = || all.iter().filter(|own| !own.is_floating);
     placements.iter().find_map(|Placement { address, interface, .. }| {
@@ -119,7 +119,7 @@ pub(super) fn find_stray_address(
             || own().any(|own| own.interface == *interface && is_near(own, address));
         let home = own().find(|own| !is_intended && own.network.contains(address.ip))?;
         let home = netlink.interface_name(home.interface)?;
-        Some(crate::election::Stray { address: address.ip, named: named.clone(), home })
+        Some(crate::election::MisplacedAddress { address: address.ip, named: named.clone(), home })
     })
 }
 

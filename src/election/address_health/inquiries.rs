@@ -1,9 +1,8 @@
-//! Election messages for `watch`: requests the ARP results (*sightings*) of the other candidates, and responds to their
-//! requests.
+//! Exchanges the ARP results of the candidates: sends the leader's inquiries, and responds to them.
 
 use crate::election::ballots::{build_ballot, send_ballot};
 use crate::election::contest::Election;
-use crate::election::exchange::{LeaderHardware, Questioning};
+use crate::election::exchange::{ArpPlan, LeaderHardware};
 use crate::election::step::{ContestStage, StepContext};
 use crate::membership::{Effects, Members};
 use crate::model::{Moment, NodeName, Role};
@@ -14,21 +13,22 @@ use std::time::Duration;
 /// address counts as vacant.
 const VACANCY_TIME: Duration = Duration::from_secs(4);
 
-/// Passes the current leader to the election's address watch, and evaluates the ARP results that have arrived.
-pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepContext<'_>) {
+/// Passes the current leader to the election's `AddressHealth`, and evaluates the ARP results that have arrived.
+pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &StepContext<'_>) {
     let leader = election.leader(ctx.now).filter(|_| election.candidacy.address_expires.is_some()).cloned();
     let confirmed = election.confirmed.unwrap_or(Moment::ZERO);
-    election.watch.is_vacant = ctx.now >= confirmed + election.vote_hold_time(ctx.lease) + VACANCY_TIME;
+    election.address_health.is_vacant =
+        ctx.now >= confirmed + election.vote_hold_time(ctx.lease) + VACANCY_TIME;
     // The verdict of an earlier term is cleared when this member leads again.
-    election.watch.has_given_up &=
+    election.address_health.has_given_up &=
         election.stage != ContestStage::Leader || election.round_since <= confirmed;
-    let Election { watch, candidacy, group, pair, .. } = election;
+    let Election { address_health, candidacy, group, pair, .. } = election;
     if leader
         .as_ref()
         .and_then(|name| ctx.members.row(name))
-        .is_some_and(|row| !row.versions.supports_sightings())
+        .is_some_and(|row| !row.versions.supports_arp_summaries())
     {
-        watch.leader_hardware = LeaderHardware::Unreported;
+        address_health.leader_hardware = LeaderHardware::Unreported;
     }
     let others = || group.voters().filter(|peer| peer.role != Role::Witness);
     // A pair begins to test the address as soon as its leader falls silent, so that it has the result when the leader's
@@ -37,13 +37,13 @@ pub(in crate::election) fn update_watch(election: &mut Election, ctx: &StepConte
         name == ctx.members.local_name() || pair.as_ref().is_none_or(|pair| pair.other_leader().is_some())
     };
     let leader = leader.filter(is_heard);
-    watch.questioning = (leader.is_some() || pair.is_some()).then(|| Questioning {
+    address_health.arp_plan = (leader.is_some() || pair.is_some()).then(|| ArpPlan {
         leader,
-        leader_hardware: watch.leader_hardware.clone(),
+        leader_hardware: address_health.leader_hardware.clone(),
         candidates: 1 + others().count() as u32,
         rank: others().filter(|peer| peer.name < *ctx.members.local_name()).count() as u32,
     });
-    watch.update(candidacy, group, ctx.now);
+    address_health.update(candidacy, group, ctx.now);
 }
 
 /// Asks all candidates for their ARP results, if that request is due. A candidate without answers also receives the
@@ -55,15 +55,15 @@ pub(in crate::election) fn send_if_due(
     effects: &mut Effects,
 ) {
     let Some(process) = process else { return };
-    let Some(kind) = election.watch.next_inquiry(&election.candidacy, ctx) else { return };
+    let Some(kind) = election.address_health.next_inquiry(&election.candidacy, ctx) else { return };
     let inquiry = build_ballot(election, process, kind, ctx.members);
     // Skip failed members, because they may have restarted with an earlier release that does not support this message.
     let candidates = election.group.voters().filter(|peer| !peer.has_failed && peer.role != Role::Witness);
     let rows = candidates.filter_map(|peer| ctx.members.row(&peer.name));
-    for row in rows.filter(|row| row.versions.supports_sightings()) {
+    for row in rows.filter(|row| row.versions.supports_arp_summaries()) {
         send_ballot(inquiry.clone(), row, effects);
-        for sighting in election.watch.better_sightings(&row.name, ctx.now) {
-            let kind = BallotKind::Sighting { sent: ctx.now.as_nanos(), sighting: Box::new(sighting) };
+        for summary in election.address_health.summaries_to_forward(&row.name, ctx.now) {
+            let kind = BallotKind::ArpSummary { sent: ctx.now.as_nanos(), summary: Box::new(summary) };
             send_ballot(Ballot { kind, ..inquiry.clone() }, row, effects);
         }
     }
@@ -81,30 +81,35 @@ pub(in crate::election) fn handle_ballot(
         return Vec::new();
     }
     if let BallotKind::Inquiry { address_digest, note: Some(_), .. } = ballot.kind {
-        election.watch.record_leader_digest(address_digest);
+        election.address_health.record_leader_digest(address_digest);
     }
     match ballot.kind {
         BallotKind::Inquiry { sent, address_digest, note }
             if address_digest == election.candidacy.address_digest =>
         {
-            let response = |sighting| Ballot {
+            let response = |summary| Ballot {
                 election: ballot.election.clone(),
                 from: members.local_name().clone(),
-                kind: BallotKind::Sighting { sent, sighting: Box::new(sighting) },
+                kind: BallotKind::ArpSummary { sent, summary: Box::new(summary) },
                 ..ballot
             };
-            election.watch.handle_inquiry(&election.candidacy, note, now).into_iter().map(response).collect()
+            election
+                .address_health
+                .handle_inquiry(&election.candidacy, note, now)
+                .into_iter()
+                .map(response)
+                .collect()
         }
-        BallotKind::Sighting { sent, sighting }
+        BallotKind::ArpSummary { sent, summary }
             if Some(ballot.process) == process && sent <= now.as_nanos() =>
         {
             let sent = Moment::from_start(Duration::from_nanos(sent));
-            election.watch.handle_sighting(&ballot.from, sent, &sighting);
+            election.address_health.handle_summary(&ballot.from, sent, &summary);
             Vec::new()
         }
-        // Releases before 1.5.0 ignore such a sighting, because it carries the id of another process.
-        BallotKind::Sighting { sighting, .. } if election.leader(now) == Some(&ballot.from) => {
-            election.watch.handle_better_sighting(&sighting);
+        // Releases before 1.5.0 ignore such a summary, because it carries the id of another process.
+        BallotKind::ArpSummary { summary, .. } if election.leader(now) == Some(&ballot.from) => {
+            election.address_health.handle_forwarded_summary(&summary);
             Vec::new()
         }
         _ => Vec::new(),

@@ -60,7 +60,7 @@ impl Election {
             leader: self.leader(now).cloned(),
             confirmed: self.confirmed,
             warnings: self.warnings.clone(),
-            has_intruder: self.watch.intruder().is_some(),
+            has_intruder: self.address_health.intruder().is_some(),
         }
     }
 

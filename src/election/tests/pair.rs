@@ -6,7 +6,7 @@ use crate::election::exchange::Holder;
 fn host_of_pair() -> Candidate {
     let mut me = Candidate::with(None, &[("z", "standby")]);
     me.candidacy.rules.voters = Voters::Pair;
-    me.candidacy.trial.holder = Holder::Untestable;
+    me.candidacy.arp_evidence.holder = Holder::Untestable;
     me
 }
 

@@ -3,7 +3,7 @@
 //! port.
 //!
 //! Announcements (gratuitous ARP) have priority, and are never delayed by a request. The rest of the budget is divided
-//! equally between this member's requests (*questions*) and its replies to the other candidates.
+//! equally between this member's requests and its replies to the other candidates.
 
 use crate::model::Moment;
 use std::time::Duration;
@@ -26,8 +26,8 @@ pub(super) enum Urgency {
 pub(crate) struct ArpBudget {
     /// Number of floating addresses in all elections.
     pub(super) addresses: u32,
-    next_question: Moment,
-    next_regular_question: Moment,
+    next_request: Moment,
+    next_regular_request: Moment,
 }
 
 impl ArpBudget {
@@ -53,21 +53,21 @@ impl ArpBudget {
     pub(super) fn first_turn(&self, rank: u32, candidates: u32, now: Moment) -> Moment {
         let interval = self.regular_interval(candidates);
         let turn = now + interval * rank / candidates;
-        if turn < self.next_regular_question { turn + interval } else { turn }
+        if turn < self.next_regular_request { turn + interval } else { turn }
     }
 
     /// Returns the earliest time at which the next ARP request may be sent.
     pub(super) fn next_turn(&self, urgency: Urgency) -> Moment {
         match urgency {
-            Urgency::Regular => self.next_question.max(self.next_regular_question),
-            Urgency::Repetition => self.next_question,
+            Urgency::Regular => self.next_request.max(self.next_regular_request),
+            Urgency::Repetition => self.next_request,
         }
     }
 
-    pub(super) fn record_question(&mut self, urgency: Urgency, candidates: u32, now: Moment) {
-        self.next_question = now + SECOND / self.share();
+    pub(super) fn record_request(&mut self, urgency: Urgency, candidates: u32, now: Moment) {
+        self.next_request = now + SECOND / self.share();
         if urgency == Urgency::Regular {
-            self.next_regular_question = now + self.regular_interval(candidates);
+            self.next_regular_request = now + self.regular_interval(candidates);
         }
     }
 }

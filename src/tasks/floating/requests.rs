@@ -1,4 +1,4 @@
-//! Schedules the ARP and neighbour discovery requests (*questions*) with which a candidate tests the floating addresses
+//! Schedules the ARP and neighbour discovery requests with which a candidate tests the floating addresses
 //! of one network segment (`segments.rs`), and summarizes the replies. `election/address_health.rs` evaluates the
 //! summaries.
 //!
@@ -8,49 +8,49 @@
 
 use super::addresses::AddressConfig;
 use super::budget::Urgency;
-use crate::election::{Asking, Holder, LeaderHardware, Observation, Stray, Trial};
+use crate::election::{ArpAbility, ArpEvidence, Holder, LeaderHardware, MisplacedAddress, Observation};
 use crate::model::{HardwareAddress, Moment, Network, Text};
-use crate::wire::sighting::{Answer, Claim, MAX_SIGHTED_HOSTS, Neighbour, Sighting};
+use crate::wire::arp_summary::{Answer, ArpSummary, Claim, MAX_SUMMARY_HOSTS, Neighbour};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
-const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a candidate waits for the reply to an ARP request.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// Number of recent ARP requests that are evaluated. In a working network, at least one of them gets a reply, even if
 /// many frames are lost.
-const RECENT_QUESTIONS: usize = 12;
+const RECENT_REQUESTS: usize = 12;
 /// Minimum number of rounds with a reply, or with an ARP request from another candidate, for a connection to count as
 /// working.
 const STEADY_ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchStep {
+pub enum ArpStep {
     /// Listen for other candidates' ARP requests for the addresses of the segment, discard earlier replies for this
     /// address, and send a request for it. If `rejoins` is set, first leave and rejoin the multicast groups to which
     /// the requests are sent.
-    Ask { rejoins: bool },
+    Request { rejoins: bool },
     /// Report the replies and the other candidates' requests that have arrived.
     Collect,
 }
 
 /// Network operation for the test of a floating address. The caller has to execute it immediately, and pass the result
-/// to `Scripts::finish_watch_step`.
+/// to `Scripts::finish_arp_step`.
 #[derive(Debug)]
-pub struct WatchTask {
+pub struct ArpTask {
     pub election: Text,
     pub config: Arc<AddressConfig>,
     /// One of the addresses in `config`.
     pub address: Network,
-    pub step: WatchStep,
+    pub step: ArpStep,
 }
 
-/// Result of a [`WatchTask`].
+/// Result of a [`ArpTask`].
 #[derive(Debug)]
-pub enum WatchResult {
-    /// The ARP request has been sent, unless `Asker::asking` gives a reason why this host cannot send it.
-    Asked(Asker),
+pub enum ArpResult {
+    /// The ARP request has been sent, unless `ArpSender::asking` gives a reason why this host cannot send it.
+    Requested(ArpSender),
     Collected(Arrivals),
     /// The ARP request could not be prepared, so the state of the address is unknown.
     Failed,
@@ -58,8 +58,8 @@ pub enum WatchResult {
 
 /// State of this host's network interfaces at the time of an ARP request.
 #[derive(Clone, Debug)]
-pub struct Asker {
-    pub asking: Asking,
+pub struct ArpSender {
+    pub ability: ArpAbility,
     /// Hardware address of the interface that sends the request, or zeros if that interface does not use ARP.
     pub hardware: HardwareAddress,
     /// Hardware addresses of all interfaces of this host. Linux replies on every interface that receives an ARP
@@ -67,17 +67,17 @@ pub struct Asker {
     pub own_hardware: Vec<HardwareAddress>,
     /// For each address of the election, the index of its interface.
     pub interfaces: Vec<u32>,
-    pub stray: Option<Stray>,
+    pub misplaced: Option<MisplacedAddress>,
 }
 
 /// Senders of the frames that have arrived at the interface of an address.
 #[derive(Clone, Debug, Default)]
 pub struct Arrivals {
     /// Hosts that have replied to the last ARP request.
-    pub answerers: Vec<HardwareAddress>,
+    pub repliers: Vec<HardwareAddress>,
     /// Other candidates that have sent an ARP request for an address of the election since the previous
-    /// [`WatchStep::Collect`].
-    pub askers: Vec<HardwareAddress>,
+    /// [`ArpStep::Collect`].
+    pub requesters: Vec<HardwareAddress>,
 }
 
 /// Reason for which this host asks for the addresses.
@@ -85,18 +85,18 @@ pub struct Arrivals {
 pub(super) enum Purpose {
     /// Find out whether the leader answers.
     #[default]
-    Watch,
+    TestLeader,
     /// Find out whether the other host of a pair has the addresses, although it is not known to be the leader.
     Takeover,
     /// Find a second host with the addresses, which this host has held since the given time.
-    Guard(Moment),
+    DetectConflict(Moment),
 }
 
 impl Purpose {
     pub(super) fn held_since(self) -> Option<Moment> {
         match self {
-            Purpose::Guard(since) => Some(since),
-            Purpose::Watch | Purpose::Takeover => None,
+            Purpose::DetectConflict(since) => Some(since),
+            Purpose::TestLeader | Purpose::Takeover => None,
         }
     }
 }
@@ -106,13 +106,13 @@ impl Purpose {
 struct Round {
     asked: Moment,
     /// Sender of the reply that the [`Purpose`] looks for.
-    answerer: Option<HardwareAddress>,
-    askers: Vec<HardwareAddress>,
+    replier: Option<HardwareAddress>,
+    requesters: Vec<HardwareAddress>,
 }
 
 /// Schedule and results of the ARP requests for the floating addresses of one network segment.
 #[derive(Debug, Default)]
-pub(super) struct QuestionSchedule {
+pub(super) struct ArpSchedule {
     pub(super) addresses: Vec<Network>,
     /// Index in `addresses` of the address that is currently tested.
     position: usize,
@@ -120,7 +120,7 @@ pub(super) struct QuestionSchedule {
     open_since: Option<Moment>,
     /// Time of the next step.
     pub(super) due: Moment,
-    asker: Option<Asker>,
+    sender: Option<ArpSender>,
     /// Number of consecutive ARP requests that could not be sent.
     unsent: usize,
     /// Number of consecutive steps that have failed.
@@ -130,7 +130,7 @@ pub(super) struct QuestionSchedule {
     candidates: Vec<HardwareAddress>,
     /// Time at which the last round ended.
     collected: Moment,
-    /// The last [`RECENT_QUESTIONS`] rounds, beginning with the oldest.
+    /// The last [`RECENT_REQUESTS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
     /// Number of consecutive ARP requests to which the leader has not replied.
     misses: usize,
@@ -142,19 +142,18 @@ pub(super) struct QuestionSchedule {
     pub(super) observation: Option<Arc<Observation>>,
 }
 
-impl QuestionSchedule {
-    pub(super) fn new(addresses: Vec<Network>) -> QuestionSchedule {
-        QuestionSchedule { addresses, ..QuestionSchedule::default() }
+impl ArpSchedule {
+    pub(super) fn new(addresses: Vec<Network>) -> ArpSchedule {
+        ArpSchedule { addresses, ..ArpSchedule::default() }
     }
 
     /// Discards all results, and schedules the next step for `due`.
     pub(super) fn restart(&mut self, purpose: Purpose, due: Moment) {
         let addresses = std::mem::take(&mut self.addresses);
-        let last_asked = self.observation.as_ref().map_or(Moment::ZERO, |it| it.sighting.last_asked);
-        let (asker, unsent) = (self.asker.take(), self.unsent);
+        let last_asked = self.observation.as_ref().map_or(Moment::ZERO, |it| it.summary.last_asked);
+        let (sender, unsent) = (self.sender.take(), self.unsent);
         let candidates = std::mem::take(&mut self.candidates);
-        *self =
-            QuestionSchedule { asker, unsent, purpose, candidates, due, ..QuestionSchedule::new(addresses) };
+        *self = ArpSchedule { sender, unsent, purpose, candidates, due, ..ArpSchedule::new(addresses) };
         self.summarize(last_asked);
     }
 
@@ -163,35 +162,35 @@ impl QuestionSchedule {
     /// arrived, the network may be filtering the replies.
     pub(super) fn urgency(&self) -> Option<Urgency> {
         let is_in_doubt = match self.last_answered {
-            Some(_) => (1..RECENT_QUESTIONS).contains(&self.misses),
-            None => self.purpose == Purpose::Takeover && self.misses < RECENT_QUESTIONS,
+            Some(_) => (1..RECENT_REQUESTS).contains(&self.misses),
+            None => self.purpose == Purpose::Takeover && self.misses < RECENT_REQUESTS,
         };
         self.open_since.is_none().then_some(if is_in_doubt { Urgency::Repetition } else { Urgency::Regular })
     }
 
     /// Returns the next step and its address.
-    pub(super) fn begin_step(&mut self, now: Moment) -> Option<(Network, WatchStep)> {
-        self.due = now + QUESTION_INTERVAL;
+    pub(super) fn begin_step(&mut self, now: Moment) -> Option<(Network, ArpStep)> {
+        self.due = now + REQUEST_INTERVAL;
         // An interface that was briefly removed has lost its multicast groups, and the socket does not report that.
         // Rejoining is visible to the switches, so do it rarely, and only while the leader does not reply. Only then
         // are the requests of the other candidates needed.
-        let rejoins = self.misses % RECENT_QUESTIONS == 2;
-        let step = if self.open_since.is_some() { WatchStep::Collect } else { WatchStep::Ask { rejoins } };
+        let rejoins = self.misses % RECENT_REQUESTS == 2;
+        let step = if self.open_since.is_some() { ArpStep::Collect } else { ArpStep::Request { rejoins } };
         Some((*self.addresses.get(self.position)?, step))
     }
 
     /// Records the result of a step. Returns whether the hardware address of the interface has changed.
-    pub(super) fn finish_step(&mut self, result: WatchResult, leader: &LeaderHardware, now: Moment) -> bool {
-        let previous = self.asker.as_ref().map(|asker| asker.hardware);
+    pub(super) fn finish_step(&mut self, result: ArpResult, leader: &LeaderHardware, now: Moment) -> bool {
+        let previous = self.sender.as_ref().map(|sender| sender.hardware);
         match (result, self.open_since.take()) {
-            (WatchResult::Asked(asker), _) if asker.asking == Asking::Possible => {
-                self.asker = Some(asker);
+            (ArpResult::Requested(sender), _) if sender.ability == ArpAbility::Possible => {
+                self.sender = Some(sender);
                 self.unsent = 0;
                 self.open_since = Some(now);
-                self.due = now + ANSWER_TIMEOUT;
+                self.due = now + REPLY_TIMEOUT;
             }
-            (WatchResult::Asked(asker), _) => {
-                self.asker = Some(asker);
+            (ArpResult::Requested(sender), _) => {
+                self.sender = Some(sender);
                 self.unsent = self.unsent.saturating_add(1);
                 self.turn_to_next_address();
                 if self.unsent >= self.addresses.len() {
@@ -202,15 +201,15 @@ impl QuestionSchedule {
                 // own observation to evaluate the reports of the other candidates.
                 self.summarize(now);
             }
-            (WatchResult::Collected(arrivals), Some(asked)) => {
+            (ArpResult::Collected(arrivals), Some(asked)) => {
                 self.failures = 0;
                 self.collected = now;
                 self.finish_round(arrivals, asked, leader);
             }
-            (WatchResult::Collected(_), None) => {}
-            (WatchResult::Failed, _) => self.failures = self.failures.saturating_add(1),
+            (ArpResult::Collected(_), None) => {}
+            (ArpResult::Failed, _) => self.failures = self.failures.saturating_add(1),
         }
-        previous.is_some() && previous != self.asker.as_ref().map(|asker| asker.hardware)
+        previous.is_some() && previous != self.sender.as_ref().map(|sender| sender.hardware)
     }
 
     fn turn_to_next_address(&mut self) {
@@ -219,72 +218,74 @@ impl QuestionSchedule {
 
     fn finish_round(
         &mut self,
-        Arrivals { answerers, mut askers }: Arrivals,
+        Arrivals { repliers, mut requesters }: Arrivals,
         asked: Moment,
         leader: &LeaderHardware,
     ) {
         let Some(address) = self.addresses.get(self.position).map(|address| address.ip) else { return };
-        askers.retain(|it| self.asker.as_ref().is_none_or(|own| !own.own_hardware.contains(it)));
-        if !askers.is_empty() {
-            self.candidates.clone_from(&askers);
+        requesters.retain(|it| self.sender.as_ref().is_none_or(|own| !own.own_hardware.contains(it)));
+        if !requesters.is_empty() {
+            self.candidates.clone_from(&requesters);
         }
-        let answerer = answerers.iter().copied().find(|it| self.is_sought(*it, leader));
+        let replier = repliers.iter().copied().find(|it| self.is_sought(*it, leader));
         if self.purpose.held_since().is_some() {
             // Forget another host's reply for this address once that host has not replied for several rounds.
             let recent =
                 self.rounds.iter().rev().nth(STEADY_ROUNDS).map_or(Moment::ZERO, |round| round.asked);
             self.answers.retain(|answer| answer.claim.address != address || answer.asked > recent);
             self.turn_to_next_address();
-        } else if answerer.is_some() {
+        } else if replier.is_some() {
             self.last_answered = Some(asked);
             self.misses = 0;
         } else {
             self.misses = self.misses.saturating_add(1);
         }
-        for hardware in answerers {
+        for hardware in repliers {
             self.answers.retain(|answer| answer.claim.hardware != hardware);
             self.answers.insert(0, Answer { claim: Claim { address, hardware }, asked });
         }
-        self.answers.truncate(MAX_SIGHTED_HOSTS);
-        if self.rounds.len() == RECENT_QUESTIONS {
+        self.answers.truncate(MAX_SUMMARY_HOSTS);
+        if self.rounds.len() == RECENT_REQUESTS {
             self.rounds.remove(0);
         }
-        self.rounds.push(Round { asked, answerer, askers });
+        self.rounds.push(Round { asked, replier, requesters });
         self.due = asked
-            + if self.urgency() == Some(Urgency::Repetition) { ANSWER_TIMEOUT } else { QUESTION_INTERVAL };
+            + if self.urgency() == Some(Urgency::Repetition) { REPLY_TIMEOUT } else { REQUEST_INTERVAL };
         self.summarize(asked);
     }
 
     /// Returns whether a reply from this hardware address counts for the current purpose.
     fn is_sought(&self, hardware: HardwareAddress, leader: &LeaderHardware) -> bool {
         match self.purpose {
-            Purpose::Watch => leader.accepts(hardware),
+            Purpose::TestLeader => leader.accepts(hardware),
             // Once the other host is known, a router with proxy ARP cannot prevent a takeover.
             Purpose::Takeover => {
                 let is_unknown = self.candidates.is_empty() && *leader == LeaderHardware::default();
                 is_unknown || self.candidates.contains(&hardware) || leader.accepts(hardware)
             }
             // A switch may answer for a host that has failed, but does not send that host's requests.
-            Purpose::Guard(_) => self.recent_askers().any(|it| it == hardware),
+            Purpose::DetectConflict(_) => self.recent_requesters().any(|it| it == hardware),
         }
     }
 
     /// Returns the senders of the recent ARP requests. The first round is left out, because its requests can be of any
     /// age.
-    fn recent_askers(&self) -> impl Iterator<Item = HardwareAddress> {
-        self.rounds.iter().skip(1).flat_map(|round| round.askers.iter().copied())
+    fn recent_requesters(&self) -> impl Iterator<Item = HardwareAddress> {
+        self.rounds.iter().skip(1).flat_map(|round| round.requesters.iter().copied())
     }
 
     /// Returns the result for a pair.
-    pub(super) fn trial(&self) -> Trial {
+    pub(super) fn arp_evidence(&self) -> ArpEvidence {
         let recent = || self.rounds.iter().rev().take(STEADY_ROUNDS);
-        let answerer = recent().find_map(|round| round.answerer);
-        let holder = match (self.purpose, answerer) {
+        let replier = recent().find_map(|round| round.replier);
+        let holder = match (self.purpose, replier) {
             _ if self.unsent >= self.addresses.len() || self.failures >= STEADY_ROUNDS => Holder::Untestable,
             (Purpose::Takeover, Some(hardware)) => Holder::Other(hardware),
             (Purpose::Takeover, None) if self.misses >= STEADY_ROUNDS => Holder::Nobody(self.collected),
             // A leader gives way only while the other host goes on answering.
-            (Purpose::Guard(_), Some(hardware)) if recent().take(2).all(|it| it.answerer.is_some()) => {
+            (Purpose::DetectConflict(_), Some(hardware))
+                if recent().take(2).all(|it| it.replier.is_some()) =>
+            {
                 Holder::Other(hardware)
             }
             _ => Holder::Untested,
@@ -292,20 +293,20 @@ impl QuestionSchedule {
         // A request that is collected in one round has arrived after the start of the previous round.
         let previous = self.rounds.iter().rev().skip(1);
         let sign =
-            recent().zip(previous).find(|(round, _)| round.answerer.is_some() || !round.askers.is_empty());
+            recent().zip(previous).find(|(round, _)| round.replier.is_some() || !round.requesters.is_empty());
         let other_seen = sign.map(|(_, previous)| previous.asked);
         let other_goes_first =
-            self.asker.as_ref().is_some_and(|own| self.recent_askers().any(|it| it < own.hardware));
-        Trial { holder, other_seen, other_goes_first }
+            self.sender.as_ref().is_some_and(|own| self.recent_requesters().any(|it| it < own.hardware));
+        ArpEvidence { holder, other_seen, other_goes_first }
     }
 
     fn summarize(&mut self, last_asked: Moment) {
         let addresses: Vec<_> = self.addresses.iter().map(|address| address.ip).collect();
-        let (Some(&segment), Some(asker)) = (addresses.first(), &self.asker) else { return };
-        let oldest = self.rounds.first().filter(|_| self.rounds.len() == RECENT_QUESTIONS);
-        let sighting = Sighting {
+        let (Some(&segment), Some(sender)) = (addresses.first(), &self.sender) else { return };
+        let oldest = self.rounds.first().filter(|_| self.rounds.len() == RECENT_REQUESTS);
+        let summary = ArpSummary {
             segment,
-            hardware: asker.hardware,
+            hardware: sender.hardware,
             last_asked,
             window_start: oldest.map(|round| round.asked),
             held_since: self.purpose.held_since(),
@@ -314,14 +315,14 @@ impl QuestionSchedule {
             answers: self.answers.clone(),
             neighbours: self.neighbours(),
         };
-        let answered = self.rounds.iter().rev().take_while(|round| round.answerer.is_some());
+        let answered = self.rounds.iter().rev().take_while(|round| round.replier.is_some());
         self.observation = Some(Arc::new(Observation {
-            asking: if self.unsent < addresses.len() { Asking::Possible } else { asker.asking },
-            is_answered: self.purpose == Purpose::Watch && answered.count() >= STEADY_ROUNDS,
-            own_hardware: asker.own_hardware.clone(),
-            stray: asker.stray.clone(),
+            ability: if self.unsent < addresses.len() { ArpAbility::Possible } else { sender.ability },
+            is_answered: self.purpose == Purpose::TestLeader && answered.count() >= STEADY_ROUNDS,
+            own_hardware: sender.own_hardware.clone(),
+            misplaced: sender.misplaced.clone(),
             addresses,
-            sighting,
+            summary,
         }));
     }
 
@@ -329,13 +330,14 @@ impl QuestionSchedule {
     /// large group, all candidates therefore list the same hosts, so that some of them list each other.
     fn neighbours(&self) -> Vec<Neighbour> {
         let mut neighbours: Vec<Neighbour> = Vec::new();
-        for &hardware in self.rounds.iter().flat_map(|round| &round.askers) {
+        for &hardware in self.rounds.iter().flat_map(|round| &round.requesters) {
             if let Err(at) = neighbours.binary_search_by_key(&hardware, |neighbour| neighbour.hardware) {
-                let arrivals = self.rounds.iter().filter(|round| round.askers.contains(&hardware)).count();
+                let arrivals =
+                    self.rounds.iter().filter(|round| round.requesters.contains(&hardware)).count();
                 neighbours.insert(at, Neighbour { hardware, is_steady: arrivals >= STEADY_ROUNDS });
             }
         }
-        neighbours.truncate(MAX_SIGHTED_HOSTS);
+        neighbours.truncate(MAX_SUMMARY_HOSTS);
         neighbours
     }
 }

@@ -4,8 +4,8 @@
 
 use super::addresses::AddressConfig;
 use super::budget::ArpBudget;
-use super::requests::{Asker, Purpose, QuestionSchedule, WatchResult, WatchTask};
-use crate::election::{Holder, Observation, Questioning, Trial};
+use super::requests::{ArpResult, ArpSchedule, ArpSender, ArpTask, Purpose};
+use crate::election::{ArpEvidence, ArpPlan, Holder, Observation};
 use crate::model::{Moment, Network, Text};
 use std::sync::Arc;
 
@@ -14,23 +14,19 @@ pub(crate) struct Segments {
     election: Text,
     pub(crate) config: Arc<AddressConfig>,
     /// Parameters for the ARP requests. `None` while this member sends no requests.
-    questioning: Option<Questioning>,
+    arp_plan: Option<ArpPlan>,
     purpose: Purpose,
-    schedules: Vec<QuestionSchedule>,
+    schedules: Vec<ArpSchedule>,
 }
 
 /// Returns the ARP requests and reply collections that are due in all elections. If the rate limit does not allow all
 /// requests, the one that has waited longest goes first.
-pub(crate) fn next_watch_tasks(
-    all: &mut [&mut Segments],
-    budget: &mut ArpBudget,
-    now: Moment,
-) -> Vec<WatchTask> {
+pub(crate) fn next_arp_tasks(all: &mut [&mut Segments], budget: &mut ArpBudget, now: Moment) -> Vec<ArpTask> {
     budget.addresses = all.iter().map(|it| it.config.addresses.len() as u32).sum();
-    let candidates = all.iter().filter_map(|it| Some(it.questioning.as_ref()?.candidates)).max().unwrap_or(0);
+    let candidates = all.iter().filter_map(|it| Some(it.arp_plan.as_ref()?.candidates)).max().unwrap_or(0);
     let mut waiting = Vec::new();
     for Segments { election, config, schedules, .. } in
-        all.iter_mut().map(|it| &mut **it).filter(|it| it.questioning.is_some())
+        all.iter_mut().map(|it| &mut **it).filter(|it| it.arp_plan.is_some())
     {
         waiting.extend(schedules.iter_mut().map(|schedule| (&*election, &*config, schedule)));
     }
@@ -41,9 +37,9 @@ pub(crate) fn next_watch_tasks(
             continue;
         }
         if let Some(urgency) = schedule.urgency() {
-            budget.record_question(urgency, candidates, now);
+            budget.record_request(urgency, candidates, now);
         }
-        let task = |(address, step)| WatchTask {
+        let task = |(address, step)| ArpTask {
             election: election.clone(),
             config: Arc::clone(config),
             address,
@@ -54,7 +50,7 @@ pub(crate) fn next_watch_tasks(
     tasks
 }
 
-fn next_step(schedule: &QuestionSchedule, budget: &ArpBudget) -> Moment {
+fn next_step(schedule: &ArpSchedule, budget: &ArpBudget) -> Moment {
     schedule.due.max(schedule.urgency().map_or(Moment::ZERO, |urgency| budget.next_turn(urgency)))
 }
 
@@ -62,38 +58,38 @@ impl Segments {
     /// Creates the state with all addresses in one segment. The result of the first request shows on which interfaces
     /// the addresses belong.
     pub(crate) fn new(election: Text, config: Arc<AddressConfig>) -> Segments {
-        let schedules = vec![QuestionSchedule::new(config.addresses.clone())];
-        Segments { election, config, questioning: None, purpose: Purpose::Watch, schedules }
+        let schedules = vec![ArpSchedule::new(config.addresses.clone())];
+        Segments { election, config, arp_plan: None, purpose: Purpose::TestLeader, schedules }
     }
 
     /// Starts, continues or stops the ARP requests. `held_since` is `Some` while this host holds the addresses.
     pub(crate) fn update(
         &mut self,
-        questioning: Option<&Questioning>,
+        arp_plan: Option<&ArpPlan>,
         held_since: Option<Moment>,
         budget: &ArpBudget,
         now: Moment,
     ) {
-        if self.questioning.as_ref().map(|it| &it.leader) != questioning.map(|it| &it.leader)
+        if self.arp_plan.as_ref().map(|it| &it.leader) != arp_plan.map(|it| &it.leader)
             || self.purpose.held_since() != held_since
         {
-            self.purpose = match (held_since, questioning.map(|it| &it.leader)) {
-                (Some(since), _) => Purpose::Guard(since),
+            self.purpose = match (held_since, arp_plan.map(|it| &it.leader)) {
+                (Some(since), _) => Purpose::DetectConflict(since),
                 (None, Some(None)) => Purpose::Takeover,
-                (None, _) => Purpose::Watch,
+                (None, _) => Purpose::TestLeader,
             };
-            let standby = questioning.filter(|_| self.purpose == Purpose::Watch);
+            let standby = arp_plan.filter(|_| self.purpose == Purpose::TestLeader);
             let due = standby.map_or(now, |it| budget.first_turn(it.rank, it.candidates, now));
             self.schedules.iter_mut().for_each(|schedule| schedule.restart(self.purpose, due));
         }
-        self.questioning = questioning.cloned();
+        self.arp_plan = arp_plan.cloned();
     }
 
     /// Returns the result for a pair. An answer in any segment counts, and a vacancy has to be found in all segments
     /// that this host can test.
-    pub(crate) fn trial(&self) -> Trial {
-        let trials = self.schedules.iter().map(QuestionSchedule::trial);
-        let combine = |first: Trial, next: Trial| Trial {
+    pub(crate) fn arp_evidence(&self) -> ArpEvidence {
+        let evidence = self.schedules.iter().map(ArpSchedule::arp_evidence);
+        let combine = |first: ArpEvidence, next: ArpEvidence| ArpEvidence {
             holder: match (first.holder, next.holder) {
                 (Holder::Other(hardware), _) | (_, Holder::Other(hardware)) => Holder::Other(hardware),
                 (Holder::Nobody(first), Holder::Nobody(next)) => Holder::Nobody(first.max(next)),
@@ -103,12 +99,14 @@ impl Segments {
             // The order of the hardware addresses can differ between the segments, so only the first one decides.
             ..first
         };
-        let testable = trials.filter(|trial| trial.holder != Holder::Untestable);
-        testable.reduce(combine).unwrap_or(Trial { holder: Holder::Untestable, ..Trial::default() })
+        let testable = evidence.filter(|arp_evidence| arp_evidence.holder != Holder::Untestable);
+        testable
+            .reduce(combine)
+            .unwrap_or(ArpEvidence { holder: Holder::Untestable, ..ArpEvidence::default() })
     }
 
     pub(crate) fn next_deadline(&self, budget: &ArpBudget) -> Option<Moment> {
-        self.questioning.as_ref().and(self.schedules.iter().map(|schedule| next_step(schedule, budget)).min())
+        self.arp_plan.as_ref().and(self.schedules.iter().map(|schedule| next_step(schedule, budget)).min())
     }
 
     pub(crate) fn observations(&self) -> Vec<Arc<Observation>> {
@@ -116,18 +114,18 @@ impl Segments {
     }
 
     /// Records the result of a step. Returns whether the hardware address of the interface has changed.
-    pub(crate) fn finish_step(&mut self, task: &WatchTask, result: WatchResult, now: Moment) -> bool {
-        if let WatchResult::Asked(asker) = &result {
-            self.divide(asker, now);
+    pub(crate) fn finish_step(&mut self, task: &ArpTask, result: ArpResult, now: Moment) -> bool {
+        if let ArpResult::Requested(sender) = &result {
+            self.divide(sender, now);
         }
         let schedule = self.schedules.iter_mut().find(|it| it.addresses.contains(&task.address));
-        let (Some(schedule), Some(questioning)) = (schedule, &self.questioning) else { return false };
-        schedule.finish_step(result, &questioning.leader_hardware, now)
+        let (Some(schedule), Some(arp_plan)) = (schedule, &self.arp_plan) else { return false };
+        schedule.finish_step(result, &arp_plan.leader_hardware, now)
     }
 
     /// Rebuilds the segments if the assignment of the addresses to interfaces has changed.
-    fn divide(&mut self, asker: &Asker, now: Moment) {
-        let placed = || self.config.addresses.iter().zip(&asker.interfaces);
+    fn divide(&mut self, sender: &ArpSender, now: Moment) {
+        let placed = || self.config.addresses.iter().zip(&sender.interfaces);
         let mut segments: Vec<Vec<Network>> = Vec::new();
         for (address, interface) in placed() {
             if !segments.iter().any(|segment| segment.contains(address)) {
@@ -135,7 +133,7 @@ impl Segments {
             }
         }
         if !segments.iter().eq(self.schedules.iter().map(|schedule| &schedule.addresses)) {
-            self.schedules = segments.into_iter().map(QuestionSchedule::new).collect();
+            self.schedules = segments.into_iter().map(ArpSchedule::new).collect();
             self.schedules.iter_mut().for_each(|schedule| schedule.restart(self.purpose, now));
         }
     }

@@ -1,9 +1,9 @@
 //! Tests of a leader with a floating address, on an imitated host.
 
 use super::*;
-use crate::election::{Asking, Questioning};
+use crate::election::{ArpAbility, ArpPlan};
 use crate::model::{HardwareAddress, Network, NodeName};
-use crate::tasks::floating::{AddressConfig, AddressStep, Arrivals, Asker, WatchStep, address_lifetime};
+use crate::tasks::floating::{AddressConfig, AddressStep, ArpSender, ArpStep, Arrivals, address_lifetime};
 
 struct Host {
     bench: Bench,
@@ -28,7 +28,7 @@ impl Host {
         };
         let mut bench = Bench::new(|config| config.elections.push(election));
         bench.election_result.lease = S(2);
-        bench.election_result.questioning = Some(Questioning {
+        bench.election_result.arp_plan = Some(ArpPlan {
             leader: NodeName::new("me").ok(),
             leader_hardware: Default::default(),
             candidates: 3,
@@ -62,7 +62,7 @@ impl Host {
             for action in scripts.tick(std::slice::from_ref(election_result), *now, &mut Rng::with_seed(1)) {
                 match action {
                     Action::Address(task) => announcements += usize::from(self.change_address(&task)),
-                    Action::Watch(task) => self.ask(&task),
+                    Action::Arp(task) => self.ask(&task),
                     _ => {}
                 }
             }
@@ -94,18 +94,18 @@ impl Host {
         has_announced
     }
 
-    fn ask(&mut self, task: &WatchTask) {
+    fn ask(&mut self, task: &ArpTask) {
         let result = match task.step {
-            WatchStep::Ask { .. } => WatchResult::Asked(Asker {
-                asking: Asking::Possible,
+            ArpStep::Request { .. } => ArpResult::Requested(ArpSender {
+                ability: ArpAbility::Possible,
                 hardware: self.hardware,
                 own_hardware: vec![self.hardware],
                 interfaces: vec![1],
-                stray: None,
+                misplaced: None,
             }),
-            WatchStep::Collect => WatchResult::Collected(Arrivals::default()),
+            ArpStep::Collect => ArpResult::Collected(Arrivals::default()),
         };
-        self.bench.scripts.finish_watch_step(task, result, self.bench.now);
+        self.bench.scripts.finish_arp_step(task, result, self.bench.now);
     }
 }
 

@@ -6,7 +6,7 @@ mod laws;
 use super::contest::{MS, S, election};
 use crate::switch::{PortState, hardware_address};
 use hosts::{BOTH, Pair};
-use serf::election::{Asking, Reason, Voters};
+use serf::election::{ArpAbility, Reason, Voters};
 use serf::model::{Network, Role};
 use serf::tasks::ElectionConfig;
 use std::sync::Arc;
@@ -198,9 +198,9 @@ fn router_with_proxy_arp_prevents_a_takeover_only_while_the_other_host_is_unknow
 
 #[test]
 fn host_that_cannot_ask_decides_by_the_votes() {
-    for asking in [Asking::NoSource, Asking::Waived, Asking::NoArp] {
+    for ability in [ArpAbility::NoSource, ArpAbility::Waived, ArpAbility::NoArp] {
         for_each_leader(|pair, leader, standby| {
-            pair.contest.world.hosts[standby].port.asking = Some(asking);
+            pair.contest.world.hosts[standby].port.ability = Some(ability);
             assert_holder(pair, leader, Duration::ZERO);
             pair.contest.switch_off(leader);
             assert_holder(pair, standby, MS(3100));

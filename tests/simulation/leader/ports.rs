@@ -18,7 +18,7 @@ use crate::setup::{by_effort, lan};
 use crate::switch::{NETWORKS, Port, PortState, hardware_address};
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::election::{Asking, Reason};
+use serf::election::{ArpAbility, Reason};
 use serf::model::{Moment, Network, Role};
 use serf::tasks::floating::AddressConfig;
 use std::sync::Arc;
@@ -225,7 +225,7 @@ fn address_comes_to_rest_in_any_network_that_does_not_change() {
                 config(host).address = Some(Arc::clone(&address));
                 config(host).rules.priority = rng.u32(..3);
                 let state = FAULTS[rng.usize(..FAULTS.len())];
-                let asking = [Asking::NoSource, Asking::NoArp][rng.usize(..2)];
+                let ability = [ArpAbility::NoSource, ArpAbility::NoArp][rng.usize(..2)];
                 let mut has_fault = || rng.f64() < fault_share;
                 host.port.state = if has_fault() { state } else { PortState::Working };
                 host.port.spared_network = has_fault().then_some(1);
@@ -234,7 +234,7 @@ fn address_comes_to_rest_in_any_network_that_does_not_change() {
                 host.port.has_proxy = has_fault();
                 host.port.has_twin = has_fault();
                 host.port.is_behind_bridge = has_fault();
-                host.port.asking = has_fault().then_some(asking);
+                host.port.ability = has_fault().then_some(ability);
                 host.port.filtered = (0..voters).filter(|_| has_fault()).collect();
                 if rng.u8(..8) == 0 {
                     tally.count("members of release 1.2.0");
@@ -259,7 +259,7 @@ fn address_that_has_never_answered_stays_with_a_warning() {
         |at, port| port.is_behind_bridge = at == 0,
         |at, port| port.is_mute = at == 0,
         |at, port| port.filtered.extend((at > 0).then_some(0)),
-        |_, port| port.asking = Some(Asking::NoSource),
+        |_, port| port.ability = Some(ArpAbility::NoSource),
     ];
     for prepare in networks {
         let mut contest = start_with_ports(prepare);
@@ -271,7 +271,7 @@ fn address_that_has_never_answered_stays_with_a_warning() {
 
 #[test]
 fn standby_without_an_address_in_the_network_warns() {
-    let mut contest = start_with_ports(|at, port| port.asking = (at == 1).then_some(Asking::NoSource));
+    let mut contest = start_with_ports(|at, port| port.ability = (at == 1).then_some(ArpAbility::NoSource));
     run_until(&mut contest, S(15), "it warns", |it| {
         it.leaders() == [0] && warns(it, 1, "no address of its own")
     });
@@ -341,7 +341,7 @@ fn candidates_do_not_ask_while_there_is_no_leader() {
 #[test]
 fn priority_counts_if_no_host_can_ask() {
     let mut contest = with_address(0, lan());
-    contest.world.hosts.iter_mut().for_each(|host| host.port.asking = Some(Asking::NoArp));
+    contest.world.hosts.iter_mut().for_each(|host| host.port.ability = Some(ArpAbility::NoArp));
     let standby = (contest.leader() + 1) % 3;
     contest.run_for(S(2));
     contest.kill(standby);
@@ -448,7 +448,7 @@ fn standby_that_is_passed_over_leads_if_no_other_member_can() {
 
 #[test]
 fn priority_counts_for_a_host_that_cannot_ask_beside_others_that_can() {
-    let mut contest = start_with_ports(|at, port| port.asking = (at == 2).then_some(Asking::NoSource));
+    let mut contest = start_with_ports(|at, port| port.ability = (at == 2).then_some(ArpAbility::NoSource));
     contest.run_for(S(15));
     contest.reload(2, |host| config(host).rules.priority = 9);
     run_until(&mut contest, S(10), "the priority counts", |it| it.leaders() == [2]);

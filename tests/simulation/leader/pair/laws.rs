@@ -15,7 +15,7 @@ use crate::setup::by_effort;
 use crate::switch::PortState;
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::election::Asking;
+use serf::election::ArpAbility;
 use serf::model::{Role, Status};
 use serf::tasks::IfCheckFails;
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Run {
             host.drift = pick(&mut rng, &[-0.01, 0.0, 0.01]);
             host.start_takes = MS(pick(&mut rng, &[10, 500]));
             host.stop_takes = MS(pick(&mut rng, &[10, 800]));
-            host.port.asking = (rng.u8(..10) == 0).then_some(Asking::Waived);
+            host.port.ability = (rng.u8(..10) == 0).then_some(ArpAbility::Waived);
         });
         // The orders of the names and of the hardware addresses are independent.
         if rng.bool() {
@@ -139,7 +139,7 @@ impl Run {
             && BOTH.into_iter().all(is_listed)
             && world.network.loss(other.addr, own.addr) == 0.0
             && world.network.faults.late == 0.0;
-        let arp = own.port.asking.is_none()
+        let arp = own.port.ability.is_none()
             && [own, other].iter().all(|host| host.has_link && host.port.state == PortState::Working);
         [votes, arp]
     }

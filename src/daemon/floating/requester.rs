@@ -1,4 +1,4 @@
-//! Sends ARP requests and neighbour solicitations (*questions*) for floating addresses, and receives the replies and
+//! Sends ARP requests and neighbour solicitations for floating addresses, and receives the replies and
 //! the requests of other candidates (`tasks/floating/requests.rs`).
 //!
 //! The sockets are not polled, so other traffic never wakes the thread. They are drained before each request, so that
@@ -6,11 +6,11 @@
 
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
-use super::placement::{Placement, find_stray_address, is_near, place_addresses};
-use crate::election::Asking;
+use super::placement::{Placement, find_misplaced_address, is_near, place_addresses};
+use crate::election::ArpAbility;
 use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
-use crate::tasks::floating::{AddressConfig, Arrivals, Asker, WatchResult, WatchStep, WatchTask};
+use crate::tasks::floating::{AddressConfig, ArpResult, ArpSender, ArpStep, ArpTask, Arrivals};
 use nix::sys::socket::{
     ControlMessageOwned, MsgFlags, SockaddrIn6, SockaddrStorage, recvmsg, sendto, setsockopt, sockopt,
 };
@@ -31,7 +31,7 @@ const PACKET_OTHERHOST: u8 = 3;
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
 #[derive(Default)]
-pub(super) struct Watcher {
+pub(super) struct ArpRequester {
     /// Socket that receives ARP packets.
     arp: Option<OwnedFd>,
     icmpv6: Option<OwnedFd>,
@@ -41,21 +41,21 @@ pub(super) struct Watcher {
     arrived: Vec<(u32, Packet)>,
 }
 
-impl Watcher {
+impl ArpRequester {
     pub(super) fn execute(
         &mut self,
-        WatchTask { config, address, step, .. }: &WatchTask,
+        ArpTask { config, address, step, .. }: &ArpTask,
         netlink: &mut Netlink,
         announcer: &mut Announcer,
-    ) -> io::Result<WatchResult> {
+    ) -> io::Result<ArpResult> {
         let all = netlink.addresses()?;
-        let Ok(placements) = place_addresses(config, &all, netlink) else { return Ok(WatchResult::Failed) };
+        let Ok(placements) = place_addresses(config, &all, netlink) else { return Ok(ArpResult::Failed) };
         let Some(interface) = placements.iter().find(|it| it.address == *address).map(|it| it.interface)
         else {
-            return Ok(WatchResult::Failed);
+            return Ok(ArpResult::Failed);
         };
-        let WatchStep::Ask { rejoins } = *step else {
-            return Ok(WatchResult::Collected(self.collect(config, address.ip, interface)));
+        let ArpStep::Request { rejoins } = *step else {
+            return Ok(ArpResult::Collected(self.collect(config, address.ip, interface)));
         };
         if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
             // Refresh the list of interfaces, because a new interface also replies for the address. If that fails, send
@@ -67,28 +67,28 @@ impl Watcher {
         for placement in placements.iter().filter(|it| it.interface == interface && hardware.is_some()) {
             self.listen(placement, rejoins)?;
         }
-        self.expect_answer(interface, address.ip);
+        self.expect_reply(interface, address.ip);
         let mut near =
             all.iter().filter(|own| own.interface == interface && !own.is_floating && is_near(own, address));
-        let asking = match (hardware, address.ip, near.next().map(|own| own.network.ip)) {
-            (None, ..) => Asking::NoArp,
+        let ability = match (hardware, address.ip, near.next().map(|own| own.network.ip)) {
+            (None, ..) => ArpAbility::NoArp,
             (Some(hardware), IpAddr::V4(target), Some(IpAddr::V4(source))) => {
                 // A packet that the interface does not accept counts as lost.
                 let _ = announcer.send_frame(interface, &frames::build_arp_request(target, source, hardware));
-                Asking::Possible
+                ArpAbility::Possible
             }
-            (Some(_), IpAddr::V4(_), _) if config.own_interface(address.ip).is_some() => Asking::Waived,
-            (Some(_), IpAddr::V4(_), _) => Asking::NoSource,
+            (Some(_), IpAddr::V4(_), _) if config.own_interface(address.ip).is_some() => ArpAbility::Waived,
+            (Some(_), IpAddr::V4(_), _) => ArpAbility::NoSource,
             (Some(hardware), IpAddr::V6(target), _) => {
                 solicit(self.icmpv6.as_ref().ok_or(io::ErrorKind::NotConnected)?, target, interface, hardware)
             }
         };
-        Ok(WatchResult::Asked(Asker {
-            asking,
+        Ok(ArpResult::Requested(ArpSender {
+            ability,
             hardware: hardware.unwrap_or_default(),
             own_hardware: announcer.hardware_addresses().chain(hardware).collect(),
             interfaces: placements.iter().map(|placement| placement.interface).collect(),
-            stray: find_stray_address(config, &placements, &all, netlink),
+            misplaced: find_misplaced_address(config, &placements, &all, netlink),
         }))
     }
 
@@ -113,13 +113,13 @@ impl Watcher {
     }
 
     /// Discards the earlier answers for an address, and keeps the answers that arrive from now on.
-    fn expect_answer(&mut self, interface: u32, address: IpAddr) {
+    fn expect_reply(&mut self, interface: u32, address: IpAddr) {
         if !self.watched.contains(&(interface, address)) {
             self.watched.push((interface, address));
         }
         self.receive();
         self.arrived.retain(|(at, packet)| {
-            (*at, packet.address, packet.kind) != (interface, address, PacketKind::Answer)
+            (*at, packet.address, packet.kind) != (interface, address, PacketKind::Reply)
         });
     }
 
@@ -133,9 +133,9 @@ impl Watcher {
                 return true;
             }
             match packet.kind {
-                PacketKind::Question => arrivals.askers.push(packet.sender),
-                PacketKind::Answer if packet.address == address => arrivals.answerers.push(packet.sender),
-                PacketKind::Answer => {}
+                PacketKind::Request => arrivals.requesters.push(packet.sender),
+                PacketKind::Reply if packet.address == address => arrivals.repliers.push(packet.sender),
+                PacketKind::Reply => {}
             }
             false
         });
@@ -151,8 +151,8 @@ impl Watcher {
             for (interface, packet) in packets.flatten() {
                 // Keep all requests. Only the marked requests of candidates are parsed as such, so there are few of
                 // them.
-                let matters = packet.kind == PacketKind::Question
-                    || self.watched.contains(&(interface, packet.address));
+                let matters =
+                    packet.kind == PacketKind::Request || self.watched.contains(&(interface, packet.address));
                 if matters && !self.arrived.contains(&(interface, packet)) {
                     self.arrived.push((interface, packet));
                 }
@@ -198,11 +198,11 @@ fn open_icmpv6_socket() -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-fn solicit(socket: &OwnedFd, target: Ipv6Addr, interface: u32, hardware: HardwareAddress) -> Asking {
+fn solicit(socket: &OwnedFd, target: Ipv6Addr, interface: u32, hardware: HardwareAddress) -> ArpAbility {
     let group = frames::solicited_node_group(target);
     let to = SockaddrIn6::from(SocketAddrV6::new(group, 0, 0, interface));
     match sendto(socket.as_raw_fd(), &frames::build_solicitation(target, hardware), &to, MsgFlags::empty()) {
-        Err(nix::Error::EADDRNOTAVAIL) => Asking::NoSource,
-        Ok(_) | Err(_) => Asking::Possible,
+        Err(nix::Error::EADDRNOTAVAIL) => ArpAbility::NoSource,
+        Ok(_) | Err(_) => ArpAbility::Possible,
     }
 }

@@ -5,11 +5,11 @@ use crate::model::HardwareAddress;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
-/// Maximum length of the lists `answers` and `neighbours` in a [`Sighting`].
-pub const MAX_SIGHTED_HOSTS: usize = 8;
+/// Maximum length of the lists `answers` and `neighbours` in a [`ArpSummary`].
+pub const MAX_SUMMARY_HOSTS: usize = 8;
 
 /// Maximum number of hardware addresses in a [`LeaderNote`]. Each of 64 floating addresses can have its own interface.
-pub const MAX_LEADER_HARDWARE: usize = 64 + MAX_SIGHTED_HOSTS;
+pub const MAX_LEADER_HARDWARE: usize = 64 + MAX_SUMMARY_HOSTS;
 
 /// Information from the leader that the candidates need to interpret ARP replies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,10 +20,10 @@ pub struct LeaderNote {
     pub intruder: Option<Claim>,
 }
 
-/// Result of a candidate's recent questions (ARP requests and neighbour solicitations) on one interface. `T` is a
+/// Result of a candidate's recent ARP requests or neighbour solicitations on one interface. `T` is a
 /// `Moment` in memory, and an age in milliseconds in a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sighting<T> {
+pub struct ArpSummary<T> {
     /// First floating address of the interface, which identifies the network segment.
     pub segment: IpAddr,
     /// Hardware address from which the candidate has sent its last ARP request.
@@ -67,12 +67,12 @@ pub struct Neighbour {
     pub is_steady: bool,
 }
 
-impl<T: Copy> Sighting<T> {
-    /// Returns the same sighting with all times converted.
-    pub fn convert_times<U>(&self, convert: impl Fn(T) -> U) -> Sighting<U> {
+impl<T: Copy> ArpSummary<T> {
+    /// Returns the same summary with all times converted.
+    pub fn convert_times<U>(&self, convert: impl Fn(T) -> U) -> ArpSummary<U> {
         let convert_answer =
             |answer: &Answer<T>| Answer { claim: answer.claim, asked: convert(answer.asked) };
-        Sighting {
+        ArpSummary {
             segment: self.segment,
             hardware: self.hardware,
             last_asked: convert(self.last_asked),
@@ -80,8 +80,8 @@ impl<T: Copy> Sighting<T> {
             held_since: self.held_since.map(&convert),
             last_answered: self.last_answered.map(&convert),
             all_answered: self.all_answered.map(&convert),
-            answers: self.answers.iter().take(MAX_SIGHTED_HOSTS).map(convert_answer).collect(),
-            neighbours: self.neighbours.iter().take(MAX_SIGHTED_HOSTS).copied().collect(),
+            answers: self.answers.iter().take(MAX_SUMMARY_HOSTS).map(convert_answer).collect(),
+            neighbours: self.neighbours.iter().take(MAX_SUMMARY_HOSTS).copied().collect(),
         }
     }
 
@@ -95,7 +95,7 @@ impl<T: Copy> Sighting<T> {
     }
 
     /// Returns whether the two candidates regularly receive each other's ARP requests.
-    pub fn is_in_contact_with(&self, other: &Sighting<T>) -> bool {
+    pub fn is_in_contact_with(&self, other: &ArpSummary<T>) -> bool {
         let steady = |hardware| Neighbour { hardware, is_steady: true };
         self.hardware != other.hardware
             && self.neighbours.contains(&steady(other.hardware))
