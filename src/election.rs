@@ -29,7 +29,7 @@
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
 //! | `address_health` | whether the leader or a candidate is unreachable in the network of the floating addresses |
-//! | `ballots` | how a message is built and sent |
+//! | `ballots` | how a message is built and sent, and what a vote request means |
 //! | `reason` | why this member is not the leader |
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
@@ -57,7 +57,7 @@ use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
 use address_health::inquiries;
 use agreement::{SETTINGS_INTERVAL, own_settings};
-use ballots::{build_ballot, send_ballot};
+use ballots::{RequestPurpose, VoteRequest, build_ballot, send_ballot};
 use contest::{Election, Release};
 pub use exchange::{
     ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, DEFAULT_SPARE_TIME, ElectionResult,
@@ -67,7 +67,6 @@ pub use exchange::{
 pub(crate) use exchange::{MAX_ADDRESSES, MIN_ADDRESS_LIFETIME};
 use fastrand::Rng;
 use older_agents::Pings;
-use pair::Ambition;
 pub use reason::{AddressObstacle, Reason};
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -196,47 +195,17 @@ impl Elections {
             |row: &&Row| row.name != *members.local_name() && members.is_plausible_sender(&row.name, from);
         let Some(sender) = members.row(&ballot.from).filter(is_sender) else { return };
         self.next_step = Moment::ZERO;
-        let mut election = self.elections.iter_mut().find(|known| known.candidacy.name == ballot.election);
+        let election = self.elections.iter_mut().find(|known| known.candidacy.name == ballot.election);
         match ballot.kind {
             BallotKind::Request { sent, hold_ms, confirmed_ms } => {
-                let hold = Duration::from_millis(hold_ms.into());
-                // A member that has the election's tag votes even if the election is not in its configuration.
-                let takes_part =
-                    election.is_some() || group::voter_tag(members.local_row(), &ballot.election).is_some();
-                if !takes_part || hold > MAX_LEASE + MAX_STOP_TIME {
-                    return;
+                let request = VoteRequest::decode(sent, hold_ms, confirmed_ms);
+                if let Some(kind) = self.handle_vote_request(&ballot, request, members, now, effects) {
+                    send_ballot(
+                        Ballot { from: members.local_name().clone(), kind, ..ballot },
+                        sender,
+                        effects,
+                    );
                 }
-                // Withdraw in favour of a leader, or of a candidate whose name sorts first. Otherwise the votes would
-                // be split.
-                if let Some(election) =
-                    election.as_mut().filter(|election| election.stage == ContestStage::Candidate)
-                    && (confirmed_ms.is_some() || hold_ms > 0 && ballot.from < *members.local_name())
-                {
-                    begin_release(election, now);
-                    send_release(election, self.process, &mut self.voter, members, now, effects);
-                    election.stage = ContestStage::Standby;
-                }
-                let own_hold =
-                    election.as_ref().map_or(Duration::ZERO, |election| election.vote_hold_time(self.lease));
-                let abstains = election.as_ref().is_some_and(|election| pair::abstains(&election.candidacy));
-                let is_granted = self.voter.try_grant_vote(&ballot, hold, own_hold, now) && !abstains;
-                let offer = election.and_then(|election| {
-                    if let Some(pair) = election.pair.as_mut().filter(|_| hold_ms > 0) {
-                        let ambition =
-                            if confirmed_ms.is_some() { Ambition::Leader } else { Ambition::Contender };
-                        pair.record_request(&ballot.from, ambition, now);
-                    }
-                    match confirmed_ms.map(|age| Duration::from_millis(age.into())) {
-                        Some(age) => {
-                            let confirmed = Moment::from_start(now.since_start().saturating_sub(age));
-                            election.record_leader(&ballot.from, confirmed, hold);
-                        }
-                        None => election.record_resignation(&ballot.from),
-                    }
-                    election.leadership_offer(now)
-                });
-                let kind = BallotKind::Response { sent, is_granted, offer };
-                send_ballot(Ballot { from: members.local_name().clone(), kind, ..ballot }, sender, effects);
             }
             BallotKind::Response { sent, is_granted, offer } => {
                 let is_current = |election: &&mut Election| {
@@ -270,6 +239,54 @@ impl Elections {
                 }
             }
         }
+    }
+
+    /// Decides on a vote request, and records what it shows about its sender. Returns the response, or `None` if the
+    /// request is ignored.
+    fn handle_vote_request(
+        &mut self,
+        ballot: &Ballot,
+        VoteRequest { sent, hold, purpose }: VoteRequest,
+        members: &Members,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> Option<BallotKind> {
+        if hold > MAX_LEASE + MAX_STOP_TIME {
+            return None;
+        }
+        let Some(election) = self.elections.iter_mut().find(|known| known.candidacy.name == ballot.election)
+        else {
+            // A member that has the election's tag votes even if the election is not in its configuration.
+            group::voter_tag(members.local_row(), &ballot.election)?;
+            let is_granted = self.voter.try_grant_vote(ballot, hold, Duration::ZERO, now);
+            return Some(BallotKind::Response { sent, is_granted, offer: None });
+        };
+        let sender_goes_first = match purpose {
+            RequestPurpose::TestConnectivity => false,
+            RequestPurpose::Contend => ballot.from < *members.local_name(),
+            RequestPurpose::Lead { .. } => true,
+        };
+        // Withdraw the own candidacy, because the votes would be split otherwise.
+        if election.stage == ContestStage::Candidate && sender_goes_first {
+            begin_release(election, now);
+            send_release(election, self.process, &mut self.voter, members, now, effects);
+            election.stage = ContestStage::Standby;
+        }
+        let is_granted = self.voter.try_grant_vote(ballot, hold, election.vote_hold_time(self.lease), now)
+            && !pair::abstains(&election.candidacy);
+        if election.is_pair() {
+            election.pair.record_request(&ballot.from, purpose, now);
+        }
+        match purpose {
+            RequestPurpose::Lead { quorum_age } => {
+                let confirmed = Moment::from_start(now.since_start().saturating_sub(quorum_age));
+                election.record_leader(&ballot.from, confirmed, hold);
+            }
+            RequestPurpose::TestConnectivity | RequestPurpose::Contend => {
+                election.record_resignation(&ballot.from)
+            }
+        }
+        Some(BallotKind::Response { sent, is_granted, offer: election.leadership_offer(now) })
     }
 
     /// Treats a ping from a leader that runs an earlier release as a sign that it still leads. Such a leader pings all
@@ -334,7 +351,7 @@ impl Elections {
             inquiries::update_address_health(election, &ctx);
             inquiries::send_if_due(election, self.process, &ctx, effects);
             agreement::update_warnings(election, &ctx);
-            if election.pair.as_mut().is_some_and(|pair| pair.begin_search(&election.group, &ctx)) {
+            if election.is_pair() && election.pair.begin_search(&election.group, &ctx) {
                 effects.streams.push(StreamRequest::Search);
             }
             let is_releasing =
@@ -438,13 +455,13 @@ impl Elections {
                 BallotKind::Settings { settings: own_settings(election, self.lease), wants_response: true };
             settings = Some(Ballot { kind, ..request.clone() });
         }
+        let is_pair = election.is_pair();
         for peer in election.group.voters_mut() {
             // Failed members are asked as well, because they may be reachable again long before the table lists them as
             // alive.
             let is_silent = peer.has_failed && peer.record.responded < peer.record.asked;
-            let must_wait = is_silent
-                && election.pair.is_none()
-                && peer.record.asked.is_some_and(|at| now < at + FAILED_VOTER_INTERVAL);
+            let must_wait =
+                is_silent && !is_pair && peer.record.asked.is_some_and(|at| now < at + FAILED_VOTER_INTERVAL);
             let Some(row) = members.row(&peer.name).filter(|_| !must_wait) else { continue };
             peer.record.asked = Some(now);
             if peer.can_vote && row.versions.supports_native_dialect() {
@@ -475,8 +492,8 @@ fn handle_release(
         .is_none_or(|vote| vote.holder != ballot.from || vote.released.is_some());
     if let Some(election) = election.filter(|_| is_free) {
         election.record_resignation(&ballot.from);
-        if let Some(pair) = &mut election.pair {
-            pair.handle_release(precedence, &mut election.group, now);
+        if election.is_pair() {
+            election.pair.handle_release(precedence, &mut election.group, now);
         }
     }
 }

@@ -78,8 +78,8 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
             format!("'{name}' has {other}, but this member has {own}; configure all of them alike")
         });
     }
-    if let Some(pair) = &election.pair {
-        pair.add_warnings(&election.candidacy, &mut warnings);
+    if election.is_pair() {
+        election.pair.add_warnings(&election.candidacy, &mut warnings);
     }
     election.address_health.add_warnings(&election.candidacy, &mut warnings);
     for warning in warnings.iter().filter(|warning| !election.warnings.contains(warning)) {

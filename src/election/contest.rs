@@ -64,8 +64,8 @@ pub(super) struct Election {
     pub(super) group: Electorate,
     pub(super) reach: ReachTest,
     pub(super) address_health: AddressHealth,
-    /// Additional state of a pair. `None` in other elections.
-    pub(super) pair: Option<Pair>,
+    /// Additional state of a pair. It stays empty in other elections.
+    pub(super) pair: Pair,
     pub(super) stage: ContestStage,
     /// Reason why this member is not the leader.
     reason: Reason,
@@ -127,7 +127,7 @@ impl Election {
             group: Electorate::default(),
             reach: ReachTest::default(),
             address_health: AddressHealth::default(),
-            pair: None,
+            pair: Pair::default(),
             stage: ContestStage::Standby,
             reason: Reason::WaitsForVotes,
             round: 0,
@@ -154,6 +154,10 @@ impl Election {
             rival_since: None,
             logged: None,
         }
+    }
+
+    pub(super) fn is_pair(&self) -> bool {
+        self.candidacy.rules.voters == Voters::Pair
     }
 
     /// Updates [`Election::result`] after a step. Returns whether the scripts have to learn of the change at once.
@@ -286,7 +290,7 @@ impl Election {
     pub(super) fn is_testing_connectivity(&self, ctx: &StepContext<'_>) -> bool {
         self.stage == ContestStage::Standby
             || self.stage == ContestStage::Candidate
-                && self.pair.is_none()
+                && !self.is_pair()
                 && self.lacks_contact
                 && self.num_responding(ctx.lease, ctx.now) < self.majority_size()
     }
@@ -297,7 +301,7 @@ impl Election {
     /// during the term cannot vote right away. Until it can, it is left out of the group size, provided that it
     /// responds to requests. In a pair, the own vote is a quorum.
     pub(super) fn latest_quorum_time(&self, ctx: &StepContext<'_>) -> Option<Moment> {
-        if self.pair.is_some() {
+        if self.is_pair() {
             return self.group.own_vote;
         }
         if matches!(self.stage, ContestStage::Candidate | ContestStage::Claiming(_)) {
@@ -336,11 +340,11 @@ impl Election {
         let has_contact = self.num_responding(ctx.lease, ctx.now) >= self.majority_size();
         self.contact_since = has_contact.then(|| self.contact_since.unwrap_or(ctx.now));
         self.reach.update(&self.group, self.majority_size(), ctx);
-        // A reload can turn any election into a pair, and back.
-        let is_pair = self.candidacy.rules.voters == Voters::Pair;
-        self.pair = is_pair.then(|| self.pair.take().unwrap_or_default());
-        if let Some(pair) = &mut self.pair {
-            pair.update(&self.candidacy, &self.group, ctx);
+        if self.is_pair() {
+            self.pair.update(&self.candidacy, &self.group, ctx);
+        } else {
+            // A reload can turn any election into a pair, and back.
+            self.pair = Pair::default();
         }
         let stage = self.stage;
         match stage {
@@ -431,7 +435,7 @@ impl Election {
             Reason::AnotherLeader
         } else if !self.can_vote {
             Reason::CannotVoteYet
-        } else if self.pair.is_none() && self.group.num_alive() < self.majority_size() {
+        } else if !self.is_pair() && self.group.num_alive() < self.majority_size() {
             Reason::NoQuorum
         } else {
             Reason::WaitsForVotes
@@ -489,9 +493,9 @@ impl Election {
         if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), older_agents::counts_for_claim)) {
             return older_agents::advance_claim(&self.group, self.stage, ctx);
         }
-        if let Some(pair) = &self.pair {
+        if self.is_pair() {
             // The candidacy lasts until this member wins, or withdraws in favour of the other host.
-            let has_won = pair.may_lead_alone(&self.candidacy, &self.group, self.round_since, ctx);
+            let has_won = self.pair.may_lead_alone(&self.candidacy, &self.group, self.round_since, ctx);
             if has_won && !self.is_successor && self.candidacy.arp_evidence.holder == Holder::Untestable {
                 log::warn!(
                     target: "agent",
@@ -534,8 +538,8 @@ impl Election {
 
     /// Looks for a second leader. Returns the time after which this leader has to give way to it.
     fn meet_rival(&mut self, ctx: &StepContext<'_>) -> Option<Duration> {
-        if let Some(pair) = &self.pair {
-            return pair.meet_rival(&self.candidacy, &mut self.group, ctx);
+        if self.is_pair() {
+            return self.pair.meet_rival(&self.candidacy, &mut self.group, ctx);
         }
         // After two clusters have merged, each of their leaders can have half of the votes. The leader whose name sorts
         // first continues.

@@ -10,6 +10,7 @@
 //! ARP, and the lower hardware address stays. The second way is slower on purpose, because both leaders would give way
 //! if the two orders were applied together.
 
+use super::ballots::RequestPurpose;
 use super::exchange::{Candidacy, Holder, Readiness, Voters};
 use super::group::Electorate;
 use super::reason::{AddressObstacle, Reason};
@@ -36,19 +37,11 @@ const FIREWALL_NOTICE_TIME: Duration = Duration::from_secs(2);
 /// Interval at which a host contacts its seeds and the failed members while the other host is missing.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Purpose for which another member requests the vote of this member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ambition {
-    /// The member is a candidate, or is beginning or ending its term.
-    Contender,
-    Leader,
-}
-
 /// Latest request of another member for the vote of this member, whether or not it was granted.
 #[derive(Debug)]
 struct Request {
     from: NodeName,
-    ambition: Ambition,
+    purpose: RequestPurpose,
     arrived: Moment,
 }
 
@@ -66,8 +59,10 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub(super) fn record_request(&mut self, from: &NodeName, ambition: Ambition, now: Moment) {
-        self.request = Some(Request { from: from.clone(), ambition, arrived: now });
+    pub(super) fn record_request(&mut self, from: &NodeName, purpose: RequestPurpose, now: Moment) {
+        if purpose != RequestPurpose::TestConnectivity {
+            self.request = Some(Request { from: from.clone(), purpose, arrived: now });
+        }
     }
 
     /// Handles the release of another member's votes. Repetitions have no effect.
@@ -90,7 +85,8 @@ impl Pair {
 
     /// Returns the name of another member whose requests show that it is the leader.
     pub(super) fn other_leader(&self) -> Option<&NodeName> {
-        self.request.as_ref().filter(|request| request.ambition == Ambition::Leader).map(|it| &it.from)
+        let request = self.request.as_ref()?;
+        matches!(request.purpose, RequestPurpose::Lead { .. }).then_some(&request.from)
     }
 
     /// Returns whether a candidate may win with only its own vote. `round_since` is the start of its candidacy.

@@ -22,6 +22,7 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
     // The verdict of an earlier term is cleared when this member leads again.
     election.address_health.has_given_up &=
         election.stage != ContestStage::Leader || election.round_since <= confirmed;
+    let is_pair = election.is_pair();
     let Election { address_health, candidacy, group, pair, .. } = election;
     if leader
         .as_ref()
@@ -33,11 +34,10 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
     let others = || group.voters().filter(|peer| peer.role != Role::Witness);
     // A pair begins to test the address as soon as its leader falls silent, so that it has the result when the leader's
     // votes expire.
-    let is_heard = |name: &NodeName| {
-        name == ctx.members.local_name() || pair.as_ref().is_none_or(|pair| pair.other_leader().is_some())
-    };
+    let is_heard =
+        |name: &NodeName| name == ctx.members.local_name() || !is_pair || pair.other_leader().is_some();
     let leader = leader.filter(is_heard);
-    address_health.arp_plan = (leader.is_some() || pair.is_some()).then(|| ArpPlan {
+    address_health.arp_plan = (leader.is_some() || is_pair).then(|| ArpPlan {
         leader,
         leader_hardware: address_health.leader_hardware.clone(),
         candidates: 1 + others().count() as u32,

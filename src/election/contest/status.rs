@@ -30,7 +30,7 @@ impl Election {
             (_, Role::Standby | Role::Witness)
                 if self.reason == Reason::NoQuorum || self.reach.result == Reach::Minority =>
             {
-                (Role::Isolated, if self.pair.is_some() { Reason::NoPartner } else { Reason::NoQuorum })
+                (Role::Isolated, if self.is_pair() { Reason::NoPartner } else { Reason::NoQuorum })
             }
             (_, Role::Standby | Role::Witness) if self.reach.result == Reach::Untested => {
                 (Role::Starting, Reason::WaitsForVotes)
