@@ -19,11 +19,7 @@ const SETTINGS_LIFETIME: Duration = Duration::from_secs(16);
 pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettings {
     let candidacy = &election.candidacy;
     SharedSettings {
-        voters: match candidacy.rules.voters {
-            Voters::Unset => 0,
-            Voters::Count(count) => count as u32,
-            Voters::Pair => VOTERS_OF_PAIR,
-        },
+        voters: encode_voters(candidacy.rules.voters),
         lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
         // `spare_time` is not included, because different values are safe, and release 1.2.0 would warn about the
         // difference.
@@ -57,14 +53,8 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     }
     let differing = group.voters().find_map(|peer| {
         let (other, at) = peer.record.settings?;
-        let has_other_size = own.voters != other.voters && own.voters.min(other.voters) > 0;
-        let differs = match own.lease_ms.min(other.lease_ms) {
-            // A pair has no witness.
-            0 if own.voters.max(other.voters) == VOTERS_OF_PAIR => true,
-            0 => has_other_size,
-            _ => own != other,
-        };
-        (differs && !ctx.has_passed(at + SETTINGS_LIFETIME)).then_some((&peer.name, other))
+        (are_in_conflict(own, other) && !ctx.has_passed(at + SETTINGS_LIFETIME))
+            .then_some((&peer.name, other))
     });
     if let Some((name, other)) = differing {
         let differs_only_in_address = SharedSettings { address_digest: own.address_digest, ..other } == own;
@@ -74,7 +64,7 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
                  of each group its own name"
             )
         } else {
-            let [other, own] = [other, own].map(describe);
+            let [other, own] = [other, own].map(describe_settings);
             format!("'{name}' has {other}, but this member has {own}; configure all of them alike")
         });
     }
@@ -88,12 +78,42 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     election.warnings = warnings;
 }
 
-fn describe(SharedSettings { voters, lease_ms, stop_time_ms, .. }: SharedSettings) -> String {
+/// Returns whether two members have settings that must not differ. For a witness, only the size of the group matters.
+fn are_in_conflict(own: SharedSettings, other: SharedSettings) -> bool {
+    let includes_witness = own.lease_ms == 0 || other.lease_ms == 0;
+    if !includes_witness {
+        return own != other;
+    }
+    match (decode_voters(own.voters), decode_voters(other.voters)) {
+        // A pair has no witness.
+        (Voters::Pair, _) | (_, Voters::Pair) => true,
+        (Voters::Count(own), Voters::Count(other)) => own != other,
+        (Voters::Unset, _) | (_, Voters::Unset) => false,
+    }
+}
+
+fn encode_voters(voters: Voters) -> u32 {
+    match voters {
+        Voters::Unset => 0,
+        Voters::Count(count) => count as u32,
+        Voters::Pair => VOTERS_OF_PAIR,
+    }
+}
+
+fn decode_voters(number: u32) -> Voters {
+    match number {
+        0 => Voters::Unset,
+        VOTERS_OF_PAIR => Voters::Pair,
+        count => Voters::Count(count as usize),
+    }
+}
+
+fn describe_settings(SharedSettings { voters, lease_ms, stop_time_ms, .. }: SharedSettings) -> String {
     let time = |millis: u32| format_duration(Duration::from_millis(millis.into()));
-    let voters = match voters {
-        0 => "no \"voters\"".to_string(),
-        VOTERS_OF_PAIR => "\"pair\"".to_string(),
-        _ => format!("\"voters\" {voters}"),
+    let voters = match decode_voters(voters) {
+        Voters::Unset => "no \"voters\"".to_string(),
+        Voters::Pair => "\"pair\"".to_string(),
+        Voters::Count(count) => format!("\"voters\" {count}"),
     };
     match lease_ms {
         0 => voters,
