@@ -76,7 +76,7 @@ pub use previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMemb
 pub use probe::Prober;
 pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};
 pub use receive::{handle_batch, handle_ping};
-pub use reconnect::ReconnectSchedule;
+pub use reconnect::{ReconnectCause, ReconnectSchedule};
 #[cfg(feature = "internals")]
 pub use removed_members::{MAX_INTENTS, MAX_REMOVALS};
 pub use restoration::Listing;

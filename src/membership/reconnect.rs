@@ -32,32 +32,52 @@ const UNPROVEN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of leaves that are processed in one tick.
 const MAX_PER_TICK: usize = 256;
 
+/// Reason for an attempt to reconnect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReconnectCause {
+    /// The reconnect interval has passed.
+    Interval,
+    /// A host of a pair searches for the other host ([`StreamRequest::Search`]).
+    Search,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum NextAttempt {
+    At(Moment),
+    Immediately,
+}
+
 /// Schedule of attempts to reconnect to failed members.
 #[derive(Debug)]
 pub struct ReconnectSchedule {
-    next: Moment,
+    next: NextAttempt,
+    latest_cause: ReconnectCause,
 }
 
 impl ReconnectSchedule {
     /// Creates a schedule that starts at a random time within the interval, so that the members of a cluster do not
     /// reconnect simultaneously.
     pub fn new(members: &Members, now: Moment, rng: &mut Rng) -> Self {
-        ReconnectSchedule { next: now + random_duration(members.config().reconnect_interval, rng) }
+        let first = now + random_duration(members.config().reconnect_interval, rng);
+        ReconnectSchedule { next: NextAttempt::At(first), latest_cause: ReconnectCause::Interval }
     }
 
     /// Returns the time at which [`ReconnectSchedule::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
-        self.next
+        match self.next {
+            NextAttempt::At(time) => time,
+            NextAttempt::Immediately => Moment::ZERO,
+        }
     }
 
     /// Makes the next attempts due at once.
-    pub fn hurry(&mut self) {
-        self.next = Moment::ZERO;
+    pub fn begin_search(&mut self) {
+        self.next = NextAttempt::Immediately;
+        self.latest_cause = ReconnectCause::Search;
     }
 
-    /// Returns whether attempts are due without a call of [`ReconnectSchedule::hurry`].
-    pub fn has_interval_passed(&self, now: Moment) -> bool {
-        self.next != Moment::ZERO && now >= self.next
+    pub fn latest_cause(&self) -> ReconnectCause {
+        self.latest_cause
     }
 
     /// Returns the attempts to reconnect that are due. All live members share this work, so this agent makes an attempt
@@ -66,10 +86,12 @@ impl ReconnectSchedule {
     /// Members that have responded before are selected separately from all others, so that forged members cannot crowd
     /// them out.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng) -> Vec<StreamRequest> {
-        if now < self.next {
-            return Vec::new();
+        match self.next {
+            NextAttempt::At(time) if now < time => return Vec::new(),
+            NextAttempt::At(_) => self.latest_cause = ReconnectCause::Interval,
+            NextAttempt::Immediately => {}
         }
-        self.next = now + members.config().reconnect_interval;
+        self.next = NextAttempt::At(now + members.config().reconnect_interval);
         if members.local_status() != LocalStatus::Alive {
             return Vec::new();
         }

@@ -33,8 +33,8 @@ pub(crate) use large_responses::MAX_WAITING_BYTES;
 pub use large_responses::response_ack;
 
 use crate::membership::{
-    LocalStatus, Members, PARTIAL_PUSH_PULL_ROWS, ProbeRecord, PushPullSchedule, ReconnectSchedule, Row,
-    Seeds, StreamRequest, Target, TcpPingResult,
+    LocalStatus, Members, PARTIAL_PUSH_PULL_ROWS, ProbeRecord, PushPullSchedule, ReconnectCause,
+    ReconnectSchedule, Row, Seeds, StreamRequest, Target, TcpPingResult,
 };
 use crate::messaging::events::event_rule::Occasion;
 use crate::messaging::events::user_events::UserEvents;
@@ -71,9 +71,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub struct StreamProtocol {
     pub push_pull_schedule: PushPullSchedule,
     reconnect: ReconnectSchedule,
-    /// Level at which attempts to reconnect are logged. A [`StreamRequest::Search`] lowers it until the next regular
-    /// attempt, because searches are repeated every second.
-    reconnect_level: log::Level,
     /// Whether the next sync also requests the failed, left and pruned members.
     is_departure_request_due: bool,
     /// Earliest time at which this agent sends a departure request in reaction to another member's request.
@@ -102,7 +99,6 @@ impl StreamProtocol {
         StreamProtocol {
             push_pull_schedule: PushPullSchedule::new(members, now, rng),
             reconnect: ReconnectSchedule::new(members, now, rng),
-            reconnect_level: log::Level::Info,
             is_departure_request_due: true,
             next_invitation: Moment::ZERO,
             has_synced: false,
@@ -132,9 +128,6 @@ impl StreamProtocol {
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Vec<StreamEffect>) {
         let push_pull = self.push_pull_schedule.tick(members, now, rng);
         let retry = self.push_pull_schedule.next_retry(members, now, rng);
-        if self.reconnect.has_interval_passed(now) {
-            self.reconnect_level = log::Level::Info;
-        }
         let failed = self.reconnect.tick(members, now, rng);
         let seed = self.seeds.tick(members, now, rng);
         for request in push_pull.into_iter().chain(retry).chain(failed) {
@@ -295,16 +288,20 @@ impl StreamProtocol {
                 StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose: StreamPurpose::JoinAddress(display_name) })
             }
             StreamRequest::Search => {
-                self.reconnect_level = log::Level::Debug;
                 self.seeds.hurry();
-                return self.reconnect.hurry();
+                return self.reconnect.begin_search();
             }
             StreamRequest::QueryResponse(response) => return self.large_responses.send(response, effects),
         });
     }
 
     fn log_reconnect(&self, display_name: &dyn std::fmt::Display, addr: SocketAddr) {
-        log::log!(target: "serf", self.reconnect_level, "attempting reconnect to {display_name} {addr}");
+        let level = match self.reconnect.latest_cause() {
+            ReconnectCause::Interval => log::Level::Info,
+            // A search is repeated every second.
+            ReconnectCause::Search => log::Level::Debug,
+        };
+        log::log!(target: "serf", level, "attempting reconnect to {display_name} {addr}");
     }
 
     /// Starts a push/pull or delta sync. `event_history` contains the recent events of this agent.
