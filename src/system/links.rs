@@ -63,16 +63,17 @@ pub(crate) enum Distrust {
 ///
 /// Two kinds of files are trusted whoever owns them: character devices, which only root can create (a terminal belongs
 /// to its user), and files with an unmapped owner, which is how the host's root appears in a user namespace.
-fn is_foreign_file(path: &Path, file: &Metadata, distrust: Distrust) -> bool {
+fn is_foreign_file(
+    path: &Path,
+    file: &Metadata,
+    distrust: Distrust,
+    is_service_user: fn(u32) -> bool,
+) -> bool {
     let owner = file.uid();
-    #[cfg(test)]
-    if owner == tests::SERVICE_UID {
-        return true;
-    }
     if owner == 0 || file.file_type().is_char_device() || may_be_unmapped(owner) {
         return false;
     }
-    distrust == Distrust::AllUsers || service::may_run_as(owner) || is_in_shared_folder(path)
+    distrust == Distrust::AllUsers || is_service_user(owner) || is_in_shared_folder(path)
 }
 
 /// Returns whether the path is directly in a folder like `/tmp`, where any user can take a name before root does.
@@ -92,7 +93,7 @@ fn resolve_foreign(path: &Path, distrust: Distrust) -> io::Result<Option<PathBuf
     let mut links = 0;
     let resolved = walk(&std::path::absolute(Path::new(".").join(path))?, |part| {
         let Ok(found) = fs::symlink_metadata(part) else { return Ok(None) };
-        is_foreign = is_foreign || is_foreign_file(part, &found, distrust);
+        is_foreign = is_foreign || is_foreign_file(part, &found, distrust, service::may_run_as);
         if is_foreign && found.is_symlink() {
             return Err(io::Error::other(format!(
                 "{} is a link that another user may have made, so root does not follow it. Delete the link. If you \
@@ -194,11 +195,12 @@ mod tests {
     use crate::system::atomic_file;
     use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 
-    /// User that counts as the user of the service in these tests, which cannot change the accounts of the machine.
-    pub(super) const SERVICE_UID: u32 = 64_007;
+    /// User that stands for the user of the service.
+    const SERVICE_UID: u32 = 64_007;
 
     /// Runs a test in a folder with `root/file`, which belongs to root, and `state/sub/file`, whose folders belong to
-    /// the user of the service. Only root can prepare that.
+    /// [`SERVICE_UID`]. Only root can prepare that. The tests cannot change the accounts of the machine, so the folder
+    /// has the mode of `/tmp`, which makes the files of every user foreign.
     fn with_folders(name: &str, test: impl FnOnce(&dyn Fn(&str) -> PathBuf)) {
         let top = std::env::temp_dir().join(format!("serf-links-{name}-{}", std::process::id()));
         let at = |name: &str| top.join(name);
@@ -206,6 +208,7 @@ mod tests {
             fs::create_dir_all(at(folder)).unwrap();
             fs::write(at(folder).join("file"), folder).unwrap();
         }
+        fs::set_permissions(&top, fs::Permissions::from_mode(0o1777)).unwrap();
         if is_root()
             && ["state", "state/sub"].iter().all(|name| chown(at(name), Some(SERVICE_UID), None).is_ok())
         {
@@ -214,6 +217,18 @@ mod tests {
             assert_eq!(fs::read_dir(at("root")).unwrap().count(), 1);
         }
         fs::remove_dir_all(top).unwrap();
+    }
+
+    #[test]
+    fn folder_of_the_service_is_foreign_in_any_place() {
+        with_folders("service", |at| {
+            let path = at("state/sub");
+            let is_foreign = |is_service_user| {
+                is_foreign_file(&path, &path.metadata().unwrap(), Distrust::Service, is_service_user)
+            };
+            assert!(is_foreign(|uid| uid == SERVICE_UID));
+            assert!(!is_foreign(|_| false));
+        });
     }
 
     #[test]
@@ -241,6 +256,7 @@ mod tests {
     #[test]
     fn root_follows_the_link_of_any_other_user_except_in_a_shared_folder() {
         with_folders("shared", |at| {
+            fs::set_permissions(at(""), fs::Permissions::from_mode(0o755)).unwrap();
             fs::create_dir(at("app")).unwrap();
             for name in ["link", "app/link"] {
                 symlink(at("root/file"), at(name)).unwrap();
