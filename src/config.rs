@@ -50,3 +50,5 @@ pub use flags::Flags;
 pub(crate) use flags::{Parsed, parse_arguments};
 pub(crate) use sources::{ConfigSources, SettingsChecksum};
 pub(crate) use stored_files::{BesideSnapshot, StoredFiles};
+#[cfg(test)]
+pub(crate) use {checks::CHECK_KEYS, leader::ELECTION_KEYS};

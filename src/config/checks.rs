@@ -76,8 +76,11 @@ pub(super) fn parse_json_string(json: &str) -> Option<String> {
     serde_json::from_str(json).ok()
 }
 
+/// Keys of a check in the setting `checks`.
+pub(crate) const CHECK_KEYS: &[&str] = &["interval", "timeout", "failures", "successes", "script"];
+
 fn parse_check(name: &Text, json: &[u8]) -> Result<Check, Problem> {
-    let values = ObjectValues::from_json(json, &["interval", "timeout", "failures", "successes", "script"])?;
+    let values = ObjectValues::from_json(json, CHECK_KEYS)?;
     build_check(name, values.required_text("script")?, &values)
 }
 

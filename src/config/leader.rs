@@ -102,23 +102,25 @@ fn parse_voters(values: &ObjectValues<'_>, is_witness: bool, has_address: bool) 
     }
 }
 
+/// Keys of an election in the setting `leader`.
+pub(crate) const ELECTION_KEYS: &[&str] = &[
+    "start",
+    "stop",
+    "voters",
+    "pair",
+    "address",
+    "interface",
+    "check",
+    "last_resort",
+    "priority",
+    "stop_time",
+    "interval",
+    "timeout",
+    "witness",
+];
+
 fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<ElectionConfig, Problem> {
-    let keys = [
-        "start",
-        "stop",
-        "voters",
-        "pair",
-        "address",
-        "interface",
-        "check",
-        "last_resort",
-        "priority",
-        "stop_time",
-        "interval",
-        "timeout",
-        "witness",
-    ];
-    let values = ObjectValues::from_json(json, &keys)?;
+    let values = ObjectValues::from_json(json, ELECTION_KEYS)?;
     let witness = values.parse_value("witness", BOOLEAN, |json| json.parse().ok())?;
     let is_witness = witness.unwrap_or(false);
     let address = parse_addresses(&values)?.filter(|_| !is_witness).map(Arc::new);

@@ -4,6 +4,7 @@
 use super::assert_surface_unchanged;
 use crate::cli::tests::{UNREACHABLE_AGENT, serf};
 use crate::config::options::{DefaultValue, Limits, OptionSpec, SettingKind, settings};
+use crate::config::{CHECK_KEYS, ELECTION_KEYS};
 use crate::consistency_tests::read_production_sources;
 use crate::manual::TOPICS;
 use crate::rpc::Command;
@@ -40,7 +41,9 @@ fn settings_are_compatible() {
         }
         lines
     });
-    assert_surface_unchanged("settings", lines);
+    let checks = CHECK_KEYS.iter().map(|key| format!("checks.NAME.{key}"));
+    let elections = ELECTION_KEYS.iter().map(|key| format!("leader.NAME.{key}"));
+    assert_surface_unchanged("settings", lines.chain(checks).chain(elections));
 }
 
 #[test]
