@@ -6,7 +6,7 @@
 //! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
 //! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `maintenance`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
-//! | `help`, `man` | `help WORD` prints a command's help or a topic of the manual; `help -man PAGE` prints a manual page |
+//! | `help`, `man` | `help WORDS` prints a command's help, or a topic or section of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `pager` | shows long pages of `help` in the user's pager |
 //! | `connection` | connects client commands to an agent |
@@ -25,8 +25,9 @@
 //! standard error. With `-format=json`, both streams contain JSON. The exit status is 0 for success, 1 for an error,
 //! and 127 if the command does not exist. `as-root` also has other statuses.
 //!
-//! Architecture invariant: `config/` parses flags and `rpc/` sends requests. The commands only connect the two and
-//! print the results.
+//! `config/` parses flags and `rpc/` sends requests. Most commands only connect the two and print the results. Rules
+//! that only one command needs are in its folder, such as the decisions of `init`, the supervision of `as_root`, and
+//! the choice of the reports that `status -watch` sends.
 #![allow(clippy::disallowed_methods)] // Commands may touch files, clocks and sockets.
 
 mod agent;
