@@ -136,10 +136,10 @@ impl Elections {
         for election in &mut self.elections {
             let is_removed = candidacies.iter().all(|new| new.name != election.candidacy.name);
             has_changed |= std::mem::replace(&mut election.is_removed, is_removed) != is_removed;
-            self.voter.set_retired(&election.candidacy.name, is_removed);
+            self.voter.set_election_removed(&election.candidacy.name, is_removed);
         }
         for new in candidacies {
-            self.voter.set_retired(&new.name, new.is_ending);
+            self.voter.set_election_removed(&new.name, new.is_ending);
             match self.elections.iter_mut().find(|known| known.candidacy.name == new.name) {
                 Some(known) => {
                     // A renewal of the address matters only for the next requests.
@@ -273,7 +273,7 @@ impl Elections {
             election.stage = ContestStage::Standby;
         }
         let is_granted = self.voter.try_grant_vote(ballot, hold, election.vote_hold_time(self.lease), now)
-            && !pair::abstains(&election.candidacy);
+            && !pair::must_withhold_vote(&election.candidacy);
         if election.is_pair() {
             election.pair.record_request(&ballot.from, purpose, now);
         }
@@ -303,7 +303,7 @@ impl Elections {
 
     /// Handles an ack. Returns whether it belongs to a ping that an election has sent.
     pub fn handle_ack(&mut self, ack: &Ack, from: SocketAddr, members: &Members) -> bool {
-        let Some((node, sent, counts)) = self.pings.take(ack, from, members) else { return false };
+        let Some((node, sent, counts)) = self.pings.match_ack(ack, from, members) else { return false };
         if counts {
             for election in &mut self.elections {
                 if election.group.peer(&node).is_some_and(|peer| !peer.can_vote) {
@@ -349,9 +349,9 @@ impl Elections {
             }
             self.advance_election(election, &ctx, rng, effects);
             inquiries::update_address_health(election, &ctx);
-            inquiries::send_if_due(election, self.process, &ctx, effects);
+            inquiries::send_inquiries_if_due(election, self.process, &ctx, effects);
             agreement::update_warnings(election, &ctx);
-            if election.is_pair() && election.pair.begin_search(&election.group, &ctx) {
+            if election.is_pair() && election.pair.begin_search_if_due(&election.group, &ctx) {
                 effects.streams.push(StreamRequest::Search);
             }
             let is_releasing =
@@ -402,7 +402,7 @@ impl Elections {
         }
         let due = match next {
             ContestStage::Standby if election.is_removed => return,
-            ContestStage::Standby => election.next_test(self.lease),
+            ContestStage::Standby => election.next_connectivity_test(self.lease),
             // The voters name the leader, so a change has to reach them at once.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
             // Until a quorum has granted a renewal, retry at shorter intervals.
@@ -432,7 +432,7 @@ impl Elections {
         let hold = if election.is_testing_connectivity(ctx) {
             Duration::ZERO
         } else if let Some(expires) = election.candidacy.address_expires {
-            election.holds.for_address(usual, self.lease, expires, now)
+            election.holds.hold_time_for_address(usual, self.lease, expires, now)
         } else {
             usual
         };
@@ -514,7 +514,8 @@ fn begin_release(election: &mut Election, now: Moment) {
     let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);
     let best = election.group.highest_priority_offer(since, has_yielded).filter(is_better);
     // The successor in a pair would take the address without asking for it, although another program has it here.
-    let successor = best.filter(|_| !pair::abstains(&election.candidacy)).map(|(peer, _)| peer.name.clone());
+    let successor =
+        best.filter(|_| !pair::must_withhold_vote(&election.candidacy)).map(|(peer, _)| peer.name.clone());
     election.release = Some(Release { successor, ends_term, since: now, next: now });
 }
 

@@ -62,7 +62,7 @@ pub(crate) use problem::problem;
 pub use problem::{Context, Problem};
 pub use protection::Protection;
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
-pub use role::{Role, Seat, choose_leader};
+pub use role::{Role, VoterState, choose_leader};
 pub use stamp::{
     Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
     Standing,

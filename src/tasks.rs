@@ -38,7 +38,7 @@ use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
-    Moment, Protection, RecoveredJob, ResultTag, Seat, Text, WaitingEvent,
+    Moment, Protection, RecoveredJob, ResultTag, Text, VoterState, WaitingEvent,
 };
 use crate::runs::MAX_TIMEOUT;
 pub use checks::Check;
@@ -108,7 +108,7 @@ pub struct Scripts {
     /// State of the checks that was last reported to the member.
     reported_checks: BTreeMap<Text, CheckFacts>,
     /// State of the elections that was last reported to the member. `None` before the first report.
-    reported_seats: Option<Vec<Seat>>,
+    reported_seats: Option<Vec<VoterState>>,
     /// Actions for the next call of [`Scripts::tick`].
     actions: Vec<Action>,
 }
@@ -206,10 +206,10 @@ impl Scripts {
             ScriptInput::Job(JobEvent::Withdraw(id)) => self.jobs.withdraw(id, &mut self.actions),
             ScriptInput::Job(JobEvent::WatchCheck(name)) => {
                 if let Some(check) = self.checks.get_mut(&name) {
-                    check.watch(now);
+                    check.run_more_often(now);
                 }
             }
-            ScriptInput::Job(JobEvent::Logged(id)) => self.jobs.handle_logged(id, &mut self.actions),
+            ScriptInput::Job(JobEvent::Logged(id)) => self.jobs.archive_logged_job(id, &mut self.actions),
             ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
             ScriptInput::Reloaded => self.elections.values_mut().for_each(ElectionSchedule::handle_reload),
@@ -274,7 +274,7 @@ impl Scripts {
                     self.elections.values_mut().for_each(|election| election.retest_from = now);
                     // Report the state of the elections before the outcome, because the caller asks for that state as
                     // soon as it receives the outcome.
-                    let report = self.report_seats();
+                    let report = self.report_voter_states();
                     self.actions.extend(report);
                 }
                 self.jobs.finish_execution(*job, *part, end, now, &mut self.actions)
@@ -344,7 +344,7 @@ impl Scripts {
             .collect();
         actions
             .extend(next_arp_tasks(&mut questions, &mut self.arp_budget, now).into_iter().map(Action::Arp));
-        actions.extend(self.report_seats());
+        actions.extend(self.report_voter_states());
         self.checks.retain(|_, check| {
             actions.extend(check.tick(now, rng));
             !check.has_ended()
@@ -366,11 +366,12 @@ impl Scripts {
     }
 
     /// Returns a report of this member's state in its elections, if that state has changed since the last report.
-    fn report_seats(&mut self) -> Option<Action> {
-        let seats: Vec<Seat> = self.elections.values().filter_map(ElectionSchedule::seat).collect();
-        (self.reported_seats.as_ref() != Some(&seats)).then(|| {
-            self.reported_seats = Some(seats.clone());
-            Action::Report(JobUpdate::Seats(seats))
+    fn report_voter_states(&mut self) -> Option<Action> {
+        let voter_states: Vec<VoterState> =
+            self.elections.values().filter_map(ElectionSchedule::voter_state).collect();
+        (self.reported_seats.as_ref() != Some(&voter_states)).then(|| {
+            self.reported_seats = Some(voter_states.clone());
+            Action::Report(JobUpdate::VoterStates(voter_states))
         })
     }
 

@@ -109,9 +109,9 @@ impl Daemon {
 
     /// Makes a last attempt to write the files whose writes have failed.
     pub(super) fn store_before_exit(&mut self) {
-        self.tags_retry.hurry();
+        self.tags_retry.make_due_now();
         self.retry_tags_file();
-        self.drain_file.retry.hurry();
+        self.drain_file.retry.make_due_now();
         self.announce_result_tags();
     }
 

@@ -49,7 +49,7 @@ pub(super) enum NotReady {
 /// Condition that may be a fault although the agent is ready. It is normal while a whole cluster starts, but not during
 /// a rolling restart, and only the user can tell these apart.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Doubt {
+pub(super) enum ReadinessWarning {
     #[error("This agent lists all other members as failed")]
     AllOthersFailed,
     #[error("This agent is isolated in the election '{0}': it reaches no majority of the voters")]
@@ -72,7 +72,7 @@ impl ReadinessCheck {
         *self.stage.lock() = stage;
     }
 
-    pub(super) fn check(&self) -> Result<Option<Doubt>, NotReady> {
+    pub(super) fn check(&self) -> Result<Option<ReadinessWarning>, NotReady> {
         let stage = self.stage.lock().clone();
         let results = self.handle.elections().lock().election_results();
         let facts = Facts {
@@ -84,7 +84,7 @@ impl ReadinessCheck {
             results: &results,
             now: self.handle.now(),
         };
-        facts.judge().map(|()| facts.find_doubt())
+        facts.judge().map(|()| facts.find_warning())
     }
 }
 
@@ -137,16 +137,16 @@ impl Facts<'_> {
         }
     }
 
-    fn find_doubt(&self) -> Option<Doubt> {
+    fn find_warning(&self) -> Option<ReadinessWarning> {
         if self.members.num_failed() > 0 && !self.members.has_alive_peers() {
-            return Some(Doubt::AllOthersFailed);
+            return Some(ReadinessWarning::AllOthersFailed);
         }
         // Check `reach` instead of the role, because the roles `failed` and `maintenance` hide the role `isolated`.
         let is_isolated = |result: &&ElectionResult| {
             result.reach.is_some_and(|reach| reach.is_isolated) && !result.role.claims_leadership()
         };
         let isolated = self.results.iter().find(is_isolated);
-        isolated.map(|result| Doubt::Isolated(result.name.clone()))
+        isolated.map(|result| ReadinessWarning::Isolated(result.name.clone()))
     }
 
     /// Returns whether the agent grants votes in the election. The role alone does not show this, because `failed` and

@@ -109,9 +109,9 @@ impl RequestExecutor for AgentExecutor {
             }
             AgentRequest::Ready => {
                 let reply = match self.readiness.check() {
-                    Ok(doubt) => ReadyReply {
+                    Ok(warning) => ReadyReply {
                         is_ready: true,
-                        reason: doubt.map(|it| it.to_string()).unwrap_or_default(),
+                        reason: warning.map(|it| it.to_string()).unwrap_or_default(),
                     },
                     Err(why) => ReadyReply { is_ready: false, reason: why.to_string() },
                 };

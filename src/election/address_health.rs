@@ -70,7 +70,7 @@ struct HeldSegment {
 }
 
 impl HeldSegment {
-    fn is_for(&self, own: &Observation) -> bool {
+    fn matches_observation(&self, own: &Observation) -> bool {
         self.addresses == own.addresses && Some(self.held_since) == own.summary.held_since
     }
 
@@ -90,13 +90,13 @@ impl HeldSegment {
     }
 
     /// Returns the ARP replies of this host that the other candidates have received during its current term as leader.
-    fn own_answers(&self, own: &Observation) -> impl Iterator<Item = &Answer<Moment>> {
+    fn own_replies(&self, own: &Observation) -> impl Iterator<Item = &Answer<Moment>> {
         let reported = self.reports.iter().flat_map(|report| &report.summary.answers);
         reported.filter(|it| it.asked >= self.held_since && own.own_hardware.contains(&it.claim.hardware))
     }
 
     /// Returns the reports of the candidates that have received no reply to any of their recent ARP requests.
-    fn unanswered(&self) -> impl Iterator<Item = &Report> + Clone {
+    fn unanswered_reports(&self) -> impl Iterator<Item = &Report> + Clone {
         self.reports.iter().filter(|report| {
             report.summary.unanswered_since().is_some_and(|since| since >= report.unbroken_since)
         })
@@ -117,7 +117,7 @@ impl HeldSegment {
         let Some(last_answer) = self.last_answer else { return false };
         // Count a report only if its unanswered requests began after the last reply, and the leader has read its own
         // hardware addresses since then. A changed hardware address would otherwise look like missing replies.
-        let accusers = self.unanswered().filter(|report| {
+        let accusers = self.unanswered_reports().filter(|report| {
             report
                 .summary
                 .window_start
@@ -132,8 +132,8 @@ impl HeldSegment {
         })
     }
 
-    fn warning(&self, address: IpAddr) -> Option<String> {
-        let Report { from, .. } = self.unanswered().next()?;
+    fn describe_missing_replies(&self, address: IpAddr) -> Option<String> {
+        let Report { from, .. } = self.unanswered_reports().next()?;
         Some(match self.last_answer {
             Some(_) => format!(
                 "'{from}' gets no answer from this leader in the network of the address; check the switch ports and the \
@@ -184,12 +184,13 @@ impl AddressHealth {
     }
 
     /// Returns the segments that this member holds, each with this member's own observation.
-    fn held<'a>(
+    fn held_segments<'a>(
         &'a self,
         candidacy: &'a Candidacy,
     ) -> impl Iterator<Item = (&'a HeldSegment, &'a Observation)> {
         let observations = candidacy.observations.iter();
-        observations.filter_map(|own| Some((self.segments.iter().find(|it| it.is_for(own))?, &**own)))
+        observations
+            .filter_map(|own| Some((self.segments.iter().find(|it| it.matches_observation(own))?, &**own)))
     }
 
     /// Returns the message with which the leader asks the other candidates for their ARP results, if the message is
@@ -202,9 +203,9 @@ impl AddressHealth {
         // Also list the hardware addresses that candidates have seen in this host's replies. Linux replies on every
         // interface that receives a request, and some bonds reply with the address of one of their ports.
         let mut hardware: Vec<HardwareAddress> = Vec::new();
-        for (segment, own) in self.held(candidacy) {
+        for (segment, own) in self.held_segments(candidacy) {
             hardware.push(own.summary.hardware);
-            hardware.extend(segment.own_answers(own).map(|answer| answer.claim.hardware));
+            hardware.extend(segment.own_replies(own).map(|answer| answer.claim.hardware));
         }
         hardware.sort();
         hardware.dedup();
@@ -226,7 +227,7 @@ impl AddressHealth {
             self.leader_hardware = LeaderHardware::Reported(hardware);
             self.intruder = intruder.map(|claim| (claim, now)).or(self.intruder);
         }
-        candidacy.observations.iter().map(|own| to_message(&own.summary, now)).collect()
+        candidacy.observations.iter().map(|own| convert_times_to_ages(&own.summary, now)).collect()
     }
 
     /// Returns the summaries to pass on to a candidate: one for each segment in which its answers lag behind.
@@ -238,7 +239,7 @@ impl AddressHealth {
         self.segments
             .iter()
             .filter_map(|it| it.summary_to_forward(candidate))
-            .map(move |it| to_message(it, now))
+            .map(move |it| convert_times_to_ages(it, now))
     }
 
     fn record_leader_digest(&mut self, digest: u32) {
@@ -272,7 +273,7 @@ impl AddressHealth {
         let mut foreign = Vec::new();
         for own in &candidacy.observations {
             let Some(held_since) = own.summary.held_since.filter(|_| has_address) else { continue };
-            let mut segment = match previous.iter().position(|it| it.is_for(own)) {
+            let mut segment = match previous.iter().position(|it| it.matches_observation(own)) {
                 Some(at) => previous.swap_remove(at),
                 None => HeldSegment {
                     addresses: own.addresses.clone(),
@@ -283,7 +284,7 @@ impl AddressHealth {
             };
             segment.reports.retain(|report| now < report.sent + REPORT_LIFETIME);
             segment.last_answer =
-                segment.own_answers(own).map(|it| it.asked).chain(segment.last_answer).max();
+                segment.own_replies(own).map(|it| it.asked).chain(segment.last_answer).max();
             self.has_given_up |= segment.has_stopped_answering(own, group);
             self.segments.push(segment);
             // Detect other hosts with the address only from replies to the leader's own requests, because the other
@@ -344,12 +345,15 @@ impl AddressHealth {
                  only if no other one can; check its switch port"
             ));
         }
-        warnings.extend(self.held(candidacy).find_map(|(segment, own)| segment.warning(own.summary.segment)));
+        warnings.extend(
+            self.held_segments(candidacy)
+                .find_map(|(segment, own)| segment.describe_missing_replies(own.summary.segment)),
+        );
     }
 }
 
 /// Converts the times of a summary to ages.
-fn to_message(summary: &ArpSummary<Moment>, now: Moment) -> ArpSummary<u32> {
+fn convert_times_to_ages(summary: &ArpSummary<Moment>, now: Moment) -> ArpSummary<u32> {
     // A leader of release 1.3.0 ignores a candidate whose last ARP request is a few seconds old.
     ArpSummary { last_asked: 0, ..summary.convert_times(|at| to_millis(now.since(at))) }
 }

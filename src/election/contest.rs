@@ -7,7 +7,7 @@ use super::exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, Holder, Readiness, TermLimit, TestedReach, Voters,
 };
 use super::group::{Electorate, Peer, STEADY_TIME};
-use super::holds::{Holds, usual_hold};
+use super::holds::{Holds, configured_hold_time};
 use super::older_agents::{self, CLAIM_DELAY};
 use super::pair::Pair;
 use super::reach::{Reach, ReachTest};
@@ -182,8 +182,8 @@ impl Election {
         let summary = |result: &ElectionResult| {
             let for_address = (result.held_until, result.reunions, result.has_other_leader);
             let for_address = self.candidacy.address_expires.and(Some(for_address));
-            let for_seat = (result.grants_votes, result.reach);
-            (result.term, result.lease_until == Moment::ZERO, result.role, for_seat, for_address)
+            let for_rollouts = (result.grants_votes, result.reach);
+            (result.term, result.lease_until == Moment::ZERO, result.role, for_rollouts, for_address)
         };
         let has_changed = summary(&new) != summary(&self.result)
             || new.is_unreachable != self.result.is_unreachable
@@ -195,7 +195,7 @@ impl Election {
     /// Returns the time at which the term of this member ends, unless it gets more votes.
     fn term_end(&self) -> Moment {
         match self.candidacy.term_limit {
-            TermLimit::Address if older_agents::are_absent(&self.group) => {
+            TermLimit::Address if older_agents::can_all_vote(&self.group) => {
                 let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);
                 self.lease_until.max(Moment::from_start(removal))
             }
@@ -212,7 +212,7 @@ impl Election {
 
     /// Returns the time for which voters have to hold their votes for this member.
     pub(super) fn vote_hold_time(&self, lease: Duration) -> Duration {
-        usual_hold(&self.candidacy.rules, lease)
+        configured_hold_time(&self.candidacy.rules, lease)
     }
 
     /// Returns this member's offer to become the leader, or `None` if the member is not ready or is passed over.
@@ -229,7 +229,7 @@ impl Election {
     }
 
     /// Returns the time at which a member that is not a candidate next tests whether it reaches a majority.
-    pub(super) fn next_test(&self, lease: Duration) -> Moment {
+    pub(super) fn next_connectivity_test(&self, lease: Duration) -> Moment {
         let interval = self.reach.interval(self.candidacy.retest_from, lease, self.group_size(|_| true));
         // A member that may replace the leader tests more often, because its offer counts as steady only if it has
         // reached a majority within every lease.
@@ -399,7 +399,7 @@ impl Election {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
             Some(Reason::NoOtherMember)
         } else {
-            let blocks = |peer: &Peer| older_agents::may_lead(peer) || is_restarted(peer);
+            let blocks = |peer: &Peer| older_agents::may_lead_without_votes(peer) || is_restarted(peer);
             (self.stage == ContestStage::Standby && self.group.leadership_claimants().any(blocks))
                 .then_some(Reason::AnotherLeader)
         }
@@ -523,7 +523,7 @@ impl Election {
         if let Some(at) = quorum_at.filter(|_| self.is_active(ctx.now)) {
             self.record_leader(ctx.members.local_name(), at, self.term_end().since(at));
         }
-        let patience = self.meet_rival(ctx);
+        let patience = self.time_until_yielding_to_second_leader(ctx);
         self.rival_since = patience.map(|_| self.rival_since.unwrap_or(ctx.now));
         if self.rival_since.zip(patience).is_some_and(|(since, patience)| ctx.has_passed(since + patience)) {
             ContestStage::Resigning(Reason::AnotherLeader)
@@ -537,9 +537,9 @@ impl Election {
     }
 
     /// Looks for a second leader. Returns the time after which this leader has to give way to it.
-    fn meet_rival(&mut self, ctx: &StepContext<'_>) -> Option<Duration> {
+    fn time_until_yielding_to_second_leader(&mut self, ctx: &StepContext<'_>) -> Option<Duration> {
         if self.is_pair() {
-            return self.pair.meet_rival(&self.candidacy, &mut self.group, ctx);
+            return self.pair.time_until_yielding_to_second_leader(&self.candidacy, &mut self.group, ctx);
         }
         // After two clusters have merged, each of their leaders can have half of the votes. The leader whose name sorts
         // first continues.

@@ -40,7 +40,7 @@ const ADDRESS_VOTE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the time for which a candidate asks the voters to hold their votes, according to the settings of the
 /// election.
-pub(super) fn usual_hold(rules: &VotingRules, lease: Duration) -> Duration {
+pub(super) fn configured_hold_time(rules: &VotingRules, lease: Duration) -> Duration {
     (lease + rules.stop_time).max(MIN_STARTUP_VOTING_DELAY.min(lease + rules.spare_time))
 }
 
@@ -69,7 +69,7 @@ impl Holds {
     ///
     /// An address outlasts a short lease. The leader asks for the longer time only when it has to renew the address,
     /// so that on average its successor waits less.
-    pub(super) fn for_address(
+    pub(super) fn hold_time_for_address(
         &self,
         usual: Duration,
         lease: Duration,

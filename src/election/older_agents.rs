@@ -20,7 +20,7 @@ pub(super) const CLAIM_DELAY: Duration = Duration::from_millis(200);
 const CLAIM_DELAY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 
 /// Returns whether all members of the group can vote.
-pub(super) fn are_absent(group: &Electorate) -> bool {
+pub(super) fn can_all_vote(group: &Electorate) -> bool {
     group.voters().all(|peer| peer.can_vote)
 }
 
@@ -30,7 +30,7 @@ pub(super) fn has_candidate(group: &Electorate) -> bool {
 }
 
 /// Returns whether a member may be the leader without having any votes.
-pub(super) fn may_lead(peer: &Peer) -> bool {
+pub(super) fn may_lead_without_votes(peer: &Peer) -> bool {
     !peer.can_vote && peer.role.claims_leadership()
 }
 
@@ -102,7 +102,7 @@ impl Pings {
 
     /// Returns `None` if an ack belongs to none of these pings. Otherwise returns the receiver and the time of the ping,
     /// and whether the ack counts.
-    pub(super) fn take(
+    pub(super) fn match_ack(
         &mut self,
         ack: &Ack,
         from: SocketAddr,

@@ -79,7 +79,7 @@ impl Pair {
         self.request.take_if(|request| ctx.has_passed(request.arrived + ctx.lease / 2));
         let is_eligible = !matches!(candidacy.readiness, Readiness::Excluded(_));
         self.eligible_since = is_eligible.then(|| self.eligible_since.unwrap_or(ctx.now));
-        let is_muted = candidacy.arp_evidence.other_seen.is_some() && !has_response(group, ctx);
+        let is_muted = candidacy.arp_evidence.other_seen.is_some() && !has_recent_response(group, ctx);
         self.muted_since = is_muted.then(|| self.muted_since.unwrap_or(ctx.now));
     }
 
@@ -107,12 +107,12 @@ impl Pair {
         // A host whose link or check has just recovered may have been cut off, so the leader's requests need time.
         let has_listened = self.eligible_since.is_some_and(|since| ctx.has_passed(since + ctx.lease));
         let must_wait = candidacy.arp_evidence.other_goes_first
-            && !has_response(group, ctx)
+            && !has_recent_response(group, ctx)
             && !ctx.has_passed(round_since + HEAD_START);
         let is_vacant = match candidacy.arp_evidence.holder {
             Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
             // A host that responds without its vote may have the address through another program.
-            Holder::Untestable => !has_response(group, ctx),
+            Holder::Untestable => !has_recent_response(group, ctx),
             Holder::Untested | Holder::Other(_) => false,
         };
         has_listened && is_vacant && !must_wait && ctx.has_passed(round_since + RESPONSE_TIME)
@@ -120,13 +120,13 @@ impl Pair {
 
     /// Looks for a second leader. Returns the time after which this leader has to give way to it. The clients may
     /// have followed the other leader, so the address is announced again: at its release, or here if it sends none.
-    pub(super) fn meet_rival(
+    pub(super) fn time_until_yielding_to_second_leader(
         &self,
         candidacy: &Candidacy,
         group: &mut Electorate,
         ctx: &StepContext<'_>,
     ) -> Option<Duration> {
-        if has_response(group, ctx) {
+        if has_recent_response(group, ctx) {
             let rival = self.other_leader()?;
             return (rival < ctx.members.local_name()).then_some(Duration::ZERO);
         }
@@ -143,7 +143,7 @@ impl Pair {
 
     /// Returns whether the search for the other host is due. Votes need both hosts in each other's list of members,
     /// and the regular reconnects are too rare to end a time with two leaders.
-    pub(super) fn begin_search(&mut self, group: &Electorate, ctx: &StepContext<'_>) -> bool {
+    pub(super) fn begin_search_if_due(&mut self, group: &Electorate, ctx: &StepContext<'_>) -> bool {
         let is_due = group.num_alive() < 2 && ctx.has_passed(self.next_search);
         if is_due {
             self.next_search = ctx.now + SEARCH_INTERVAL;
@@ -173,12 +173,12 @@ impl Pair {
 
 /// Returns whether a member of a pair withholds its vote, because another program has the address on its host, or
 /// because that is not known yet. The other host then asks for the address before it takes over.
-pub(super) fn abstains(candidacy: &Candidacy) -> bool {
+pub(super) fn must_withhold_vote(candidacy: &Candidacy) -> bool {
     let reasons = [Reason::AgentStarted, Reason::Address(AddressObstacle::TakenByProgram)];
     candidacy.rules.voters == Voters::Pair && reasons.map(Readiness::Excluded).contains(&candidacy.readiness)
 }
 
 /// Returns whether another voter has responded within the last lease.
-fn has_response(group: &Electorate, ctx: &StepContext<'_>) -> bool {
+fn has_recent_response(group: &Electorate, ctx: &StepContext<'_>) -> bool {
     group.voters().any(|peer| ctx.is_within_lease(peer.record.responded))
 }

@@ -30,7 +30,7 @@ pub(super) struct ReachTest {
 
 /// Returns the time between two tests that succeed. It grows with the group, so that the tests of all members together
 /// cause about half of the traffic of the leader.
-pub(super) fn test_interval(lease: Duration, group_size: usize) -> Duration {
+pub(super) fn connectivity_test_interval(lease: Duration, group_size: usize) -> Duration {
     lease.saturating_mul(u32::try_from(group_size.max(2)).unwrap_or(u32::MAX)) / 2
 }
 
@@ -58,7 +58,9 @@ impl ReachTest {
     /// `retest_from` is outdated, so the short interval applies.
     pub(super) fn interval(&self, retest_from: Moment, lease: Duration, group_size: usize) -> Duration {
         match (self.result, self.open_since) {
-            (Reach::Majority, None) if self.valid_from >= retest_from => test_interval(lease, group_size),
+            (Reach::Majority, None) if self.valid_from >= retest_from => {
+                connectivity_test_interval(lease, group_size)
+            }
             (Reach::Minority, _) => lease / 3,
             // Make many attempts within one lease, so that lost datagrams do not make the member `isolated`.
             (Reach::Untested | Reach::Majority, _) => lease / 8,

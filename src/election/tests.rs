@@ -433,7 +433,7 @@ fn only_a_voter_can_report_another_host_with_the_address() {
 #[test]
 fn short_hold_is_extended_only_for_a_renewal_of_the_address() {
     let (usual, lease, now) = (MS(600), MS(400), Moment::ZERO);
-    let hold = |expires| holds::Holds::default().for_address(usual, lease, now + expires, now);
+    let hold = |expires| holds::Holds::default().hold_time_for_address(usual, lease, now + expires, now);
     assert_eq!(hold(MS(900)), usual);
     assert!(hold(MS(100)) > exchange::MIN_ADDRESS_LIFETIME + exchange::ADDRESS_EXPIRY_DELAY);
 }

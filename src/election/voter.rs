@@ -67,11 +67,11 @@ impl Voter {
 
     /// Returns the earliest time at which this member is free to grant any candidate a vote with the duration `hold`.
     pub(super) fn next_vote_time(&self, election: &Text, hold: Duration) -> Moment {
-        self.bound_until(election).max(self.startup_delay_end(hold))
+        self.last_vote_end(election).max(self.startup_delay_end(hold))
     }
 
     /// Records whether a reload has removed an election.
-    pub(super) fn set_retired(&mut self, election: &Text, is_retired: bool) {
+    pub(super) fn set_election_removed(&mut self, election: &Text, is_retired: bool) {
         if let Some(vote) = self.votes.get_mut(election) {
             vote.retired = vote.retired.or(Some(vote.until)).filter(|_| is_retired);
         }
@@ -79,7 +79,7 @@ impl Voter {
 
     /// Returns the end of this member's last vote. A new election may be a removed one under another name, so the first
     /// vote in it waits for the votes in all removed elections.
-    fn bound_until(&self, election: &Text) -> Moment {
+    fn last_vote_end(&self, election: &Text) -> Moment {
         // The wait is limited, because a tag can keep this member voting in a removed election.
         let retired = || {
             self.votes.values().filter_map(|vote| Some(vote.until.min(vote.retired? + MAX_STOP_TIME))).max()
@@ -103,7 +103,7 @@ impl Voter {
             request.round < vote.round || request.round == vote.round && vote.released.is_some()
         });
         let renewed = own.filter(|vote| now < vote.until);
-        let is_bound = renewed.is_none() && now < self.bound_until(&request.election);
+        let is_bound = renewed.is_none() && now < self.last_vote_end(&request.election);
         let is_granted =
             renewed.is_some_and(|vote| vote.is_granted) || now >= self.startup_delay_end(hold.max(own_hold));
         // During its startup delay, an agent cannot grant its vote, but reserves it for the current leader. Otherwise

@@ -2,7 +2,7 @@
 
 use super::event::QueryEvent;
 use super::moment::Moment;
-use super::role::Seat;
+use super::role::VoterState;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -137,7 +137,7 @@ pub enum JobUpdate {
     /// State of all health checks, by name.
     Checks(BTreeMap<Text, CheckFacts>),
     /// State of this member in each of its configured elections.
-    Seats(Vec<Seat>),
+    VoterStates(Vec<VoterState>),
     /// The agent is stopping, so its checks and elections end.
     Stopping,
     /// Runs for which the host is drained.

@@ -52,7 +52,7 @@ impl Role {
 
 /// State of a member in one election, as it is reported to a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seat {
+pub struct VoterState {
     pub election: Text,
     /// Role of the member. In contrast to the tag, it is [`Role::Starting`] whenever the member grants no votes yet.
     pub role: Role,

@@ -18,7 +18,7 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    fn overlap(&self, other: &Needs) -> bool {
+    fn overlaps(&self, other: &Needs) -> bool {
         self.handler == other.handler || self.drained.is_some() && self.drained == other.drained
     }
 }
@@ -40,8 +40,8 @@ pub(super) struct Claims(VecDeque<Claim>);
 
 impl Claims {
     /// Returns the caller of another rollout that has reserved the handler, or has overtaken this one.
-    pub(super) fn rival(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
-        self.0.iter().filter(|claim| claim.needs.overlap(needs)).find_map(|claim| {
+    pub(super) fn find_conflicting_caller(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
+        self.0.iter().filter(|claim| claim.needs.overlaps(needs)).find_map(|claim| {
             if claim.run == run {
                 claim.overtaken_by.as_ref()
             } else {
@@ -56,7 +56,7 @@ impl Claims {
 
     /// Reserves a handler, or renews the reservation unless it was released. Returns false if there is no room.
     pub(super) fn renew(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
-        self.overtake_others(run, needs, &caller);
+        self.mark_others_as_overtaken(run, needs, &caller);
         let Some(claim) = self.find_or_add(run, needs, caller, now) else { return false };
         if !claim.is_released {
             claim.until = now + CLAIM_TIME;
@@ -90,14 +90,14 @@ impl Claims {
     /// Records that a run has reserved the handler or runs it. That is a run without batches, or a rollout after the
     /// earlier reservation has expired. The earlier rollout must not continue, because the other run may have taken
     /// hosts out, and the hosts would end up with a mix of both.
-    pub(super) fn overtake_others(&mut self, run: JobId, needs: &Needs, caller: &Text) {
-        for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.needs.overlap(needs)) {
+    pub(super) fn mark_others_as_overtaken(&mut self, run: JobId, needs: &Needs, caller: &Text) {
+        for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.needs.overlaps(needs)) {
             claim.overtaken_by = Some(caller.clone());
         }
     }
 }
 
 /// Returns the reason why a rollout cannot start or continue.
-pub(super) fn describe_rival(rival: &Text) -> String {
+pub(super) fn describe_conflict(rival: &Text) -> String {
     format!("another run is in the way; it was started on '{rival:.128}'")
 }

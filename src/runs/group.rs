@@ -2,7 +2,7 @@
 //! (*questions*). Each target has to confirm that it is reserved for this rollout, can run the script, and votes in its
 //! elections. A target that has already run the script also has to be healthy.
 
-use super::claims::describe_rival;
+use super::claims::describe_conflict;
 use super::params::RunParams;
 use super::payload::Answer;
 use super::target::{Target, TargetStage};
@@ -84,7 +84,7 @@ impl Targets {
         self.round_from = from;
     }
 
-    pub(super) fn round_from(&self) -> Moment {
+    pub(super) fn round_start(&self) -> Moment {
         self.round_from
     }
 
@@ -93,7 +93,7 @@ impl Targets {
     }
 
     /// Stops waiting for the answer of a target in this round.
-    pub(super) fn excuse(&mut self, name: &NodeName) {
+    pub(super) fn stop_waiting_for(&mut self, name: &NodeName) {
         self.missing.remove(name);
     }
 
@@ -115,7 +115,7 @@ impl Targets {
         self.targets.get(name).is_some_and(|target| matches!(target.stage, TargetStage::Finished { .. }))
     }
 
-    pub(super) fn is_out(&self, name: &NodeName) -> bool {
+    pub(super) fn is_out_of_service(&self, name: &NodeName) -> bool {
         self.targets.get(name).is_some_and(|target| target.is_out == Some(true))
     }
 
@@ -124,21 +124,23 @@ impl Targets {
     }
 
     /// Returns the targets that keep the next batch from starting, each with the reason.
-    pub(super) fn waits(&self) -> Vec<(&NodeName, Wait)> {
+    pub(super) fn blocking_targets(&self) -> Vec<(&NodeName, Wait)> {
         self.missing.iter().filter_map(|name| Some((name, self.targets.get(name)?.wait.clone()?))).collect()
     }
 
     /// Removes each leader from `batch` that no member outside of the batch can replace. Returns the first removed
     /// leader.
-    pub(super) fn hold_back_leaders(
+    pub(super) fn remove_irreplaceable_leaders(
         &self,
         batch: &mut Vec<NodeName>,
         members: &Members,
     ) -> Option<HeldLeader> {
         let mut first = None;
         for name in batch.clone() {
-            let seats = self.targets.get(&name).and_then(|target| target.seats_before.as_deref());
-            if let Some(election) = find_missing_successor(&name, seats.unwrap_or_default(), batch, members) {
+            let voter_states = self.targets.get(&name).and_then(|target| target.seats_before.as_deref());
+            if let Some(election) =
+                find_missing_successor(&name, voter_states.unwrap_or_default(), batch, members)
+            {
                 // The removed leader stays in service, so it counts as a possible successor for the other leaders in
                 // this batch.
                 batch.retain(|other| *other != name);
@@ -159,18 +161,23 @@ impl Targets {
     ) -> Option<Objection> {
         let name = &row.name;
         match answer {
-            Some(answer) => self.judge(row, answer, AnswerSource::Target, params),
+            Some(answer) => self.evaluate_status_response(row, answer, AnswerSource::Target, params),
             None if params.drains() || params.is_dry => self
                 .targets
                 .contains_key(name)
                 .then(|| Objection::Stop(problem!("'{name}' runs {CANNOT_DRAIN}"))),
-            None => self.judge(row, answer_from_tags(row, params, now), AnswerSource::Tags, params),
+            None => self.evaluate_status_response(
+                row,
+                answer_from_tags(row, params, now),
+                AnswerSource::Tags,
+                params,
+            ),
         }
     }
 
     /// Evaluates a target's response to a status query. Returns the reason why the rollout must not continue, if there
     /// is one. Otherwise the response may confirm the target for the current round.
-    fn judge(
+    fn evaluate_status_response(
         &mut self,
         row: &Row,
         answer: Answer,
@@ -181,10 +188,10 @@ impl Targets {
         let target = self.targets.get_mut(name)?;
         let is_latest = answer.sent >= target.answered;
         if is_latest {
-            target.record_answer(&answer, self.elections.seats_of(row, answer.facts.as_ref()));
+            target.record_answer(&answer, self.elections.voter_states_of(row, answer.facts.as_ref()));
         }
         if let Some(rival) = &answer.rival {
-            return Some(Objection::Stop(describe_rival(rival).into()));
+            return Some(Objection::Stop(describe_conflict(rival).into()));
         }
         if is_latest && matches!(target.stage, TargetStage::Finished { .. }) && target.record_uptime(&answer)
         {
@@ -207,13 +214,13 @@ impl Targets {
             }
             TargetStage::Finished { at, .. } if answer.sent < at => return None,
             TargetStage::Finished { .. } if params.check.is_some() => {
-                let has_lapsed = is_latest && target.record_lapses(&answer);
+                let has_lapsed = is_latest && target.record_check_failures(&answer);
                 // Only a failure that the target itself reports stops the rollout. Tags can be outdated, and a check
                 // has no result just after a restart, so in those cases the round waits.
                 let is_failing = source == AnswerSource::Target
                     && (answer.check.is_none() || facts.is_passing == Some(false));
                 if has_lapsed || is_failing {
-                    return Some(Objection::Stop(describe_sick(name, params)));
+                    return Some(Objection::Stop(describe_failing_check(name, params)));
                 }
                 if is_latest && facts.is_passing != Some(true) {
                     target.wait = Some(Wait::Check);
@@ -245,7 +252,7 @@ impl Targets {
 
     /// Returns a reason to stop for each target that is down, unless it may be restarting. During a round of status
     /// queries, which ends at `deadline`, also returns one for each target that has not confirmed the round in time.
-    pub(super) fn find_absent(
+    pub(super) fn find_down_targets(
         &mut self,
         members: &Members,
         params: &RunParams,
@@ -261,7 +268,7 @@ impl Targets {
             if status == Some(Status::Alive) {
                 target.record_presence();
                 if is_over && self.missing.contains(name) {
-                    objections.push((name.clone(), object_to_delay(name, target, params)));
+                    objections.push((name.clone(), explain_missing_confirmation(name, target, params)));
                 }
             } else if target.record_absence(name, members, now) && !is_over {
                 target.wait = Some(Wait::Restart);
@@ -282,7 +289,7 @@ impl Targets {
 
 /// Returns the reason to stop the rollout for a target that is alive, but has not confirmed a round of status queries
 /// in time.
-fn object_to_delay(name: &NodeName, target: &Target, params: &RunParams) -> Objection {
+fn explain_missing_confirmation(name: &NodeName, target: &Target, params: &RunParams) -> Objection {
     match &target.wait {
         Some(Wait::Vote(election)) => {
             Objection::Stop(problem!("'{name}' does not vote in election '{election}'"))
@@ -290,12 +297,12 @@ fn object_to_delay(name: &NodeName, target: &Target, params: &RunParams) -> Obje
         _ if target.stage == TargetStage::Waiting => {
             Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
         }
-        _ if params.check.is_some() => Objection::Stop(describe_sick(name, params)),
+        _ if params.check.is_some() => Objection::Stop(describe_failing_check(name, params)),
         _ => Objection::Stop(problem!("'{name}' does not respond after its turn")),
     }
 }
 
-fn describe_sick(name: &NodeName, params: &RunParams) -> Problem {
+fn describe_failing_check(name: &NodeName, params: &RunParams) -> Problem {
     let check = params.check.clone().unwrap_or_default();
     problem!("check '{check}' no longer passes on '{name}' after its turn")
 }

@@ -96,7 +96,7 @@ impl History {
     /// move to another cluster.
     pub fn set_primary_key(&mut self, key: Option<u32>) {
         if std::mem::replace(&mut self.own.key, key) != key && !self.own.entries.is_empty() {
-            self.store_by(Moment::ZERO);
+            self.schedule_write(Moment::ZERO);
         }
     }
 
@@ -110,7 +110,7 @@ impl History {
                     if let RunPart::Target(part @ TargetPart { step: TargetStep::Reboot, .. }) =
                         &mut entry.part
                     {
-                        judge_script(part, *host);
+                        advance_after_script(part, *host);
                     }
                 }
             }
@@ -138,7 +138,7 @@ impl History {
                 self.own.entries.retain(|entry| !is_target_of(entry, label.id));
                 self.add(RunLabel { date, ..label }, RunPart::Target(part));
             }
-            JobNote::CheckAccepted(id) => self.change_target(id, |part| {
+            JobNote::CheckAccepted(id) => self.update_target_entry(id, |part| {
                 // The caller asks for the check only after it has seen the script and the reboot succeed.
                 count_as_success(&mut part.outcome);
                 part.step = TargetStep::Check;
@@ -151,7 +151,7 @@ impl History {
                 }
             }
             JobNote::ScriptEnded(id, outcome) => self.end_script(id, outcome),
-            JobNote::CheckEnded(id, outcome) => self.change_target(id, |part| {
+            JobNote::CheckEnded(id, outcome) => self.update_target_entry(id, |part| {
                 part.outcome.result = outcome.result;
                 part.outcome.message = outcome.message;
                 part.step = TargetStep::Done;
@@ -171,21 +171,21 @@ impl History {
         outcome.output.shrink_to_fit();
         outcome.is_truncated |= excess > 0;
         let host = self.host;
-        self.change_target(id, |part| {
+        self.update_target_entry(id, |part| {
             if part.step == TargetStep::Script {
                 part.outcome = outcome;
-                judge_script(part, host);
+                advance_after_script(part, host);
             }
             Activity::Idle
         });
     }
 
-    fn change_target(&mut self, id: JobId, change: impl FnOnce(&mut TargetPart) -> Activity) {
+    fn update_target_entry(&mut self, id: JobId, change: impl FnOnce(&mut TargetPart) -> Activity) {
         if let Some(entry) = self.own.entries.iter_mut().find(|entry| is_target_of(entry, id.run()))
             && let RunPart::Target(part) = &mut entry.part
         {
             entry.is_running = change(part) == Activity::Running;
-            self.store_by(Moment::ZERO);
+            self.schedule_write(Moment::ZERO);
         }
     }
 
@@ -201,7 +201,7 @@ impl History {
         {
             part.stop_reason = None;
             entry.is_running = true;
-            return self.store_by(Moment::ZERO);
+            return self.schedule_write(Moment::ZERO);
         }
         let mut part = CallerPart::default();
         part.unfinished.extend(params.targets.iter().map(Text::from));
@@ -232,12 +232,12 @@ impl History {
                     Some(group) => group.members.extend(members),
                     None => part.results.push(ResultGroup { outcome: outcome.clone(), members }),
                 }
-                self.store_by(now + RESULT_STORE_DELAY);
+                self.schedule_write(now + RESULT_STORE_DELAY);
             }
             RunProgress::Done(error) => {
                 part.stop_reason = error.as_ref().map(|why| why.to_string().into());
                 entry.is_running = false;
-                self.store_by(Moment::ZERO);
+                self.schedule_write(Moment::ZERO);
             }
             _ => {}
         }
@@ -254,7 +254,7 @@ impl History {
             self.own.entries.remove(self.next_to_evict());
         }
         self.own.entries.push(HistoryEntry { label, is_running: true, part });
-        self.store_by(Moment::ZERO);
+        self.schedule_write(Moment::ZERO);
     }
 
     /// Returns the index of the oldest entry that is not running, or of the oldest entry if all are running.
@@ -262,7 +262,7 @@ impl History {
         self.own.entries.iter().position(|entry| !entry.is_running).unwrap_or(0)
     }
 
-    fn store_by(&mut self, latest: Moment) {
+    fn schedule_write(&mut self, latest: Moment) {
         self.store_at = Some(self.next_deadline().min(latest));
     }
 
@@ -352,7 +352,7 @@ fn is_caller_of(entry: &HistoryEntry, run: JobId) -> bool {
 
 /// Sets the next step of a target whose script has ended, depending on the script's outcome and on whether the host has
 /// rebooted.
-fn judge_script(part: &mut TargetPart, host: HostFacts) {
+fn advance_after_script(part: &mut TargetPart, host: HostFacts) {
     if part.reboot {
         match judge_reboot(&part.outcome, RebootEvidence::on_target(part.boot, host)) {
             RebootVerdict::AwaitsBoot => {

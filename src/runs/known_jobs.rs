@@ -1,6 +1,6 @@
 //! The jobs that this member has received, and its responses to their callers.
 
-use super::claims::{Claims, Needs, describe_rival};
+use super::claims::{Claims, Needs, describe_conflict};
 use super::own_state::OwnState;
 use super::params::{MAX_TIMEOUT, OUTPUT_GRACE};
 use super::payload::{Answer, JobKind, JobRequest, JobState, OutputDelivery, Purpose, Question, RunMessage};
@@ -97,7 +97,7 @@ impl KnownJob {
 
     /// Logs the result of the job, unless an earlier agent process has logged it. Every job result on this member
     /// passes through this function once.
-    fn finalize(&self, outcome: &JobOutcome, out: &mut JobOutput) {
+    fn log_result(&self, outcome: &JobOutcome, out: &mut JobOutput) {
         let origin = match self.origin {
             JobOrigin::ThisProcess => "",
             JobOrigin::EarlierProcess { is_logged: false, .. } => "; it began before this agent started",
@@ -231,7 +231,7 @@ impl Jobs {
             }
             Some(RunMessage::TicketRequest) => Some(JobState::Ready { process, now, host: Some(self.host) }),
             Some(RunMessage::Question(question)) => {
-                self.answer(query, handlers, question, now, out).map(JobState::Answer)
+                self.respond_to_status_query(query, handlers, question, now, out).map(JobState::Answer)
             }
             Some(RunMessage::Job(request)) => self.handle_job(query, handlers, request, now, out),
         };
@@ -248,12 +248,12 @@ impl Jobs {
     }
 
     /// Returns the name of the caller of another run that conflicts with `run`, if there is such a run.
-    fn rival(&self, run: JobId, needs: &Needs, now: Moment) -> Option<Text> {
+    fn find_conflicting_caller(&self, run: JobId, needs: &Needs, now: Moment) -> Option<Text> {
         let job = self.jobs.iter().find(|job| job.id != run && job.claims_handler(&needs.handler, now));
-        self.claims.rival(run, needs, now).or(job.map(|job| &job.caller)).cloned()
+        self.claims.find_conflicting_caller(run, needs, now).or(job.map(|job| &job.caller)).cloned()
     }
 
-    fn answer(
+    fn respond_to_status_query(
         &mut self,
         query: &Query,
         handlers: &[EventFilter],
@@ -264,7 +264,7 @@ impl Jobs {
         let run = JobId(query.id).run();
         let has_handler = has_handler(handlers, &name);
         let needs = Needs { handler: name, drained: check.clone().filter(|_| drains) };
-        let rival = self.rival(run, &needs, now);
+        let rival = self.find_conflicting_caller(run, &needs, now);
         let caller = Text::from(&query.source.node);
         let has_room = match purpose {
             Purpose::Claim | Purpose::Watch if has_handler && rival.is_none() => {
@@ -277,7 +277,8 @@ impl Jobs {
             return None;
         }
         let check_facts = check.as_ref().and_then(|check| self.own.check(check));
-        let facts = self.own.facts(check.as_ref(), self.host, self.process?, now).filter(|_| wants_facts);
+        let facts =
+            self.own.state_for_rollout(check.as_ref(), self.host, self.process?, now).filter(|_| wants_facts);
         if purpose == Purpose::Watch && check_facts.is_some() {
             out.events.extend(check.map(JobEvent::WatchCheck));
         }
@@ -354,7 +355,7 @@ impl Jobs {
         let id = JobId(query.id);
         let refusal = self.find_refusal(id, handlers, &request, now);
         let caller = Text::from(&query.source.node);
-        out.notes.push(note_acceptance(id, &caller, &request));
+        out.notes.push(build_acceptance_note(id, &caller, &request));
         let JobRequest { ticket, kind, payload, mut options, user, has_default_timeout, .. } = request;
         let time = ticket.deadline.since(ticket.issued).min(MAX_TIMEOUT);
         let deadline = ticket.issued + time;
@@ -390,7 +391,7 @@ impl Jobs {
                 out.events.push(JobEvent::AwaitCheck { id, check, deadline });
             }
             JobKind::Script(name) => {
-                self.claims.overtake_others(id, &needs_of(&name, &options), &caller);
+                self.claims.mark_others_as_overtaken(id, &required_resources(&name, &options), &caller);
                 options.drain = options.drain.min(MAX_TIMEOUT);
                 let sender = query.source.node.clone();
                 let query = QueryEvent { key: query.key(), sender, name, payload, deadline };
@@ -428,8 +429,10 @@ impl Jobs {
                     let why = format!("there is no check '{check}'; the script has not run");
                     return Some(JobResult::Failed.with_message(why));
                 }
-                let rival = self.rival(id, &needs_of(name, options), now).filter(|_| options.is_rollout)?;
-                Some(JobResult::Skipped.with_message(describe_rival(&rival)))
+                let rival = self
+                    .find_conflicting_caller(id, &required_resources(name, options), now)
+                    .filter(|_| options.is_rollout)?;
+                Some(JobResult::Skipped.with_message(describe_conflict(&rival)))
             }
         }
     }
@@ -440,7 +443,7 @@ impl Jobs {
             JobUpdate::Host(host) => self.host = host,
             JobUpdate::ShutdownScheduled(is_scheduled) => self.is_shutdown_scheduled = is_scheduled,
             JobUpdate::Checks(checks) => self.own.update_checks(checks),
-            JobUpdate::Seats(seats) => self.own.update_seats(seats, now),
+            JobUpdate::VoterStates(voter_states) => self.own.update_voter_states(voter_states, now),
             JobUpdate::Stopping => self.is_stopping = true,
             JobUpdate::Drains(_) | JobUpdate::HistoryUnwritten(_) => {}
             JobUpdate::Recovered(job) => {
@@ -474,7 +477,7 @@ impl Jobs {
     ) {
         let Some(job) = self.jobs.iter_mut().find(|job| job.id == id && !job.has_ended()) else { return };
         if let JobStage::Ended { outcome, .. } = &stage {
-            job.finalize(outcome, out);
+            job.log_result(outcome, out);
             out.notes.push(match job.kind {
                 JobKind::Script(_) => JobNote::ScriptEnded(id, outcome.clone()),
                 JobKind::Check(_) => JobNote::CheckEnded(id, outcome.clone()),
@@ -509,7 +512,7 @@ impl Jobs {
     }
 }
 
-fn note_acceptance(id: JobId, caller: &Text, request: &JobRequest) -> JobNote {
+fn build_acceptance_note(id: JobId, caller: &Text, request: &JobRequest) -> JobNote {
     let JobKind::Script(handler) = &request.kind else { return JobNote::CheckAccepted(id) };
     let label = RunLabel {
         id,
@@ -526,6 +529,6 @@ fn has_handler(handlers: &[EventFilter], name: &Text) -> bool {
     handlers.iter().any(|filter| filter.matches_job(name))
 }
 
-fn needs_of(handler: &Text, options: &JobOptions) -> Needs {
+fn required_resources(handler: &Text, options: &JobOptions) -> Needs {
     Needs { handler: handler.clone(), drained: options.drained_check().cloned() }
 }

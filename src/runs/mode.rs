@@ -63,9 +63,9 @@ impl Mode {
         let rank = |name: &NodeName| match rollout_size {
             _ if name == local && params.reboot => Rank::Local,
             None => Rank::Ordinary,
-            Some(_) if name == local && group.is_out(name) => Rank::LocalOutOfService,
+            Some(_) if name == local && group.is_out_of_service(name) => Rank::LocalOutOfService,
             Some(_) if name == local => Rank::Local,
-            Some(_) if group.is_out(name) => Rank::OutOfService,
+            Some(_) if group.is_out_of_service(name) => Rank::OutOfService,
             Some(_) => Rank::Ordinary,
         };
         let size = rollout_size.unwrap_or(waiting.len());
@@ -74,7 +74,7 @@ impl Mode {
             waiting.iter().filter(|name| Some(rank(name)) == first).take(size).cloned().collect();
         if rollout_size.is_some()
             && params.needs_successors()
-            && let Some(leader) = group.hold_back_leaders(&mut batch, members)
+            && let Some(leader) = group.remove_irreplaceable_leaders(&mut batch, members)
             && batch.is_empty()
         {
             return Err(leader);

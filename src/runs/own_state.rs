@@ -1,7 +1,7 @@
 //! The state of this member's checks and elections, which it reports to the callers of rollouts.
 
 use super::payload::TargetFacts;
-use crate::model::{CheckFacts, HostFacts, Moment, Role, Seat, Text};
+use crate::model::{CheckFacts, HostFacts, Moment, Role, Text, VoterState};
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ struct KnownSeats {
     /// Time of the first report about the elections. The script executor sends it at startup, so it serves as the start
     /// time of the agent.
     since: Moment,
-    seats: Vec<Seat>,
+    voter_states: Vec<VoterState>,
 }
 
 #[derive(Debug, Default)]
@@ -39,9 +39,9 @@ impl OwnState {
         self.checks = updated.collect();
     }
 
-    pub(super) fn update_seats(&mut self, seats: Vec<Seat>, now: Moment) {
+    pub(super) fn update_voter_states(&mut self, voter_states: Vec<VoterState>, now: Moment) {
         let since = self.elections.as_ref().map_or(now, |known| known.since);
-        self.elections = Some(KnownSeats { since, seats });
+        self.elections = Some(KnownSeats { since, voter_states });
     }
 
     fn find_check(&self, name: &Text) -> Option<&KnownCheck> {
@@ -55,25 +55,28 @@ impl OwnState {
 
     /// Returns whether the agent has just started, and grants no votes yet in one of its elections.
     pub(super) fn is_starting(&self) -> bool {
-        self.elections.iter().flat_map(|known| &known.seats).any(|seat| seat.role == Role::Starting)
+        self.elections
+            .iter()
+            .flat_map(|known| &known.voter_states)
+            .any(|voter_state| voter_state.role == Role::Starting)
     }
 
     /// Returns the state that this member reports to a rollout that uses `check`. Returns `None` until the script
     /// executor has reported the elections.
-    pub(super) fn facts(
+    pub(super) fn state_for_rollout(
         &self,
         check: Option<&Text>,
         host: HostFacts,
         process: u64,
         now: Moment,
     ) -> Option<TargetFacts> {
-        let KnownSeats { since, seats } = self.elections.as_ref()?;
+        let KnownSeats { since, voter_states } = self.elections.as_ref()?;
         Some(TargetFacts {
             process,
             uptime: now.since(*since),
             keeps_jobs: host.keeps_jobs,
             check_lapses: check.and_then(|name| self.find_check(name)).map_or(0, |check| check.lapses),
-            seats: seats.clone(),
+            voter_states: voter_states.clone(),
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Payloads of the query `_serf_run` and of its responses. `runs.rs` describes the protocol.
 
 use crate::model::{
-    CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, MAX_JOB_OUTPUT, Moment, Role, Seat, Text,
+    CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, MAX_JOB_OUTPUT, Moment, Role, Text, VoterState,
 };
 use crate::wire::msgpack::{DecodeError, Record, Writer};
 use crate::wire::payload::read_payload;
@@ -146,7 +146,7 @@ pub struct TargetFacts {
     /// Number of times that the check has stopped passing since the start of the agent. It reveals a failure that
     /// begins and ends between two status queries.
     pub check_lapses: u32,
-    pub seats: Vec<Seat>,
+    pub voter_states: Vec<VoterState>,
 }
 
 /// Response to `_serf_run`.
@@ -223,7 +223,7 @@ pub(super) enum Value<'a> {
     /// List of byte strings.
     List(&'a [&'a [u8]]),
     /// List of lists, each with the name of an election, the role, and the setting `voters` or 0.
-    Seats(&'a [Seat]),
+    VoterStates(&'a [VoterState]),
 }
 
 /// Encodes a payload. Fields without a value are left out, because they are read as nil.
@@ -235,7 +235,7 @@ pub(super) fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
                 | Value::Bytes([])
                 | Value::Switch(false)
                 | Value::List([])
-                | Value::Seats([])
+                | Value::VoterStates([])
         )
     };
     let mut w = Writer::start_message(kind, fields.iter().filter(is_set).count());
@@ -248,15 +248,15 @@ pub(super) fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
                 w.field(name).write_list_len(items.len());
                 items.iter().for_each(|item| w.write_bytes(item));
             }
-            Value::Seats(seats) => write_seats(w.field(name), seats),
+            Value::VoterStates(voter_states) => write_voter_states(w.field(name), voter_states),
         }
     }
     w.out
 }
 
-fn write_seats(w: &mut Writer, seats: &[Seat]) {
-    w.write_list_len(seats.len());
-    for Seat { election, role, voters } in seats {
+fn write_voter_states(w: &mut Writer, voter_states: &[VoterState]) {
+    w.write_list_len(voter_states.len());
+    for VoterState { election, role, voters } in voter_states {
         w.write_list_len(3);
         w.write_bytes(election.as_bytes());
         w.write_bytes(role.as_str().as_bytes());
@@ -264,9 +264,9 @@ fn write_seats(w: &mut Writer, seats: &[Seat]) {
     }
 }
 
-fn read_seats(record: &Record) -> Result<Vec<Seat>, DecodeError> {
+fn read_voter_states(record: &Record) -> Result<Vec<VoterState>, DecodeError> {
     let mut list = record.field("Seats");
-    let mut seats = Vec::new();
+    let mut voter_states = Vec::new();
     for _ in 0..list.read_list_len()? {
         let mut r = list.next_value()?;
         r.read_list_len()?;
@@ -275,9 +275,9 @@ fn read_seats(record: &Record) -> Result<Vec<Seat>, DecodeError> {
         let role =
             Role::ALL.into_iter().find(|role| role.as_str().as_bytes() == word).ok_or(UNKNOWN_VALUE)?;
         let voters = Some(r.read_int()?).filter(|voters| *voters > 0);
-        seats.push(Seat { election, role, voters });
+        voter_states.push(VoterState { election, role, voters });
     }
-    Ok(seats)
+    Ok(voter_states)
 }
 
 pub(super) fn number(number: Option<impl Into<u64>>) -> Value<'static> {
@@ -418,7 +418,7 @@ impl Answer {
             ("Process", number(facts.map(|facts| facts.process))),
             ("Up", duration(facts.map_or(Duration::ZERO, |facts| facts.uptime))),
             ("Lapses", number(facts.map(|facts| facts.check_lapses))),
-            ("Seats", Value::Seats(facts.map_or(&[], |facts| &facts.seats))),
+            ("Seats", Value::VoterStates(facts.map_or(&[], |facts| &facts.voter_states))),
         ];
         encode(ANSWER, &fields)
     }
@@ -431,7 +431,7 @@ impl Answer {
                 uptime: read_duration(r, "Up")?,
                 keeps_jobs,
                 check_lapses: r.field("Lapses").read_int()?,
-                seats: read_seats(r)?,
+                voter_states: read_voter_states(r)?,
             }),
             None => None,
         };

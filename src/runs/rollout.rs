@@ -217,7 +217,9 @@ impl Rollout {
             self.end_batch(ctx);
         }
         match self.phase {
-            RolloutPhase::Pausing(_) | RolloutPhase::Holding(..) if self.has_failure() => self.close(ctx),
+            RolloutPhase::Pausing(_) | RolloutPhase::Holding(..) if self.has_failure() => {
+                self.skip_remaining_targets(ctx)
+            }
             RolloutPhase::Pausing(until) if ctx.now >= until => {
                 self.begin_round(self.round_deadline(ctx.now), ctx.now)
             }
@@ -230,7 +232,7 @@ impl Rollout {
         for name in self.turns.keys().cloned().collect::<Vec<_>>() {
             self.poll_turn(&name, ctx);
         }
-        self.ask_targets(ctx);
+        self.send_status_queries(ctx);
         if let RolloutPhase::Closing(until) = self.phase
             && self.turns.is_empty()
             && (ctx.now >= until || self.group.num_missing() == 0)
@@ -238,7 +240,8 @@ impl Rollout {
             return self.finish(ctx);
         }
         self.report_waits(ctx);
-        let next_poll = ctx.now + self.interval + added_interval(self.turns.len() + self.group.num_missing());
+        let next_poll =
+            ctx.now + self.interval + extra_poll_interval(self.turns.len() + self.group.num_missing());
         let deadlines = self.turns.values().map(Turn::deadline).filter(|deadline| *deadline > ctx.now);
         self.next_poll = deadlines.fold(next_poll, Moment::min);
         self.interval = (self.interval * 2).min(MAX_INTERVAL);
@@ -249,13 +252,13 @@ impl Rollout {
         let description = match &self.phase {
             RolloutPhase::Batch => {
                 let wait_of =
-                    |name, turn: &Turn| turn.wait(turn_context(&self.params, &self.group, name, ctx));
+                    |name, turn: &Turn| turn.current_wait(turn_context(&self.params, &self.group, name, ctx));
                 let waits: Vec<_> =
                     self.turns.iter().filter_map(|(name, turn)| Some((name, wait_of(name, turn)?))).collect();
                 describe_waits(&waits, &self.params)
             }
             RolloutPhase::Pausing(_) => Some(describe_pause(&self.params)),
-            RolloutPhase::Asking(_) => describe_waits(&self.group.waits(), &self.params),
+            RolloutPhase::Asking(_) => describe_waits(&self.group.blocking_targets(), &self.params),
             RolloutPhase::Holding(leader, _) => {
                 Some(Wait::Successor(leader.election.clone()).describe(&leader.name, &self.params))
             }
@@ -281,7 +284,7 @@ impl Rollout {
         match objection {
             Objection::Result(outcome) => {
                 self.group.set_stage(name, TargetStage::Other);
-                self.group.excuse(name);
+                self.group.stop_waiting_for(name);
                 self.report_result(vec![name.clone()], outcome, ctx);
             }
             Objection::Stop(why) => {
@@ -332,7 +335,7 @@ impl Rollout {
             ctx.out.progress.push(RunProgress::Batch(batch));
         }
         self.report_result(all, JobResult::Skipped.with_message("dry run"), ctx);
-        self.close(ctx);
+        self.skip_remaining_targets(ctx);
     }
 
     /// Cancels the run. Scripts that have started keep running, and all others are withdrawn.
@@ -348,13 +351,13 @@ impl Rollout {
             if self.unfinished_targets().next().is_none() && self.params.check.is_some() {
                 self.error.get_or_insert_with(|| "interrupted before all checks were confirmed".into());
             }
-            self.close(ctx);
+            self.skip_remaining_targets(ctx);
         }
         self.tick(ctx);
     }
 
     /// Reports the targets that have not started as skipped, and begins to release the reservations of the handlers.
-    fn close(&mut self, ctx: &mut RunContext) {
+    fn skip_remaining_targets(&mut self, ctx: &mut RunContext) {
         let skipped = self.waiting.iter().cloned().collect();
         let outcome =
             JobResult::Skipped.with_message(self.error.as_ref().map(Problem::to_string).unwrap_or_default());
@@ -397,12 +400,12 @@ impl Rollout {
     }
 
     /// Sends the status queries that are due.
-    fn ask_targets(&mut self, ctx: &mut RunContext) {
+    fn send_status_queries(&mut self, ctx: &mut RunContext) {
         let is_closing = matches!(self.phase, RolloutPhase::Closing(_));
         let mut recipients = Recipients::Missing;
         if !is_closing && ctx.now >= self.next_renewal {
             recipients = Recipients::All;
-            self.next_renewal = ctx.now + RENEWAL_INTERVAL + added_interval(self.group.len());
+            self.next_renewal = ctx.now + RENEWAL_INTERVAL + extra_poll_interval(self.group.len());
             // Check for absent targets during a batch too. If the rollout stops, hosts that are still draining then
             // never run the script.
             self.handle_absent_targets(None, ctx);
@@ -411,7 +414,7 @@ impl Rollout {
             match ctx.members.row(&name).filter(|row| row.is_active()) {
                 Some(row) if row.versions.supports_jobs() => {
                     let question = RunMessage::Question(Question {
-                        purpose: if is_closing { Purpose::Release } else { self.purpose_of_question(&name) },
+                        purpose: if is_closing { Purpose::Release } else { self.status_query_purpose(&name) },
                         sent: ctx.now,
                         name: self.params.name.clone(),
                         check: self.params.check.clone(),
@@ -422,14 +425,14 @@ impl Rollout {
                         self.build_query(&name, Poll::Job(Subject::Question, question), ctx.members, ctx.now);
                     ctx.out.queries.push((name, query));
                 }
-                _ if is_closing => self.group.excuse(&name),
+                _ if is_closing => self.group.stop_waiting_for(&name),
                 Some(_) => self.handle_answer(&name, None, ctx),
                 None => {}
             }
         }
     }
 
-    fn purpose_of_question(&self, name: &NodeName) -> Purpose {
+    fn status_query_purpose(&self, name: &NodeName) -> Purpose {
         match self.mode {
             Mode::AllAtOnce | Mode::DryRun { .. } => Purpose::Look,
             Mode::Batches { .. } if self.group.has_finished(name) => Purpose::Watch,
@@ -442,7 +445,7 @@ impl Rollout {
     fn handle_answer(&mut self, name: &NodeName, answer: Option<Answer>, ctx: &mut RunContext) {
         if matches!(self.phase, RolloutPhase::Closing(_)) {
             if answer.is_none_or(|answer| answer.is_released) {
-                self.group.excuse(name);
+                self.group.stop_waiting_for(name);
             }
         } else if let Some(row) = ctx.members.row(name)
             && let Some(objection) = self.group.handle_answer(row, answer, &self.params, ctx.now)
@@ -471,10 +474,10 @@ impl Rollout {
         }
         let Some(outcome) = turn.result() else { return };
         if outcome.result == JobResult::Ok {
-            let returns_by = if turn.keeps_jobs() { ctx.now + RESTART_TIME } else { ctx.now };
+            let returns_by = if turn.keeps_jobs_across_restart() { ctx.now + RESTART_TIME } else { ctx.now };
             self.group.set_stage(name, TargetStage::Finished { at: ctx.now, returns_by });
         }
-        self.check_extension = self.check_extension.max(turn.check_extension());
+        self.check_extension = self.check_extension.max(turn.extra_time_for_check());
         self.turns.remove(name);
         self.report_result(vec![name.clone()], outcome, ctx);
     }
@@ -570,7 +573,7 @@ fn turn_context<'a>(
     TurnContext { params, row: ctx.members.row(name), target: group.get(name), is_local, now: ctx.now }
 }
 
-fn added_interval(targets: usize) -> Duration {
+fn extra_poll_interval(targets: usize) -> Duration {
     (INTERVAL_PER_TARGET * targets as u32).min(MAX_ADDED_INTERVAL)
 }
 

@@ -6,7 +6,7 @@ use super::payload::Answer;
 use super::voters::find_missing_vote;
 use super::waits::Wait;
 use crate::membership::{Members, Row};
-use crate::model::{Moment, NodeName, Role, Seat, Status, Versions};
+use crate::model::{Moment, NodeName, Role, Status, Versions, VoterState};
 use std::time::Duration;
 
 /// Time after which a change of a target's tags is expected to have reached the caller.
@@ -47,7 +47,7 @@ pub(super) struct Target {
     pub(super) keeps_jobs: bool,
     /// State of the target in its elections, from the last response before its batch. `None` if there was no such
     /// response.
-    pub(super) seats_before: Option<Vec<Seat>>,
+    pub(super) seats_before: Option<Vec<VoterState>>,
     /// Latest time at which the target is known to have been voting in all elections that the rollout waits for.
     pub(super) voted: Option<Moment>,
     /// Number of times that the target's check has stopped passing, according to the latest response after its script
@@ -72,27 +72,27 @@ impl Target {
 
     /// Returns true unless the target is known to have taken part in no election before its batch started.
     pub(super) fn may_be_voter(&self) -> bool {
-        self.seats_before.as_ref().is_none_or(|seats| !seats.is_empty())
+        self.seats_before.as_ref().is_none_or(|voter_states| !voter_states.is_empty())
     }
 
     /// Records the latest response to a status query. `seats` is the state of the target in its elections.
-    pub(super) fn record_answer(&mut self, answer: &Answer, seats: Vec<Seat>) {
+    pub(super) fn record_answer(&mut self, answer: &Answer, voter_states: Vec<VoterState>) {
         self.answered = answer.sent;
         self.keeps_jobs = answer.facts.as_ref().is_some_and(|facts| facts.keeps_jobs);
         let has_had_turn = self.stage != TargetStage::Waiting;
         let before = if has_had_turn { self.seats_before.as_deref() } else { Some(&[][..]) };
-        self.wait = find_missing_vote(&seats, before).cloned().map(Wait::Vote);
+        self.wait = find_missing_vote(&voter_states, before).cloned().map(Wait::Vote);
         let age = if answer.facts.is_some() { Duration::ZERO } else { TAG_DELAY };
         let known_at = Moment::from_start(answer.sent.since_start().saturating_sub(age));
         self.voted = self.wait.is_none().then_some(known_at);
         if !has_had_turn {
-            self.seats_before = Some(seats);
+            self.seats_before = Some(voter_states);
         }
     }
 
     /// Records the check failures that a finished target reports. Returns whether its check has stopped passing since
     /// the previous response.
-    pub(super) fn record_lapses(&mut self, answer: &Answer) -> bool {
+    pub(super) fn record_check_failures(&mut self, answer: &Answer) -> bool {
         let Some(facts) = &answer.facts else { return false };
         self.check_lapses.replace(facts.check_lapses).is_some_and(|known| facts.check_lapses > known)
     }
@@ -110,7 +110,7 @@ impl Target {
 
     /// Returns whether the target was isolated in one of its elections before its batch started.
     pub(super) fn was_isolated(&self) -> bool {
-        self.seats_before.iter().flatten().any(|seat| seat.role == Role::Isolated)
+        self.seats_before.iter().flatten().any(|voter_state| voter_state.role == Role::Isolated)
     }
 
     /// Records that the table lists the target as alive.

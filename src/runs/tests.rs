@@ -13,7 +13,7 @@ use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
     CheckFacts, HostFacts, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, LamportTime, Moment, Role,
-    Seat, Tags,
+    Tags, VoterState,
 };
 use crate::wire::message::{Alive, Query, QueryResponse, ResponseKind, Source};
 use fastrand::Rng;
@@ -313,8 +313,8 @@ fn caller_of_release_1_2_0_gets_no_answer_from_a_finished_target_that_cannot_vot
         [(Role::Starting, false, false), (Role::Starting, true, true), (Role::Standby, false, true)]
     {
         let mut target = Target::default();
-        let seats = vec![Seat { election: "vip".into(), role, voters: None }];
-        target.0.handle_update(JobUpdate::Seats(seats), Moment::ZERO, &mut JobOutput::default());
+        let voter_states = vec![VoterState { election: "vip".into(), role, voters: None }];
+        target.0.handle_update(JobUpdate::VoterStates(voter_states), Moment::ZERO, &mut JobOutput::default());
         let purpose = Purpose::Watch;
         let question = Question {
             purpose,

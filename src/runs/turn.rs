@@ -268,7 +268,7 @@ impl Turn {
         use JobResult::{Down, Lost, Timeout};
         let is_late = ctx.now >= self.deadline;
         let is_over = ctx.now >= self.deadline + RESULT_GRACE;
-        let may_return = ctx.params.reboot || self.keeps_jobs();
+        let may_return = ctx.params.reboot || self.keeps_jobs_across_restart();
         let is_restarting = ctx.target.is_some_and(|target| target.keeps_jobs)
             && !is_late
             && ctx.now < self.seen_up + RESTART_TIME;
@@ -300,7 +300,7 @@ impl Turn {
             // starts the next batch.
             Step::Votes { outcome, .. } if !is_up && !may_return => outcome.clone(),
             Step::Votes { outcome, .. } if is_over => {
-                let why = match self.wait(ctx) {
+                let why = match self.current_wait(ctx) {
                     Some(Wait::Vote(election)) => {
                         format!("the member does not vote in election '{election}'")
                     }
@@ -314,7 +314,7 @@ impl Turn {
 
     /// Returns what the run is waiting for on this target. Returns `None` while the script runs, and after the last
     /// step.
-    pub(super) fn wait(&self, ctx: TurnContext) -> Option<Wait> {
+    pub(super) fn current_wait(&self, ctx: TurnContext) -> Option<Wait> {
         match self.step {
             Step::Done(_) => None,
             Step::NextAgent { .. } | Step::Reboot { .. } => Some(Wait::Restart),
@@ -339,7 +339,7 @@ impl Turn {
                 self.handle_next_agent(state, ctx)
             }
             Subject::Script => output = self.handle_late_output(state),
-            Subject::Reboot => self.handle_return(state, ctx),
+            Subject::Reboot => self.handle_return_after_reboot(state, ctx),
             Subject::Check if self.step.awaits_check() && state == JobState::Restarted => {
                 // Waiting for a check has no side effects, so the next poll asks for a new ticket.
                 self.step = Step::CheckTicket;
@@ -353,7 +353,7 @@ impl Turn {
 
     /// Handles a response to an ordinary query. Every kind of response ends the repetitions of the query.
     fn handle_plain_response(&mut self, response: QueryResponse) -> Option<Reaction> {
-        self.end_plain_copies();
+        self.stop_repeating_plain_query();
         if response.kind == ResponseKind::Ack {
             return None;
         }
@@ -367,7 +367,7 @@ impl Turn {
         Some(reaction)
     }
 
-    fn end_plain_copies(&mut self) {
+    fn stop_repeating_plain_query(&mut self) {
         if let Step::Plain(copies) = &mut self.step {
             *copies = 0;
         }
@@ -425,7 +425,7 @@ impl Turn {
     /// Returns whether the rollout waits for the target's agent to restart, after that agent has refused the job
     /// because it was stopping.
     fn may_await_next_agent(&self, ctx: TurnContext) -> bool {
-        ctx.target.is_some() && !ctx.is_local && self.keeps_jobs() && !self.is_withdrawn
+        ctx.target.is_some() && !ctx.is_local && self.keeps_jobs_across_restart() && !self.is_withdrawn
     }
 
     /// Starts again at the first step if `state` is a ticket from a new agent process, rather than from the process
@@ -534,7 +534,7 @@ impl Turn {
 
     /// Keeps the script from starting, if it has not started yet.
     pub(super) fn withdraw(&mut self) {
-        self.end_plain_copies();
+        self.stop_repeating_plain_query();
         self.is_withdrawn = true;
         if matches!(self.step, Step::ScriptTicket | Step::NextAgent { .. }) {
             self.step = Step::Done(JobResult::Skipped.with_message(""));
@@ -577,11 +577,11 @@ impl Turn {
     }
 
     /// Returns whether the target's agent may restart because of the script, and report its result afterwards.
-    pub(super) fn keeps_jobs(&self) -> bool {
+    pub(super) fn keeps_jobs_across_restart(&self) -> bool {
         self.host.is_some_and(|host| host.keeps_jobs)
     }
 
-    pub(super) fn check_extension(&self) -> Duration {
+    pub(super) fn extra_time_for_check(&self) -> Duration {
         self.check_extension.unwrap_or_default()
     }
 

@@ -3,7 +3,7 @@
 
 use super::payload::TargetFacts;
 use crate::membership::{Members, Row};
-use crate::model::{NodeName, ResultTag, Role, Seat, Status, TagKind, TagTally, Text, Versions};
+use crate::model::{NodeName, ResultTag, Role, Status, TagKind, TagTally, Text, Versions, VoterState};
 use std::time::Duration;
 
 /// Uptime after which an agent that takes part in an election only through a `witness` tag is assumed to vote. Such an
@@ -36,19 +36,19 @@ impl ElectionTags {
 
     /// Returns the state of a target in each of its elections. For elections that `facts` does not cover, the state is
     /// derived from the target's tags.
-    pub(super) fn seats_of(&self, row: &Row, facts: Option<&TargetFacts>) -> Vec<Seat> {
-        let mut seats = facts.map(|facts| facts.seats.clone()).unwrap_or_default();
+    pub(super) fn voter_states_of(&self, row: &Row, facts: Option<&TargetFacts>) -> Vec<VoterState> {
+        let mut voter_states = facts.map(|facts| facts.voter_states.clone()).unwrap_or_default();
         for election in &self.0 {
             let role = match (published_role(row, election), facts) {
-                _ if find_seat(&seats, election).is_some() => continue,
+                _ if find_voter_state(&voter_states, election).is_some() => continue,
                 (Some(role), None) => role,
                 (Some(Role::Witness), Some(facts)) if facts.uptime < TAG_WITNESS_DELAY => Role::Starting,
                 (Some(Role::Witness), Some(_)) => Role::Witness,
                 _ => continue,
             };
-            seats.push(Seat { election: election.clone(), role, voters: None });
+            voter_states.push(VoterState { election: election.clone(), role, voters: None });
         }
-        seats
+        voter_states
     }
 }
 
@@ -56,8 +56,8 @@ fn published_role(row: &Row, election: &Text) -> Option<Role> {
     ResultTag::parse_role(row.meta.tags().0.get(election)?)
 }
 
-fn find_seat<'a>(seats: &'a [Seat], election: &Text) -> Option<&'a Seat> {
-    seats.iter().find(|seat| seat.election == *election)
+fn find_voter_state<'a>(voter_states: &'a [VoterState], election: &Text) -> Option<&'a VoterState> {
+    voter_states.iter().find(|voter_state| voter_state.election == *election)
 }
 
 /// Returns an election in which the rollout has to wait for the target to vote. `before` is the target's state in its
@@ -66,40 +66,49 @@ fn find_seat<'a>(seats: &'a [Seat], election: &Text) -> Option<&'a Seat> {
 ///
 /// The rollout always waits for the role `starting`, which ends by itself. It waits for `isolated` only if the target
 /// may have had contact before, because a rollout must be able to repair an election, or to set one up host by host.
-pub(super) fn find_missing_vote<'a>(seats: &'a [Seat], before: Option<&[Seat]>) -> Option<&'a Text> {
-    let is_missing = |seat: &&Seat| {
+pub(super) fn find_missing_vote<'a>(
+    voter_states: &'a [VoterState],
+    before: Option<&[VoterState]>,
+) -> Option<&'a Text> {
+    let is_missing = |voter_state: &&VoterState| {
         let has_worked = before.is_none_or(|before| {
-            find_seat(before, &seat.election)
+            find_voter_state(before, &voter_state.election)
                 .is_some_and(|earlier| !matches!(earlier.role, Role::Isolated | Role::Starting))
         });
-        match seat.role {
+        match voter_state.role {
             Role::Starting => true,
             // `changing` counts too, because an agent of an earlier release shows it before `starting`.
             Role::Isolated | Role::Changing => has_worked,
             Role::Active | Role::Standby | Role::Witness | Role::Failed | Role::Maintenance => false,
         }
     };
-    seats.iter().find(is_missing).map(|seat| &seat.election)
+    voter_states.iter().find(is_missing).map(|voter_state| &voter_state.election)
 }
 
 /// Returns an election that would have no leader if the target `name` went out of service together with `batch`.
 pub(super) fn find_missing_successor<'a>(
     name: &NodeName,
-    seats: &'a [Seat],
+    voter_states: &'a [VoterState],
     batch: &[NodeName],
     members: &Members,
 ) -> Option<&'a Text> {
-    let mut led = seats.iter().filter(|seat| seat.role.claims_leadership());
-    led.find(|seat| !may_leader_go(name, seat, batch, members)).map(|seat| &seat.election)
+    let mut led = voter_states.iter().filter(|voter_state| voter_state.role.claims_leadership());
+    led.find(|voter_state| !can_leader_be_replaced(name, voter_state, batch, members))
+        .map(|voter_state| &voter_state.election)
 }
 
 /// Returns whether a member outside of the batch is `standby`, or the election has no other candidate.
-fn may_leader_go(leader: &NodeName, seat: &Seat, batch: &[NodeName], members: &Members) -> bool {
+fn can_leader_be_replaced(
+    leader: &NodeName,
+    voter_state: &VoterState,
+    batch: &[NodeName],
+    members: &Members,
+) -> bool {
     let mut witnesses = 0;
     let mut has_candidate = false;
     for row in members.rows().filter(|row| row.name != *leader && row.status() != Status::Left) {
         let is_up = row.is_alive() && row.status() == Status::Alive && row.versions != Versions::STOPPED;
-        match published_role(row, &seat.election) {
+        match published_role(row, &voter_state.election) {
             Some(Role::Standby) if is_up && !batch.contains(&row.name) => return true,
             Some(Role::Witness) => witnesses += 1,
             Some(_) => has_candidate = true,
@@ -107,5 +116,5 @@ fn may_leader_go(leader: &NodeName, seat: &Seat, batch: &[NodeName], members: &M
         }
     }
     // A stopped agent has removed its tag, so only the setting `voters` shows that another candidate should exist.
-    !has_candidate && seat.voters.is_none_or(|voters| voters <= 1 + witnesses)
+    !has_candidate && voter_state.voters.is_none_or(|voters| voters <= 1 + witnesses)
 }

@@ -172,7 +172,7 @@ impl CheckSchedule {
     }
 
     /// Makes the check run often for the next seconds, so that a rollout notices soon if it stops passing.
-    pub(super) fn watch(&mut self, now: Moment) {
+    pub(super) fn run_more_often(&mut self, now: Moment) {
         if now >= self.watched_until {
             self.due = self.due.min(Some(self.started + MAX_INTERVAL_DURING_JOB));
         }

@@ -131,7 +131,7 @@ impl Drains {
     }
 
     /// Returns whether a check is drained for one of the unfinished jobs.
-    pub(super) fn is_held(&self, check: &Text, unfinished: &[JobId]) -> bool {
+    pub(super) fn is_drained_by_unfinished_job(&self, check: &Text, unfinished: &[JobId]) -> bool {
         self.current.get(check).is_some_and(|drain| unfinished.contains(&drain.job))
     }
 
@@ -174,7 +174,7 @@ impl Drains {
     }
 
     /// Returns whether `drains` contains a drain of this job that has not been published yet.
-    pub(super) fn is_new_in(&self, drains: &DrainMap, job: JobId) -> bool {
+    pub(super) fn has_unpublished_drain(&self, drains: &DrainMap, job: JobId) -> bool {
         self.progress(job) == DrainProgress::Unpublished && drains.values().any(|drain| drain.job == job)
     }
 
@@ -192,7 +192,7 @@ impl Drains {
     /// Records that the script of a job starts. The job takes over the drains that earlier runs have left for the same
     /// handler or the same check, so that a successful rollback returns the host to service. Returns the replaced
     /// drains.
-    pub(super) fn adopt(
+    pub(super) fn record_script_start(
         &mut self,
         job: JobId,
         handler: &Text,
@@ -215,8 +215,8 @@ impl Drains {
         ReplacedDrains(replaced)
     }
 
-    /// Undoes [`Drains::begin`] and [`Drains::adopt`] for a job whose script could not start.
-    pub(super) fn restore(&mut self, job: JobId, ReplacedDrains(replaced): &ReplacedDrains) {
+    /// Undoes [`Drains::begin`] and [`Drains::record_script_start`] for a job whose script could not start.
+    pub(super) fn undo_after_failed_start(&mut self, job: JobId, ReplacedDrains(replaced): &ReplacedDrains) {
         self.current.retain(|check, drain| {
             if drain.job == job
                 && let Some(earlier) = replaced.get(check)
@@ -228,7 +228,7 @@ impl Drains {
     }
 
     /// Records that a job has succeeded, including its reboot. Its drains then wait for their checks.
-    pub(super) fn succeed(&mut self, job: JobId, now: Moment) {
+    pub(super) fn record_success(&mut self, job: JobId, now: Moment) {
         for (check, drain) in &mut self.current {
             if drain.job == job && drain.awaits == Awaits::Job {
                 drain.awaits = Awaits::Check;
@@ -238,7 +238,7 @@ impl Drains {
     }
 
     /// Records for how long the caller of a job waits for the check.
-    pub(super) fn limit_check(&mut self, job: JobId, time: Duration) {
+    pub(super) fn set_check_timeout(&mut self, job: JobId, time: Duration) {
         self.inherited.retain(|inherited| *inherited != job);
         for drain in self.current.values_mut().filter(|drain| drain.job == job) {
             drain.check_time = Some(time);
@@ -257,7 +257,7 @@ impl Drains {
     }
 
     /// Records that the check has not passed in time after a job. Its drains stay even if the check passes later.
-    pub(super) fn fail(&mut self, job: JobId) {
+    pub(super) fn record_check_timeout(&mut self, job: JobId) {
         for drain in self.current.values_mut().filter(|drain| drain.job == job) {
             drain.awaits = Awaits::Repair;
             drain.check_time = None;
@@ -266,7 +266,10 @@ impl Drains {
 
     /// Ends the drains whose checks have passed since their jobs succeeded. `has_passed_since` gets the name of a
     /// check, and the earliest start of an execution that counts.
-    pub(super) fn end_passing(&mut self, mut has_passed_since: impl FnMut(&Text, Moment) -> bool) {
+    pub(super) fn end_drains_of_passing_checks(
+        &mut self,
+        mut has_passed_since: impl FnMut(&Text, Moment) -> bool,
+    ) {
         let mut passing = Vec::new();
         for (check, drain) in self.current.iter().filter(|(_, drain)| drain.awaits == Awaits::Check) {
             // If the job has succeeded in an earlier process, every execution of this process counts.
@@ -283,7 +286,7 @@ impl Drains {
 
     /// Ends a drain whose tag an operator has deleted, unless its job is unfinished.
     pub(super) fn end_for_operator(&mut self, check: &Text, unfinished: &[JobId]) {
-        if !self.is_held(check, unfinished) && self.current.remove(check).is_some() {
+        if !self.is_drained_by_unfinished_job(check, unfinished) && self.current.remove(check).is_some() {
             log::info!(target: "agent", "Check '{check}' is no longer drained, because its tag was deleted");
         }
     }
@@ -324,7 +327,7 @@ mod tests {
     fn after_start() -> Drains {
         let mut drains = Drains::default();
         drains.begin(request(FIRST));
-        drains.adopt(FIRST, &"deploy".into(), Some(&web()), &[]);
+        drains.record_script_start(FIRST, &"deploy".into(), Some(&web()), &[]);
         drains
     }
 
@@ -335,7 +338,7 @@ mod tests {
 
     /// Reports that the latest passing execution of each check has begun at this time.
     fn pass_check(drains: &mut Drains, began: Moment) {
-        drains.end_passing(|_, since| began >= since);
+        drains.end_drains_of_passing_checks(|_, since| began >= since);
     }
 
     #[test]
@@ -363,7 +366,7 @@ mod tests {
         assert_eq!(drains.progress(FIRST), DrainProgress::NotBegun);
 
         let mut drains = after_start();
-        drains.fail(FIRST);
+        drains.record_check_timeout(FIRST);
         drains.begin(request(SECOND));
         assert_eq!(state(&drains), Some((SECOND, Awaits::Job)));
         drains.withdraw(SECOND);
@@ -381,19 +384,19 @@ mod tests {
     fn script_that_could_not_start_puts_the_host_back_as_it_was() {
         let mut drains = Drains::default();
         drains.begin(request(FIRST));
-        let replaced = drains.adopt(FIRST, &"deploy".into(), Some(&web()), &[]);
-        drains.restore(FIRST, &replaced);
+        let replaced = drains.record_script_start(FIRST, &"deploy".into(), Some(&web()), &[]);
+        drains.undo_after_failed_start(FIRST, &replaced);
         assert_eq!(state(&drains), None);
 
         for has_own_drain in [false, true] {
             let mut drains = after_start();
-            drains.fail(FIRST);
+            drains.record_check_timeout(FIRST);
             if has_own_drain {
                 drains.begin(request(SECOND));
             }
-            let replaced = drains.adopt(SECOND, &"deploy".into(), Some(&web()), &[]);
+            let replaced = drains.record_script_start(SECOND, &"deploy".into(), Some(&web()), &[]);
             assert!(drains.is_in_effect(&web()));
-            drains.restore(SECOND, &replaced);
+            drains.undo_after_failed_start(SECOND, &replaced);
             assert_eq!(state(&drains), Some((FIRST, Awaits::Repair)));
         }
     }
@@ -411,11 +414,11 @@ mod tests {
     #[test]
     fn drain_ends_only_if_its_check_passes_after_the_success_of_its_job() {
         let mut drains = after_start();
-        drains.succeed(SECOND, at(1));
+        drains.record_success(SECOND, at(1));
         pass_check(&mut drains, at(2));
         assert_eq!(state(&drains), Some((FIRST, Awaits::Job)));
-        drains.succeed(FIRST, at(10));
-        drains.succeed(FIRST, at(20));
+        drains.record_success(FIRST, at(10));
+        drains.record_success(FIRST, at(20));
         pass_check(&mut drains, at(9));
         assert_eq!(state(&drains), Some((FIRST, Awaits::Check)));
         pass_check(&mut drains, at(10));
@@ -427,7 +430,7 @@ mod tests {
     #[test]
     fn after_a_restart_the_first_passing_execution_ends_the_drain_of_a_successful_job() {
         let mut earlier = after_start();
-        earlier.succeed(FIRST, at(10));
+        earlier.record_success(FIRST, at(10));
         let mut drains = Drains::default();
         drains.recover(earlier.current().clone());
         assert_eq!(state(&drains), Some((FIRST, Awaits::Check)));
@@ -438,8 +441,8 @@ mod tests {
     #[test]
     fn time_for_the_check_is_limited_across_a_restart_unless_the_caller_asks_again() {
         let mut earlier = after_start();
-        earlier.succeed(FIRST, at(10));
-        earlier.limit_check(FIRST, Duration::from_secs(5));
+        earlier.record_success(FIRST, at(10));
+        earlier.set_check_timeout(FIRST, Duration::from_secs(5));
         for (is_asked_again, expected) in [(false, Awaits::Repair), (true, Awaits::Check)] {
             let mut drains = Drains::default();
             drains.recover(serde_json::from_str(&serde_json::to_string(earlier.current()).unwrap()).unwrap());
@@ -447,7 +450,7 @@ mod tests {
             drains.fail_inherited_checks(at(24));
             assert_eq!(state(&drains), Some((FIRST, Awaits::Check)));
             if is_asked_again {
-                drains.limit_check(FIRST, Duration::from_secs(3));
+                drains.set_check_timeout(FIRST, Duration::from_secs(3));
             }
             drains.fail_inherited_checks(at(25));
             assert_eq!(state(&drains), Some((FIRST, expected)));
@@ -457,14 +460,14 @@ mod tests {
     #[test]
     fn after_a_failure_only_a_later_job_ends_the_drain() {
         let mut drains = after_start();
-        drains.succeed(FIRST, at(1));
-        drains.fail(FIRST);
-        drains.succeed(FIRST, at(2));
+        drains.record_success(FIRST, at(1));
+        drains.record_check_timeout(FIRST);
+        drains.record_success(FIRST, at(2));
         pass_check(&mut drains, at(3));
         assert_eq!(state(&drains), Some((FIRST, Awaits::Repair)));
-        drains.adopt(SECOND, &"deploy".into(), None, &[]);
-        drains.fail(FIRST);
-        drains.succeed(SECOND, at(4));
+        drains.record_script_start(SECOND, &"deploy".into(), None, &[]);
+        drains.record_check_timeout(FIRST);
+        drains.record_success(SECOND, at(4));
         pass_check(&mut drains, at(5));
         assert_eq!(state(&drains), None);
     }
@@ -479,7 +482,7 @@ mod tests {
             ("deploy", Some("web"), &[FIRST], FIRST),
         ] {
             let mut drains = after_start();
-            drains.adopt(SECOND, &handler.into(), check.map(Text::from).as_ref(), unfinished);
+            drains.record_script_start(SECOND, &handler.into(), check.map(Text::from).as_ref(), unfinished);
             assert_eq!(state(&drains), Some((owner, Awaits::Job)), "{handler}, {check:?}, {unfinished:?}");
         }
     }

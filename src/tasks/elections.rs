@@ -11,7 +11,7 @@ use super::floating::{
     Segments, Tenure,
 };
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
-use crate::model::{CheckState, Moment, Role, Seat, Text, format_duration};
+use crate::model::{CheckState, Moment, Role, Text, VoterState, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 pub use config::{ElectionConfig, IfCheckFails};
 use effect::{StartEffect, StopOutcome};
@@ -237,7 +237,7 @@ impl ElectionSchedule {
             Readiness::Excluded(reason) => Some(reason),
             _ => (now >= votes.lease_until).then_some(votes.resignation.unwrap_or(Reason::NoQuorum)),
         };
-        let is_taken = self.address.is_taken();
+        let is_taken = self.address.is_taken_by_other_program();
         match (self.phase, reason_to_stop) {
             // The first `stop` would end the service of a program such as keepalived, which still has the clients.
             (TermPhase::Stopping(reason @ (Reason::AgentStarted | Reason::ConfigChanged)), _)
@@ -277,8 +277,8 @@ impl ElectionSchedule {
             }
             // The member keeps its votes while the other program reacts to the removal. Otherwise the other host of a
             // pair could find the address vacant.
-            (TermPhase::Clearing(Reason::Address(_)), _) if self.address.is_settling(now) => {}
-            (TermPhase::Clearing(_), _) if self.address.is_clear() => {
+            (TermPhase::Clearing(Reason::Address(_)), _) if self.address.awaits_other_program(now) => {}
+            (TermPhase::Clearing(_), _) if self.address.has_no_addresses() => {
                 self.phase = TermPhase::Idle;
                 self.finished_term = votes.term;
             }
@@ -296,7 +296,7 @@ impl ElectionSchedule {
         let is_final = match self.phase {
             TermPhase::Idle => has_withdrawn || self.election_result.has_other_leader,
             // A reload may have dropped some of the addresses.
-            TermPhase::Active => self.address.holds(self.config.address.as_ref()),
+            TermPhase::Active => self.address.holds_addresses(self.config.address.as_ref()),
             TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
         };
         let config = self.address.removed.take_if(|_| is_final)?;
@@ -394,7 +394,7 @@ impl ElectionSchedule {
         // begins.
         let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
         let has_time = has_time || self.accepts_late_votes || self.config.start.is_empty();
-        let has_address = self.address.holds(self.config.address.as_ref());
+        let has_address = self.address.holds_addresses(self.config.address.as_ref());
         let is_postponed = leads && !has_address || is_due && !has_time;
         self.postponed_since = is_postponed.then(|| self.postponed_since.unwrap_or(now));
         self.poll_at = now + RENEWAL_POLL_INTERVAL;
@@ -443,7 +443,7 @@ impl ElectionSchedule {
 
     fn finish_start(&mut self, has_succeeded: bool, now: Moment) {
         if !has_succeeded {
-            return self.fail(Reason::StartFailed, now);
+            return self.end_failed_term(Reason::StartFailed, now);
         }
         self.effect = StartEffect::Present;
         if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
@@ -465,7 +465,7 @@ impl ElectionSchedule {
     }
 
     /// Ends the term, because this member could not take up the leader's task.
-    fn fail(&mut self, reason: Reason, now: Moment) {
+    fn end_failed_term(&mut self, reason: Reason, now: Moment) {
         if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
             self.phase = TermPhase::Stopping(reason);
             self.failure = Some((now, reason));
@@ -483,7 +483,7 @@ impl ElectionSchedule {
             }
         }
         if result == AddressResult::Refused && matches!(task.step, AddressStep::Hold { .. }) {
-            self.fail(Reason::AddressRefused, now);
+            self.end_failed_term(Reason::AddressRefused, now);
         }
     }
 
@@ -527,8 +527,8 @@ impl ElectionSchedule {
             }
         };
         let ElectionConfig { name, is_witness, address, .. } = &self.config;
-        let expires = self.address.expires.filter(|_| self.address.holds(address.as_ref()));
-        let has_address = address.is_some() || !self.address.is_clear();
+        let expires = self.address.expires.filter(|_| self.address.holds_addresses(address.as_ref()));
+        let has_address = address.is_some() || !self.address.has_no_addresses();
         Candidacy {
             name: name.clone(),
             rules: self.rules(),
@@ -549,14 +549,14 @@ impl ElectionSchedule {
     /// Returns this member's state in the election for a rollout, or `None` if the election was removed. Unlike the
     /// tag, the result is `starting` or `isolated` whenever the member's votes are not known to get through, even in
     /// maintenance or after a failure.
-    pub(super) fn seat(&self) -> Option<Seat> {
+    pub(super) fn voter_state(&self) -> Option<VoterState> {
         let result = &self.election_result;
         let role = match result.reach.filter(|reach| reach.since == self.retest_from && result.grants_votes) {
             None => Role::Starting,
             Some(reach) if reach.is_isolated && !result.role.claims_leadership() => Role::Isolated,
             Some(_) => result.role,
         };
-        (!self.is_removed).then(|| Seat {
+        (!self.is_removed).then(|| VoterState {
             election: self.config.name.clone(),
             role,
             voters: self.config.rules.voters.count(),

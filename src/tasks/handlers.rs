@@ -357,7 +357,7 @@ impl HandlerQueues {
         if let Event::Query(query) = &**event {
             let queues: Vec<usize> =
                 self.queues.iter().filter(|queue| matches(queue)).map(|queue| queue.id).collect();
-            self.responses.expect(position, query, &queues, now, actions);
+            self.responses.begin_collecting(position, query, &queues, now, actions);
         }
         for queue in self.queues.iter_mut().filter(|queue| matches(queue)) {
             let dropped = queue.push(position, Arc::clone(event), &mut self.unreported, &mut self.drop_log);

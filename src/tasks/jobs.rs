@@ -133,8 +133,8 @@ impl ScriptJobs {
         // Mark the job as successful, because the caller asks for the check only after the script and the reboot have
         // succeeded. This member may not have recorded the success itself: it may have no record of the job, or its
         // verdict was `AwaitsBoot` because only the agent restarted.
-        self.drains.succeed(id.run(), now);
-        self.drains.limit_check(id.run(), deadline.since(now));
+        self.drains.record_success(id.run(), now);
+        self.drains.set_check_timeout(id.run(), deadline.since(now));
         // Use the same start time as the drain, so that the check execution that ends the drain also ends this job.
         // Otherwise a host could return to service although its job fails.
         let since = self.drains.time_of_success(&check, id.run()).unwrap_or(now);
@@ -143,12 +143,16 @@ impl ScriptJobs {
 
     pub(super) fn withdraw(&mut self, id: JobId, actions: &mut Vec<Action>) {
         if let Some(at) = self.waiting.iter().position(|job| job.id == id) {
-            self.give_up(at, JobResult::Skipped.with_message("withdrawn before the script started"), actions);
+            self.end_waiting_job(
+                at,
+                JobResult::Skipped.with_message("withdrawn before the script started"),
+                actions,
+            );
         }
     }
 
     /// Ends a waiting job with `outcome`, and undoes its drain.
-    fn give_up(&mut self, at: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
+    fn end_waiting_job(&mut self, at: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         let job = self.waiting.remove(at);
         self.drains.withdraw(job.id);
         actions.push(Action::Report(JobUpdate::Ended(job.id, outcome)));
@@ -158,14 +162,15 @@ impl ScriptJobs {
     /// jobs are refused.
     pub(super) fn handle_drain_write(&mut self, write: &DrainWrite, now: Moment, actions: &mut Vec<Action>) {
         let Err(why) = &write.result else { return self.drains.confirm_published(&write.drains, now) };
-        while let Some(at) = self.waiting.iter().position(|job| self.drains.is_new_in(&write.drains, job.id))
+        while let Some(at) =
+            self.waiting.iter().position(|job| self.drains.has_unpublished_drain(&write.drains, job.id))
         {
             let message = format!("the drain cannot be stored: {why}; the script has not run");
-            self.give_up(at, JobResult::Failed.with_message(message), actions);
+            self.end_waiting_job(at, JobResult::Failed.with_message(message), actions);
         }
     }
 
-    pub(super) fn handle_logged(&mut self, id: JobId, actions: &mut Vec<Action>) {
+    pub(super) fn archive_logged_job(&mut self, id: JobId, actions: &mut Vec<Action>) {
         if let Some(at) = self.unlogged.iter().position(|job| job.record.id == id) {
             actions.push(Action::Archive(self.unlogged.remove(at)));
         }
@@ -197,7 +202,7 @@ impl ScriptJobs {
                 NextStep::Wait => at += 1,
                 NextStep::Drain(check) => self.begin_drain(at, check, now, actions),
                 NextStep::Start(commands) => self.start(at, commands, now, actions),
-                NextStep::GiveUp(outcome) => self.give_up(at, outcome, actions),
+                NextStep::GiveUp(outcome) => self.end_waiting_job(at, outcome, actions),
             }
         }
     }
@@ -231,7 +236,7 @@ impl ScriptJobs {
             _ if is_due => give_up(JobResult::Timeout, "the handler was busy with an earlier event"),
             (DrainProgress::NotBegun, None) if is_free => NextStep::Start(commands),
             (DrainProgress::NotBegun, Some(check))
-                if is_free && !self.drains.is_held(check, &self.unfinished_jobs()) =>
+                if is_free && !self.drains.is_drained_by_unfinished_job(check, &self.unfinished_jobs()) =>
             {
                 NextStep::Drain(check.clone())
             }
@@ -258,7 +263,8 @@ impl ScriptJobs {
 
     fn start(&mut self, at: usize, commands: Vec<Text>, now: Moment, actions: &mut Vec<Action>) {
         let WaitingJob { id, job: Job { query, time, caller, options }, .. } = self.waiting.remove(at);
-        let replaced = self.drains.adopt(id, &query.name, options.check.as_ref(), &self.unfinished_jobs());
+        let replaced =
+            self.drains.record_script_start(id, &query.name, options.check.as_ref(), &self.unfinished_jobs());
         let name = query.name.clone();
         let parts = commands.len();
         let boot = self.host.boot;
@@ -316,7 +322,7 @@ impl ScriptJobs {
         }
         let RunningJob { record, outcomes, replaced_drains, needs_archiving, .. } = self.running.remove(at);
         if let Some(replaced) = replaced_drains {
-            self.drains.restore(id, &replaced);
+            self.drains.undo_after_failed_start(id, &replaced);
         }
         let outcomes: Vec<JobOutcome> = outcomes.into_iter().flatten().collect();
         let Some(outcome) = outcomes.iter().cloned().reduce(combine_outcomes) else { return };
@@ -327,7 +333,7 @@ impl ScriptJobs {
             outcome.result == JobResult::Ok
         };
         if has_succeeded {
-            self.drains.succeed(id, now);
+            self.drains.record_success(id, now);
         }
         if needs_archiving {
             self.unlogged.push(EndedJob { record, outcomes });
@@ -346,7 +352,7 @@ impl ScriptJobs {
             checks.get_mut(name).map_or(RecentResult::Pending, |check| check.poll_result_since(since))
         };
         self.drains.fail_inherited_checks(now);
-        self.drains.end_passing(|name, since| poll(name, since) == RecentResult::Passing);
+        self.drains.end_drains_of_passing_checks(|name, since| poll(name, since) == RecentResult::Passing);
         let mut reports = Vec::new();
         self.check_jobs.retain(|CheckJob { id, check: name, since, deadline }| {
             let outcome = match poll(name, *since) {
@@ -363,7 +369,7 @@ impl ScriptJobs {
                 }
             };
             if outcome.result != JobResult::Ok {
-                self.drains.fail(id.run());
+                self.drains.record_check_timeout(id.run());
             }
             reports.push(Action::Report(JobUpdate::Ended(*id, outcome)));
             false

@@ -44,7 +44,7 @@ pub(super) struct Responses(BTreeMap<u64, PendingQuery>);
 
 impl Responses {
     /// Starts to collect the responses of the handlers with these queues.
-    pub(super) fn expect(
+    pub(super) fn begin_collecting(
         &mut self,
         position: u64,
         query: &QueryEvent,

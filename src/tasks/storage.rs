@@ -46,7 +46,7 @@ impl WriteRetry {
     }
 
     /// Makes a pending write due at once. An agent that is about to exit cannot wait for the interval.
-    pub fn hurry(&mut self) {
+    pub fn make_due_now(&mut self) {
         self.due = self.due.min(Some(Moment::ZERO));
     }
 
@@ -114,12 +114,12 @@ mod tests {
     #[test]
     fn failed_write_is_repeated_after_the_interval_or_at_the_exit() {
         let mut retry = WriteRetry::new("tags");
-        retry.hurry();
+        retry.make_due_now();
         assert_eq!(retry.next_deadline(), Moment::NEVER);
         let now = Moment::ZERO + WRITE_RETRY_INTERVAL;
         retry.record(&Err("no space".into()), now);
         assert!(!retry.is_due(now) && retry.is_due(now + WRITE_RETRY_INTERVAL));
-        retry.hurry();
+        retry.make_due_now();
         assert!(retry.is_due(now));
         retry.record(&Ok(()), now);
         assert_eq!(retry.next_deadline(), Moment::NEVER);

@@ -1,7 +1,7 @@
 //! Creates the queries of `serf run` and their responses.
 
 use super::{Choices, Liar};
-use serf::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, Moment, Role, Seat};
+use serf::model::{CheckFacts, HostFacts, JobOptions, JobOutcome, JobResult, Moment, Role, VoterState};
 use serf::runs::RUN_QUERY;
 use serf::runs::payload::{
     Answer, JobKind, JobRequest, JobState, OutputDelivery, Purpose, Question, RunMessage, TargetFacts, Ticket,
@@ -102,13 +102,13 @@ impl<C: Choices> Liar<'_, C> {
 
     fn target_facts(&mut self) -> TargetFacts {
         let voters = self.pick(&[None, Some(1), Some(usize::MAX)]);
-        let seat = Seat { election: self.text(), role: self.pick(&Role::ALL), voters };
+        let voter_state = VoterState { election: self.text(), role: self.pick(&Role::ALL), voters };
         TargetFacts {
             process: self.pick(&[0, 1, u64::MAX]),
             uptime: self.duration(),
             keeps_jobs: self.coin(),
             check_lapses: self.pick(&[0, 1, u32::MAX]),
-            seats: vec![seat; self.pick(&[0, 1, 2])],
+            voter_states: vec![voter_state; self.pick(&[0, 1, 2])],
         }
     }
 

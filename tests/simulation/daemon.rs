@@ -200,7 +200,7 @@ impl World {
     pub(crate) fn signal(&mut self, at: HostId, signal: Signal) {
         let Some(daemon) = &mut self.hosts[at].daemon else { return };
         daemon.exit = Some(signal);
-        daemon.drain_file.retry.hurry();
+        daemon.drain_file.retry.make_due_now();
         self.trace(|| format!("{} gets {signal:?}", self.hosts[at].name));
         match signal {
             Signal::Kill => self.crash(self.hosts[at].pid),

@@ -48,7 +48,7 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
 
 /// Asks all candidates for their ARP results, if that request is due. A candidate without answers also receives the
 /// results of a candidate with answers. `process` is the random id of this process.
-pub(in crate::election) fn send_if_due(
+pub(in crate::election) fn send_inquiries_if_due(
     election: &mut Election,
     process: Option<u64>,
     ctx: &StepContext<'_>,

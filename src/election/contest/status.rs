@@ -2,7 +2,7 @@
 
 use super::Election;
 use crate::election::exchange::{ElectionStatus, Readiness};
-use crate::election::reach::{Reach, test_interval};
+use crate::election::reach::{Reach, connectivity_test_interval};
 use crate::election::reason::Reason;
 use crate::election::step::ContestStage;
 use crate::model::{Moment, Role};
@@ -45,7 +45,8 @@ impl Election {
         let reachable = if self.stage == ContestStage::Standby && self.reach.result == Reach::Majority {
             // Tests are rare, and each one ends as soon as a majority has responded. So count the responses of the last
             // two tests.
-            self.num_responding(test_interval(lease, voters) * 2 + lease, now).min(self.group.num_alive())
+            self.num_responding(connectivity_test_interval(lease, voters) * 2 + lease, now)
+                .min(self.group.num_alive())
         } else {
             self.num_responding(lease, now)
         };

@@ -22,7 +22,7 @@ impl EventProtocol {
         request_id: RequestId,
         ctx: &mut EventContext,
     ) {
-        let rivals = self.runs.surveys.iter().filter(|it| it.survey.audience() == params.request.audience);
+        let rivals = self.runs.surveys.iter().filter(|it| it.survey.recipients() == params.request.audience);
         if rivals.count() >= MAX_SURVEYS {
             let refusal = problem!(
                 "too many 'serf jobs' or 'serf version -all' at a time (limit is {MAX_SURVEYS}); try again"

@@ -73,7 +73,7 @@ pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
             let outcome = encode_outcome(outcome);
             fields.extend([
                 ("Target", Value::Bytes(name.as_bytes())),
-                ("Step", position(STEPS.iter().position(|known| known == step))),
+                ("Step", encode_position(STEPS.iter().position(|known| known == step))),
                 ("Outcome", Value::Bytes(&outcome)),
                 ("Reboot", Value::Switch(*reboot)),
                 ("Check", Value::Switch(*has_check)),
@@ -96,7 +96,7 @@ pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
     }
 }
 
-fn position(at: Option<usize>) -> Value<'static> {
+fn encode_position(at: Option<usize>) -> Value<'static> {
     number(at.map(|at| at as u64))
 }
 
@@ -148,7 +148,7 @@ fn encode_history(entries: &[Vec<u8>], history: &MemberHistory, release: &str) -
             ("Outline", Value::List(&outline.iter().map(Vec::as_slice).collect::<Vec<_>>())),
             ("Key", number(history.key)),
             ("Drains", Value::Bytes(&encode_ids(&history.drained_for))),
-            ("Storage", position(STORAGES.iter().position(|known| *known == history.storage))),
+            ("Storage", encode_position(STORAGES.iter().position(|known| *known == history.storage))),
             ("Release", Value::Bytes(release.as_bytes())),
         ],
     )

@@ -109,7 +109,7 @@ impl Survey {
         self.key
     }
 
-    pub fn audience(&self) -> Audience {
+    pub fn recipients(&self) -> Audience {
         self.request.audience
     }
 

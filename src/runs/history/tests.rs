@@ -42,7 +42,7 @@ fn empty() -> History {
 
 /// Returns the history of the next agent, which starts in this boot of the host.
 fn restart(mut history: History, boot: u64) -> History {
-    history.store_by(Moment::ZERO);
+    history.schedule_write(Moment::ZERO);
     started(decode_file(&history.flush().unwrap()).unwrap(), boot)
 }
 

@@ -133,8 +133,8 @@ proptest! {
         let sent = Moment::NEVER;
         let check = Some(Text::from("web"));
         let facts = CheckFacts { is_passing: Some(false), is_out: true };
-        let seats = vec![Seat { election: "vip".into(), role: Role::Standby, voters: Some(3) }];
-        let target = TargetFacts { process: 7, uptime: time_left, keeps_jobs: false, check_lapses: 2, seats };
+        let voter_states = vec![VoterState { election: "vip".into(), role: Role::Standby, voters: Some(3) }];
+        let target = TargetFacts { process: 7, uptime: time_left, keeps_jobs: false, check_lapses: 2, voter_states };
         for state in [
             JobState::Ended { outcome, delivery: OutputDelivery::Follows, time_left, successor: Some(5) },
             JobState::Ready { process: 1, now: sent, host: None },

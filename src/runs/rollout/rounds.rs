@@ -1,7 +1,7 @@
 //! The phases between two batches: the pause, the round of status queries, and the wait until another member can
 //! replace a leader.
 
-use super::{FIRST_INTERVAL, Rollout, RolloutPhase, RunContext, added_interval};
+use super::{FIRST_INTERVAL, Rollout, RolloutPhase, RunContext, extra_poll_interval};
 use crate::membership::{Members, Row};
 use crate::model::{JobResult, Moment, NodeName};
 use crate::runs::claims::CLAIM_TIME;
@@ -20,7 +20,7 @@ impl Rollout {
         // Stop after a failure, or if no target is left. In a run on all targets at once, a failure also cancels this
         // member's own reboot, which is the only step after the first batch.
         if self.has_failure() || self.waiting.is_empty() && !has_last_round {
-            return self.close(ctx);
+            return self.skip_remaining_targets(ctx);
         }
         let follows_batch = !self.results.is_empty() && !self.waiting.is_empty();
         match self.mode {
@@ -50,7 +50,7 @@ impl Rollout {
     pub(super) fn begin_round(&mut self, deadline: Moment, now: Moment) {
         // In a large group, also accept responses to recent queries, so that the round does not exceed the rate limit
         // for queries.
-        let age = added_interval(self.group.len()).min(now.since_start());
+        let age = extra_poll_interval(self.group.len()).min(now.since_start());
         self.group.begin_round(Moment::from_start(now.since_start() - age));
         self.phase = RolloutPhase::Asking(deadline);
         self.interval = FIRST_INTERVAL;
@@ -63,7 +63,7 @@ impl Rollout {
             let HeldLeader { name, election } = held;
             let why = format!("no other member is standby in election '{election}'; the script has not run");
             self.handle_objection(&name, Objection::Result(JobResult::Timeout.with_message(why)), ctx);
-            return self.close(ctx);
+            return self.skip_remaining_targets(ctx);
         }
         match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
             Ok(_) => self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now),
@@ -79,23 +79,23 @@ impl Rollout {
             self.error.get_or_insert_with(|| "the local agent is leaving".into());
         }
         if self.error.is_some() {
-            return self.close(ctx);
+            return self.skip_remaining_targets(ctx);
         }
         if self.group.num_missing() > 0 {
             return;
         }
         if self.has_failure() || self.waiting.is_empty() {
-            return self.close(ctx);
+            return self.skip_remaining_targets(ctx);
         }
-        if ctx.now.since(self.group.round_from()) > CLAIM_TIME / 2 {
+        if ctx.now.since(self.group.round_start()) > CLAIM_TIME / 2 {
             // Repeat the round, because the reservations of the targets that responded first may expire soon.
             return self.group.begin_round(ctx.now);
         }
-        if self.params.reboot && self.is_local_out(ctx.members) {
+        if self.params.reboot && self.is_own_host_out_of_service(ctx.members) {
             self.error = Some(
                 "this host is out of service, but has to reboot last; run the command on another host".into(),
             );
-            return self.close(ctx);
+            return self.skip_remaining_targets(ctx);
         }
         match self.mode {
             Mode::AllAtOnce | Mode::Batches { .. } => self.start_batch(until, ctx),
@@ -105,15 +105,15 @@ impl Rollout {
 
     /// Returns whether this member has not run the script yet and is out of service, while another waiting target is in
     /// service.
-    fn is_local_out(&self, members: &Members) -> bool {
+    fn is_own_host_out_of_service(&self, members: &Members) -> bool {
         self.waiting.contains(members.local_name())
-            && self.group.is_out(members.local_name())
-            && self.waiting.iter().any(|name| !self.group.is_out(name))
+            && self.group.is_out_of_service(members.local_name())
+            && self.waiting.iter().any(|name| !self.group.is_out_of_service(name))
     }
 
     /// Stops the rollout if a target is down, or has not confirmed the round of status queries by `deadline`.
     pub(super) fn handle_absent_targets(&mut self, deadline: Option<Moment>, ctx: &mut RunContext) {
-        for (name, objection) in self.group.find_absent(ctx.members, &self.params, deadline, ctx.now) {
+        for (name, objection) in self.group.find_down_targets(ctx.members, &self.params, deadline, ctx.now) {
             self.handle_objection(&name, objection, ctx);
         }
     }

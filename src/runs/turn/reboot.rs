@@ -12,8 +12,11 @@ const SETTLE_TIME: Duration = Duration::from_secs(10);
 impl Turn {
     /// Starts waiting for the reboot, unless no reboot can turn the outcome of the script into a success.
     pub(super) fn start_reboot(&mut self, script: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
-        let evidence =
-            RebootEvidence { script_boot: self.script_boot(), latest_boot: None, is_restart_final: false };
+        let evidence = RebootEvidence {
+            script_boot: self.boot_id_at_script_start(),
+            latest_boot: None,
+            is_restart_final: false,
+        };
         if judge_reboot(&script, evidence) == RebootVerdict::Failed {
             self.step = Step::Done(script);
             return;
@@ -34,18 +37,18 @@ impl Turn {
     }
 
     /// Returns the boot id that the target had when the script started, if it is known.
-    fn script_boot(&self) -> Option<u64> {
+    fn boot_id_at_script_start(&self) -> Option<u64> {
         self.host.and_then(|host| host.boot)
     }
 
     /// Handles a response from a target while the caller waits for its reboot. Advances to the check if the response
     /// proves the reboot.
-    pub(super) fn handle_return(&mut self, state: JobState, ctx: TurnContext) {
+    pub(super) fn handle_return_after_reboot(&mut self, state: JobState, ctx: TurnContext) {
         let JobState::Ready { process: responder, host, .. } = state else { return };
         let Step::Reboot { script, reporter, settled_at } = &self.step else { return };
         let is_new_process = Some(responder) != *reporter;
         let evidence = RebootEvidence {
-            script_boot: self.script_boot(),
+            script_boot: self.boot_id_at_script_start(),
             latest_boot: host.and_then(|host| host.boot),
             is_restart_final: is_new_process || settled_at.is_some_and(|at| ctx.now >= at),
         };

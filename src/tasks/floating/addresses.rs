@@ -166,22 +166,22 @@ impl AddressSchedule {
     }
 
     /// Returns whether exactly these addresses are on this host. Without any addresses, that is always true.
-    pub(crate) fn holds(&self, config: Option<&Arc<AddressConfig>>) -> bool {
+    pub(crate) fn holds_addresses(&self, config: Option<&Arc<AddressConfig>>) -> bool {
         self.present.as_ref() == config && self.expires.is_some() == config.is_some()
     }
 
-    pub(crate) fn is_clear(&self) -> bool {
+    pub(crate) fn has_no_addresses(&self) -> bool {
         self.present.is_none()
     }
 
     /// Returns whether another program has put one of the addresses on this host.
-    pub(crate) fn is_taken(&self) -> bool {
+    pub(crate) fn is_taken_by_other_program(&self) -> bool {
         self.obstacle == Some(AddressObstacle::TakenByProgram)
     }
 
     /// Returns whether another program may still be reacting to the removal of the addresses.
-    pub(crate) fn is_settling(&self, now: Moment) -> bool {
-        self.is_taken() && now < self.due
+    pub(crate) fn awaits_other_program(&self, now: Moment) -> bool {
+        self.is_taken_by_other_program() && now < self.due
     }
 
     /// Begins a new series of announcements with the leader's next check.
@@ -190,7 +190,7 @@ impl AddressSchedule {
     }
 
     /// Returns the time of the leader's next check.
-    fn next_check(&self, held_until: Moment) -> Moment {
+    fn next_check_time(&self, held_until: Moment) -> Moment {
         let last_renewal = last_renewal_time(held_until);
         if self.checked < last_renewal { self.due.min(last_renewal) } else { self.due }
     }
@@ -248,7 +248,7 @@ impl AddressSchedule {
         }
         let held_until = votes.held_until;
         let is_new = self.present.as_ref() != Some(config);
-        if may_renew && (is_new || now >= self.next_check(held_until)) {
+        if may_renew && (is_new || now >= self.next_check_time(held_until)) {
             let renews = is_new || self.needs_renewal(held_until, now);
             let (since, next) = &mut self.announcements;
             let announces =
@@ -267,7 +267,7 @@ impl AddressSchedule {
             return task(config, AddressStep::Inspect);
         }
         self.deadline =
-            if may_renew { self.next_check(held_until) } else { self.expires.unwrap_or(self.due) };
+            if may_renew { self.next_check_time(held_until) } else { self.expires.unwrap_or(self.due) };
         None
     }
 
@@ -276,7 +276,7 @@ impl AddressSchedule {
             (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
                 self.present = self.present.take().and_then(|all| all.without(&task.config));
                 self.removed = Some(Arc::clone(&task.config));
-                self.due = if self.is_taken() { now + OTHER_PROGRAM_DELAY } else { now };
+                self.due = if self.is_taken_by_other_program() { now + OTHER_PROGRAM_DELAY } else { now };
                 self.expires = self.expires.filter(|_| self.present.is_some());
             }
             (AddressStep::Remove, _) => self.removal_due = now + CHECK_INTERVAL,

@@ -38,26 +38,26 @@ impl ArpBudget {
     }
 
     /// Returns the maximum number of ARP requests per second. The same number is reserved for replies.
-    fn share(&self) -> u32 {
+    fn max_requests_per_second(&self) -> u32 {
         (MAX_PACKETS - self.addresses.clamp(6, 8)) / 2
     }
 
     /// Returns the interval between two periodic ARP requests of a candidate. It is long enough for the leader to reply
     /// to all candidates within its rate limit.
-    fn regular_interval(&self, candidates: u32) -> Duration {
-        SECOND.max(SECOND * candidates.saturating_sub(1) / self.share())
+    fn regular_request_interval(&self, candidates: u32) -> Duration {
+        SECOND.max(SECOND * candidates.saturating_sub(1) / self.max_requests_per_second())
     }
 
     /// Returns the time of a candidate's first ARP request to a new leader. All candidates see that leader at the same
     /// time, so each one waits for a part of the interval that depends on its rank.
-    pub(super) fn first_turn(&self, rank: u32, candidates: u32, now: Moment) -> Moment {
-        let interval = self.regular_interval(candidates);
+    pub(super) fn first_request_time(&self, rank: u32, candidates: u32, now: Moment) -> Moment {
+        let interval = self.regular_request_interval(candidates);
         let turn = now + interval * rank / candidates;
         if turn < self.next_regular_request { turn + interval } else { turn }
     }
 
     /// Returns the earliest time at which the next ARP request may be sent.
-    pub(super) fn next_turn(&self, urgency: Urgency) -> Moment {
+    pub(super) fn next_request_time(&self, urgency: Urgency) -> Moment {
         match urgency {
             Urgency::Regular => self.next_request.max(self.next_regular_request),
             Urgency::Repetition => self.next_request,
@@ -65,9 +65,9 @@ impl ArpBudget {
     }
 
     pub(super) fn record_request(&mut self, urgency: Urgency, candidates: u32, now: Moment) {
-        self.next_request = now + SECOND / self.share();
+        self.next_request = now + SECOND / self.max_requests_per_second();
         if urgency == Urgency::Regular {
-            self.next_regular_request = now + self.regular_interval(candidates);
+            self.next_regular_request = now + self.regular_request_interval(candidates);
         }
     }
 }

@@ -192,7 +192,7 @@ impl ArpSchedule {
             (ArpResult::Requested(sender), _) => {
                 self.sender = Some(sender);
                 self.unsent = self.unsent.saturating_add(1);
-                self.turn_to_next_address();
+                self.select_next_address();
                 if self.unsent >= self.addresses.len() {
                     self.rounds.clear();
                     self.answers.clear();
@@ -212,7 +212,7 @@ impl ArpSchedule {
         previous.is_some() && previous != self.sender.as_ref().map(|sender| sender.hardware)
     }
 
-    fn turn_to_next_address(&mut self) {
+    fn select_next_address(&mut self) {
         self.position = (self.position + 1) % self.addresses.len().max(1);
     }
 
@@ -227,13 +227,13 @@ impl ArpSchedule {
         if !requesters.is_empty() {
             self.candidates.clone_from(&requesters);
         }
-        let replier = repliers.iter().copied().find(|it| self.is_sought(*it, leader));
+        let replier = repliers.iter().copied().find(|it| self.counts_as_reply(*it, leader));
         if self.purpose.held_since().is_some() {
             // Forget another host's reply for this address once that host has not replied for several rounds.
             let recent =
                 self.rounds.iter().rev().nth(STEADY_ROUNDS).map_or(Moment::ZERO, |round| round.asked);
             self.answers.retain(|answer| answer.claim.address != address || answer.asked > recent);
-            self.turn_to_next_address();
+            self.select_next_address();
         } else if replier.is_some() {
             self.last_answered = Some(asked);
             self.misses = 0;
@@ -255,7 +255,7 @@ impl ArpSchedule {
     }
 
     /// Returns whether a reply from this hardware address counts for the current purpose.
-    fn is_sought(&self, hardware: HardwareAddress, leader: &LeaderHardware) -> bool {
+    fn counts_as_reply(&self, hardware: HardwareAddress, leader: &LeaderHardware) -> bool {
         match self.purpose {
             Purpose::TestLeader => leader.accepts(hardware),
             // Once the other host is known, a router with proxy ARP cannot prevent a takeover.

@@ -33,7 +33,7 @@ pub(crate) fn next_arp_tasks(all: &mut [&mut Segments], budget: &mut ArpBudget, 
     waiting.sort_by_key(|(.., schedule)| schedule.due);
     let mut tasks = Vec::new();
     for (election, config, schedule) in waiting {
-        if now < next_step(schedule, budget) {
+        if now < next_step_time(schedule, budget) {
             continue;
         }
         if let Some(urgency) = schedule.urgency() {
@@ -50,8 +50,8 @@ pub(crate) fn next_arp_tasks(all: &mut [&mut Segments], budget: &mut ArpBudget, 
     tasks
 }
 
-fn next_step(schedule: &ArpSchedule, budget: &ArpBudget) -> Moment {
-    schedule.due.max(schedule.urgency().map_or(Moment::ZERO, |urgency| budget.next_turn(urgency)))
+fn next_step_time(schedule: &ArpSchedule, budget: &ArpBudget) -> Moment {
+    schedule.due.max(schedule.urgency().map_or(Moment::ZERO, |urgency| budget.next_request_time(urgency)))
 }
 
 impl Segments {
@@ -79,7 +79,7 @@ impl Segments {
                 (None, _) => Purpose::TestLeader,
             };
             let standby = arp_plan.filter(|_| self.purpose == Purpose::TestLeader);
-            let due = standby.map_or(now, |it| budget.first_turn(it.rank, it.candidates, now));
+            let due = standby.map_or(now, |it| budget.first_request_time(it.rank, it.candidates, now));
             self.schedules.iter_mut().for_each(|schedule| schedule.restart(self.purpose, due));
         }
         self.arp_plan = arp_plan.cloned();
@@ -106,7 +106,9 @@ impl Segments {
     }
 
     pub(crate) fn next_deadline(&self, budget: &ArpBudget) -> Option<Moment> {
-        self.arp_plan.as_ref().and(self.schedules.iter().map(|schedule| next_step(schedule, budget)).min())
+        self.arp_plan
+            .as_ref()
+            .and(self.schedules.iter().map(|schedule| next_step_time(schedule, budget)).min())
     }
 
     pub(crate) fn observations(&self) -> Vec<Arc<Observation>> {
@@ -116,7 +118,7 @@ impl Segments {
     /// Records the result of a step. Returns whether the hardware address of the interface has changed.
     pub(crate) fn finish_step(&mut self, task: &ArpTask, result: ArpResult, now: Moment) -> bool {
         if let ArpResult::Requested(sender) = &result {
-            self.divide(sender, now);
+            self.regroup_by_interface(sender, now);
         }
         let schedule = self.schedules.iter_mut().find(|it| it.addresses.contains(&task.address));
         let (Some(schedule), Some(arp_plan)) = (schedule, &self.arp_plan) else { return false };
@@ -124,7 +126,7 @@ impl Segments {
     }
 
     /// Rebuilds the segments if the assignment of the addresses to interfaces has changed.
-    fn divide(&mut self, sender: &ArpSender, now: Moment) {
+    fn regroup_by_interface(&mut self, sender: &ArpSender, now: Moment) {
         let placed = || self.config.addresses.iter().zip(&sender.interfaces);
         let mut segments: Vec<Vec<Network>> = Vec::new();
         for (address, interface) in placed() {
