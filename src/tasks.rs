@@ -108,7 +108,7 @@ pub struct Scripts {
     /// State of the checks that was last reported to the member.
     reported_checks: BTreeMap<Text, CheckFacts>,
     /// State of the elections that was last reported to the member. `None` before the first report.
-    reported_seats: Option<Vec<VoterState>>,
+    reported_voter_states: Option<Vec<VoterState>>,
     /// Actions for the next call of [`Scripts::tick`].
     actions: Vec<Action>,
 }
@@ -125,7 +125,7 @@ impl Scripts {
             arp_budget: ArpBudget::default(),
             maintenance: BTreeSet::new(),
             reported_checks: BTreeMap::new(),
-            reported_seats: None,
+            reported_voter_states: None,
             actions: vec![Action::Report(JobUpdate::Host(host))],
         }
     }
@@ -369,8 +369,8 @@ impl Scripts {
     fn report_voter_states(&mut self) -> Option<Action> {
         let voter_states: Vec<VoterState> =
             self.elections.values().filter_map(ElectionSchedule::voter_state).collect();
-        (self.reported_seats.as_ref() != Some(&voter_states)).then(|| {
-            self.reported_seats = Some(voter_states.clone());
+        (self.reported_voter_states.as_ref() != Some(&voter_states)).then(|| {
+            self.reported_voter_states = Some(voter_states.clone());
             Action::Report(JobUpdate::VoterStates(voter_states))
         })
     }

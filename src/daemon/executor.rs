@@ -82,8 +82,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Minimum time for scripts to finish after the reply to `serf leave`. A handler that has run this command may have used
-/// up [`STOP_TIMEOUT`] while it waited for the reply.
+/// Minimum time for scripts to finish after the reply to `serf leave`. A handler that has run this command may have
+/// used up [`STOP_TIMEOUT`] while it waited for the reply.
 const LEAVE_REPLY_GRACE: Duration = Duration::from_millis(500);
 
 /// Time between SIGTERM and SIGKILL for scripts that still run when the agent stops.
@@ -459,8 +459,8 @@ impl ExecutorActor {
         self.drop_pending_work();
     }
 
-    /// Waits for the running event handlers and starts those that still have queued events, as long as `has_work` returns
-    /// true, but not beyond `give_up`.
+    /// Waits for the running event handlers and starts those that still have queued events, as long as `has_work`
+    /// returns true, but not beyond `give_up`.
     fn wait_for_handlers(&mut self, polled: &mut Events, give_up: Moment, has_work: fn(&Scripts) -> bool) {
         let mut busy = self.advance_scripts();
         while (busy || self.running.delays_exit())

@@ -218,8 +218,8 @@ impl FloatingAddresses {
     }
 }
 
-/// Adds or renews an address. If it is `present` with another prefix, that entry is removed afterwards, so that the host
-/// has the address all the time.
+/// Adds or renews an address. If it is `present` with another prefix, that entry is removed afterwards, so that the
+/// host has the address all the time.
 fn assign_address(
     placement: &Placement,
     lifetime: Duration,

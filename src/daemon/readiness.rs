@@ -1,5 +1,5 @@
-//! Decides whether the agent is ready, for `/readyz` and `serf ready`. An orchestrator restarts the next agent only when
-//! this one is ready.
+//! Decides whether the agent is ready, for `/readyz` and `serf ready`. An orchestrator restarts the next agent only
+//! when this one is ready.
 //!
 //! Readiness requires neither a quorum nor a leader. Otherwise the first agent of a new cluster would wait for agents
 //! that the orchestrator starts only afterwards. An agent also stays ready when the other members go away: Kubernetes

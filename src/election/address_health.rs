@@ -13,7 +13,8 @@
 //!
 //! Each candidate asks for the addresses (`tasks/floating/requests.rs`), and thereby also receives the ARP requests of
 //! the others. The leader collects an [`ArpSummary`] from each, and judges each of its interfaces separately. Only
-//! replies from the leader's hardware addresses count, because a router with proxy ARP also answers in the wrong network.
+//! replies from the leader's hardware addresses count, because a router with proxy ARP also answers in the wrong
+//! network.
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 

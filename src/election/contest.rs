@@ -38,7 +38,8 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 /// [`HANDOVER_INTERVAL`], because the clients of such a leader get errors.
 const LAST_RESORT_HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be `starting`.
+/// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be
+/// `starting`.
 fn is_waiting(peer: &Peer) -> bool {
     matches!(peer.role, Role::Standby | Role::Starting)
 }

@@ -7,8 +7,8 @@
 //!    other member gets a majority before [`Holds::until`].
 //! 2. **A restart frees no vote early.** A voter that has restarted grants no vote for [`MIN_STARTUP_VOTING_DELAY`], or
 //!    for the hold of the next candidate if that is longer. All releases with votes do that. A hold is therefore safe
-//!    if it is not longer than this minimum, or if all candidates have it. The lease plus `stop_time` is the same on all
-//!    candidates whenever it is longer, as the manual demands. Whatever this module adds to that sum ends at the
+//!    if it is not longer than this minimum, or if all candidates have it. The lease plus `stop_time` is the same on
+//!    all candidates whenever it is longer, as the manual demands. Whatever this module adds to that sum ends at the
 //!    minimum, so it is safe beside members that add less or nothing, such as those of release 1.2.0.
 //! 3. **Everything ends by [`Holds::until`], even without the agent.** The lifetime of an address ends
 //!    [`ADDRESS_EXPIRY_DELAY`] earlier (`address/addresses.rs`), and `start` receives the time as `SERF_LEASE_MS`. This

@@ -100,8 +100,8 @@ impl Pings {
         self.0.push((seq_no, to.name.clone(), ctx.now));
     }
 
-    /// Returns `None` if an ack belongs to none of these pings. Otherwise returns the receiver and the time of the ping,
-    /// and whether the ack counts.
+    /// Returns `None` if an ack belongs to none of these pings. Otherwise returns the receiver and the time of the
+    /// ping, and whether the ack counts.
     pub(super) fn match_ack(
         &mut self,
         ack: &Ack,

@@ -137,7 +137,8 @@ impl Targets {
     ) -> Option<HeldLeader> {
         let mut first = None;
         for name in batch.clone() {
-            let voter_states = self.targets.get(&name).and_then(|target| target.seats_before.as_deref());
+            let voter_states =
+                self.targets.get(&name).and_then(|target| target.voter_states_before.as_deref());
             if let Some(election) =
                 find_missing_successor(&name, voter_states.unwrap_or_default(), batch, members)
             {

@@ -1,8 +1,8 @@
-//! The history of this member: what it has done in recent runs, as their caller or as a target. Each member has only its
-//! own history, and sends it in response to the query `_serf_jobs`.
+//! The history of this member: what it has done in recent runs, as their caller or as a target. Each member has only
+//! its own history, and sends it in response to the query `_serf_jobs`.
 //!
-//! `serf jobs` first asks all members for the outlines of their histories, and chooses the runs to list. It then asks for
-//! the entries of these runs. The agent of the command passes the responses on unread.
+//! `serf jobs` first asks all members for the outlines of their histories, and chooses the runs to list. It then asks
+//! for the entries of these runs. The agent of the command passes the responses on unread.
 //!
 //! | file | content |
 //! | --- | --- |

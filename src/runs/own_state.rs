@@ -13,7 +13,7 @@ struct KnownCheck {
 }
 
 #[derive(Debug)]
-struct KnownSeats {
+struct KnownVoterStates {
     /// Time of the first report about the elections. The script executor sends it at startup, so it serves as the start
     /// time of the agent.
     since: Moment,
@@ -24,7 +24,7 @@ struct KnownSeats {
 pub(super) struct OwnState {
     checks: Vec<KnownCheck>,
     /// `None` until the scripts have reported the elections.
-    elections: Option<KnownSeats>,
+    elections: Option<KnownVoterStates>,
 }
 
 impl OwnState {
@@ -41,7 +41,7 @@ impl OwnState {
 
     pub(super) fn update_voter_states(&mut self, voter_states: Vec<VoterState>, now: Moment) {
         let since = self.elections.as_ref().map_or(now, |known| known.since);
-        self.elections = Some(KnownSeats { since, voter_states });
+        self.elections = Some(KnownVoterStates { since, voter_states });
     }
 
     fn find_check(&self, name: &Text) -> Option<&KnownCheck> {
@@ -70,7 +70,7 @@ impl OwnState {
         process: u64,
         now: Moment,
     ) -> Option<TargetFacts> {
-        let KnownSeats { since, voter_states } = self.elections.as_ref()?;
+        let KnownVoterStates { since, voter_states } = self.elections.as_ref()?;
         Some(TargetFacts {
             process,
             uptime: now.since(*since),

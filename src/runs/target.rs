@@ -47,7 +47,7 @@ pub(super) struct Target {
     pub(super) keeps_jobs: bool,
     /// State of the target in its elections, from the last response before its batch. `None` if there was no such
     /// response.
-    pub(super) seats_before: Option<Vec<VoterState>>,
+    pub(super) voter_states_before: Option<Vec<VoterState>>,
     /// Latest time at which the target is known to have been voting in all elections that the rollout waits for.
     pub(super) voted: Option<Moment>,
     /// Number of times that the target's check has stopped passing, according to the latest response after its script
@@ -66,27 +66,27 @@ pub(super) struct Target {
 impl Target {
     /// Moves the target to another stage, and discards what was recorded from its responses in the previous stage.
     pub(super) fn set_stage(&mut self, stage: TargetStage) {
-        let seats_before = self.seats_before.take();
-        *self = Target { stage, keeps_jobs: self.keeps_jobs, seats_before, ..Target::default() };
+        let voter_states_before = self.voter_states_before.take();
+        *self = Target { stage, keeps_jobs: self.keeps_jobs, voter_states_before, ..Target::default() };
     }
 
     /// Returns true unless the target is known to have taken part in no election before its batch started.
     pub(super) fn may_be_voter(&self) -> bool {
-        self.seats_before.as_ref().is_none_or(|voter_states| !voter_states.is_empty())
+        self.voter_states_before.as_ref().is_none_or(|voter_states| !voter_states.is_empty())
     }
 
-    /// Records the latest response to a status query. `seats` is the state of the target in its elections.
+    /// Records the latest response to a status query. `voter_states` has the state of the target in its elections.
     pub(super) fn record_answer(&mut self, answer: &Answer, voter_states: Vec<VoterState>) {
         self.answered = answer.sent;
         self.keeps_jobs = answer.facts.as_ref().is_some_and(|facts| facts.keeps_jobs);
         let has_had_turn = self.stage != TargetStage::Waiting;
-        let before = if has_had_turn { self.seats_before.as_deref() } else { Some(&[][..]) };
+        let before = if has_had_turn { self.voter_states_before.as_deref() } else { Some(&[][..]) };
         self.wait = find_missing_vote(&voter_states, before).cloned().map(Wait::Vote);
         let age = if answer.facts.is_some() { Duration::ZERO } else { TAG_DELAY };
         let known_at = Moment::from_start(answer.sent.since_start().saturating_sub(age));
         self.voted = self.wait.is_none().then_some(known_at);
         if !has_had_turn {
-            self.seats_before = Some(voter_states);
+            self.voter_states_before = Some(voter_states);
         }
     }
 
@@ -110,7 +110,7 @@ impl Target {
 
     /// Returns whether the target was isolated in one of its elections before its batch started.
     pub(super) fn was_isolated(&self) -> bool {
-        self.seats_before.iter().flatten().any(|voter_state| voter_state.role == Role::Isolated)
+        self.voter_states_before.iter().flatten().any(|voter_state| voter_state.role == Role::Isolated)
     }
 
     /// Records that the table lists the target as alive.

@@ -178,7 +178,8 @@ impl ExecutionState {
         Some(Action::Interrupt(id))
     }
 
-    /// Records the end of the execution. Returns false if the execution was interrupted, so that its result has to be ignored.
+    /// Records the end of the execution. Returns false if the execution was interrupted, so that its result has to be
+    /// ignored.
     pub(super) fn finish(&mut self) -> bool {
         matches!(std::mem::take(self), ExecutionState::Running(_))
     }

@@ -130,7 +130,8 @@ impl World {
         host.daemon = Some(Box::new(daemon));
     }
 
-    /// Gives a process that has just started a handler for all user events, and queues the events that its snapshot has.
+    /// Gives a process that has just started a handler for all user events, and queues the events that its snapshot
+    /// has.
     pub(crate) fn add_user_event_handler(&mut self, pid: Pid, takes: Duration) {
         let waiting = self.processes[pid].replay_snapshot().waiting_events();
         self.tally.add("events that have waited in a snapshot", waiting.len() as u64);

@@ -1,7 +1,9 @@
-//! The sweeper: a process of this program that removes expired floating IPv6 addresses if the agent is killed or frozen.
+//! The sweeper: a process of this program that removes expired floating IPv6 addresses if the agent is killed or
+//! frozen.
 //!
 //! Linux checks the lifetimes of IPv6 addresses with a deferrable timer, which does not wake an idle processor. On a
-//! quiet host, such an address can stay for two seconds after its lifetime, and so outlast the votes. IPv4 has no such delay.
+//! quiet host, such an address can stay for two seconds after its lifetime, and so outlast the votes. IPv4 has no such
+//! delay.
 //!
 //! The sweeper removes only what the kernel itself reports as expired, so it needs no configuration. Its input is a
 //! socket, on which the agent sends a byte before each check of the addresses that it holds.

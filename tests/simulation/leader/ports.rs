@@ -1,8 +1,9 @@
 //! The law for the network of a floating address, whose switch ports break while the gossip works:
 //!
 //! * No broken port of another member unseats a leader. Neither does an outage of all ports.
-//! * A leader whose port breaks hands over if two other candidates reach each other, and otherwise warns. That also holds
-//!   if the addresses are in two networks, of which one or both fail, and if a router answers in the wrong network.
+//! * A leader whose port breaks hands over if two other candidates reach each other, and otherwise warns. That also
+//!   holds if the addresses are in two networks, of which one or both fail, and if a router answers in the wrong
+//!   network.
 //! * It then stays `failed` until its port works. A verdict never leaves the election without a leader.
 //! * A standby whose port is broken takes over only if no other member can, whatever ends the term, and whatever its
 //!   priority is.
