@@ -29,7 +29,8 @@
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
 //! | `address_health` | whether the leader or a candidate is unreachable in the network of the floating addresses |
-//! | `ballots` | how a message is built and sent, and what a vote request means |
+//! | `ballots` | how a message is built and sent |
+//! | `vote_request` | what a vote request means |
 //! | `reason` | why this member is not the leader |
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
@@ -49,6 +50,7 @@ mod pair;
 mod reach;
 mod reason;
 mod step;
+mod vote_request;
 mod voter;
 
 use crate::membership::{Effects, Members, Row, StreamRequest};
@@ -57,7 +59,7 @@ use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
 use address_health::inquiries;
 use agreement::{SETTINGS_INTERVAL, own_settings};
-use ballots::{RequestPurpose, VoteRequest, build_ballot, send_ballot};
+use ballots::{build_ballot, send_ballot};
 use contest::{Election, Release};
 pub use exchange::{
     ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, DEFAULT_SPARE_TIME, ElectionResult,
@@ -73,6 +75,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use step::{ContestStage, StepContext};
+use vote_request::{RequestPurpose, VoteRequest};
 use voter::Voter;
 
 /// Maximum duration of a lease, even if failure detection is configured to be very slow. Voters ignore requests to hold

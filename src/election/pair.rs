@@ -10,11 +10,11 @@
 //! ARP, and the lower hardware address stays. The second way is slower on purpose, because both leaders would give way
 //! if the two orders were applied together.
 
-use super::ballots::RequestPurpose;
 use super::exchange::{Candidacy, Holder, Readiness, Voters};
 use super::group::Electorate;
 use super::reason::{AddressObstacle, Reason};
 use super::step::StepContext;
+use super::vote_request::RequestPurpose;
 use crate::model::{Moment, NodeName};
 use crate::wire::ballot::Precedence;
 use std::time::Duration;
