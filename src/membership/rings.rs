@@ -141,17 +141,12 @@ pub enum Direction {
 }
 
 /// Returns all members of a ring except the one at the position `at`, ordered by their distance from it.
-pub fn neighbours(
-    ring: &Ring,
-    at: u64,
-    direction: Direction,
-) -> Box<dyn Iterator<Item = (&u64, &NodeName)> + '_> {
-    let before = ring.range(..at);
-    let after = ring.range((Excluded(at), Unbounded));
-    match direction {
-        Direction::Forward => Box::new(after.chain(before)),
-        Direction::Backward => Box::new(before.rev().chain(after.rev())),
-    }
+pub fn neighbours(ring: &Ring, at: u64, direction: Direction) -> impl Iterator<Item = (&u64, &NodeName)> {
+    let mut others = ring.range((Excluded(at), Unbounded)).chain(ring.range(..at));
+    std::iter::from_fn(move || match direction {
+        Direction::Forward => others.next(),
+        Direction::Backward => others.next_back(),
+    })
 }
 
 /// Returns the members between the positions `start` and `end`, both excluded. If the positions are equal, returns the

@@ -53,7 +53,9 @@ impl Field for () {
 
 /// Encodes a value.
 pub(crate) fn encode<T: Field>(value: &T) -> Vec<u8> {
-    let mut out = Vec::new();
+    /// Length that most records do not exceed, in bytes.
+    const USUAL_LEN: usize = 128;
+    let mut out = Vec::with_capacity(USUAL_LEN);
     value.write(&mut out);
     out
 }

@@ -11,13 +11,17 @@ use super::rate_limit::TokenBucket;
 use super::timestamps::TimeFormatter;
 use crate::model::{Lock, is_unsafe_to_print};
 use log::{Level, LevelFilter, Log, Record};
+use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum length of a message, in bytes. Longer messages are cut and end with `…`.
 pub(super) const MAX_MESSAGE_LEN: usize = 4096;
+/// Length that most messages do not exceed, in bytes. Each event is logged, so its buffer should not have to grow.
+const USUAL_MESSAGE_LEN: usize = 128;
 /// Maximum number of recent lines that are stored, so that `serf monitor` can show them when it connects.
 pub(super) const RECENT_LINES: usize = 512;
 /// Maximum total size of the recent lines that are stored for `serf monitor`, in bytes.
@@ -41,7 +45,7 @@ const TARGET_SEPARATOR: &str = ": ";
 
 impl LogLine {
     fn new(number: u64, timestamp: &str, level: Level, target: &str, message: &str) -> LogLine {
-        let text = format!("{timestamp} [{}] {target}{TARGET_SEPARATOR}{message}", level_name(level));
+        let text = [timestamp, " [", level_name(level), "] ", target, TARGET_SEPARATOR, message].concat();
         let message_start = text.len() - message.len();
         let target_start = message_start - TARGET_SEPARATOR.len() - target.len();
         LogLine { number, level, text, target_start, message_start }
@@ -125,7 +129,10 @@ impl LogBuffer {
     /// Stores a line and passes it to the `serf monitor` callback. Returns the line if the terminal should show it.
     pub(super) fn store_line(&self, record: &Record<'_>, at: SystemTime) -> Option<Arc<LogLine>> {
         let level = record.level();
-        let message = escape_control_chars(&record.args().to_string());
+        let mut unescaped = String::with_capacity(USUAL_MESSAGE_LEN);
+        // Writing to a string cannot fail.
+        let _ = unescaped.write_fmt(*record.args());
+        let message = escape_control_chars(&unescaped);
         // Use only the name of the crate if the target is a module path, because users do not know the modules.
         let component = record.target().split("::").next().unwrap_or_default();
         let unix = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -168,7 +175,10 @@ impl LogBuffer {
 ///
 /// Messages can contain names and errors from the network. A line feed in them must not create a forged log line, and
 /// an escape sequence must not control the operator's terminal.
-fn escape_control_chars(message: &str) -> String {
+fn escape_control_chars(message: &str) -> Cow<'_, str> {
+    if message.len() <= MAX_MESSAGE_LEN && !message.contains(is_unsafe_to_print) {
+        return message.into();
+    }
     let mut text = String::with_capacity(message.len().min(MAX_MESSAGE_LEN));
     for c in message.chars() {
         if text.len() + c.len_utf8() > MAX_MESSAGE_LEN {
@@ -177,7 +187,7 @@ fn escape_control_chars(message: &str) -> String {
         }
         if is_unsafe_to_print(c) && c != '\t' { text.extend(c.escape_default()) } else { text.push(c) }
     }
-    text
+    text.into()
 }
 
 /// Creates the filter for the terminal from the level and the directives. Also sets the global maximum level of the

@@ -306,6 +306,8 @@ impl Packer {
             return false;
         }
         self.lengths.push(len);
+        // A single message is sent from this buffer, behind the checksum.
+        self.parts.reserve(CHECKSUM_OVERHEAD + message.len());
         self.parts.extend_from_slice(message);
         true
     }
@@ -334,15 +336,16 @@ impl Packer {
     }
 
     fn into_content(self) -> Vec<u8> {
+        if self.lengths.len() == 1 {
+            return self.parts;
+        }
         let room = CHECKSUM_OVERHEAD + COMPOUND_OVERHEAD + PART_OVERHEAD * self.lengths.len();
         let mut out = Vec::with_capacity(self.parts.len() + room);
-        if self.lengths.len() != 1 {
-            out.push(COMPOUND);
-            // The number of messages fits into a byte, because `push` limits it to `MAX_PARTS`.
-            out.push(self.lengths.len() as u8);
-            for len in &self.lengths {
-                out.extend_from_slice(&len.to_be_bytes());
-            }
+        out.push(COMPOUND);
+        // The number of messages fits into a byte, because `push` limits it to `MAX_PARTS`.
+        out.push(self.lengths.len() as u8);
+        for len in &self.lengths {
+            out.extend_from_slice(&len.to_be_bytes());
         }
         out.extend_from_slice(&self.parts);
         out
