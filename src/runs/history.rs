@@ -27,7 +27,8 @@ use crate::model::{
 };
 use crate::wire::message::Query;
 use outline::outline_entries;
-use payload::{decode_request, encode_entry, encode_file, encode_response};
+use payload::{decode_request, encode_entry, encode_file, encode_response_with};
+use std::borrow::Cow;
 use std::time::Duration;
 use survey::RESPONSE_TIME;
 
@@ -330,8 +331,8 @@ impl History {
             RunSelection::One(id) => std::slice::from_ref(id),
         };
         let selected = self.own.entries.iter().filter(|entry| runs.contains(&entry.label.id));
-        response.entries.extend(selected.map(|entry| redact(entry, request)));
-        encode_response(&response)
+        let entries: Vec<Vec<u8>> = selected.map(|entry| encode_entry(&redact(entry, request))).collect();
+        encode_response_with(&entries, &response)
     }
 }
 
@@ -377,14 +378,18 @@ fn count_as_success(outcome: &mut JobOutcome) {
     }
 }
 
-/// Returns a copy of the entry without the output, payload and messages that the client has not requested or is not
+/// Returns the entry without the output, payload and messages that the client has not requested or is not
 /// allowed to read.
-fn redact(entry: &HistoryEntry, request: &HistoryRequest) -> HistoryEntry {
-    let mut entry = entry.clone();
+fn redact<'a>(entry: &'a HistoryEntry, request: &HistoryRequest) -> Cow<'a, HistoryEntry> {
     let is_reader = request.audience == Audience::Reader;
-    if let RunPart::Target(part) = &mut entry.part
-        && (is_reader || !matches!(request.runs, RunSelection::One(_)))
-    {
+    let has_output = matches!(&entry.part,
+        RunPart::Target(TargetPart { outcome, .. }) if !outcome.output.is_empty() || outcome.is_truncated);
+    let hides_output = has_output && !matches!(request.runs, RunSelection::One(_));
+    if !is_reader && !hides_output {
+        return Cow::Borrowed(entry);
+    }
+    let mut entry = entry.clone();
+    if let RunPart::Target(part) = &mut entry.part {
         part.outcome.output = Vec::new();
         part.outcome.is_truncated = false;
     }
@@ -399,7 +404,7 @@ fn redact(entry: &HistoryEntry, request: &HistoryRequest) -> HistoryEntry {
             }
         }
     }
-    entry
+    Cow::Owned(entry)
 }
 
 #[cfg(test)]

@@ -215,6 +215,7 @@ pub(super) fn read_name(record: &Record, field: &str) -> Result<Option<Text>, De
 }
 
 /// Value of a field.
+#[derive(Clone, Copy)]
 pub(super) enum Value<'a> {
     Number(Option<u64>),
     Bytes(&'a [u8]),
@@ -228,6 +229,8 @@ pub(super) enum Value<'a> {
 
 /// Encodes a payload. Fields without a value are left out, because they are read as nil.
 pub(super) fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
+    /// Length that most payloads do not exceed, in bytes.
+    const USUAL_PAYLOAD_LEN: usize = 128;
     let is_set = |(_, value): &&(&str, Value)| {
         !matches!(
             value,
@@ -238,7 +241,9 @@ pub(super) fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
                 | Value::VoterStates([])
         )
     };
-    let mut w = Writer::start_message(kind, fields.iter().filter(is_set).count());
+    let mut w = Writer { out: Vec::with_capacity(USUAL_PAYLOAD_LEN) };
+    w.out.push(kind);
+    w.write_map_len(fields.iter().filter(is_set).count());
     for (name, value) in fields.iter().filter(is_set) {
         match *value {
             Value::Number(number) => w.field(name).write_uint(number.unwrap_or_default()),
@@ -246,6 +251,7 @@ pub(super) fn encode(kind: u8, fields: &[(&str, Value)]) -> Vec<u8> {
             Value::Switch(is_on) => w.field(name).write_bool(is_on),
             Value::List(items) => {
                 w.field(name).write_list_len(items.len());
+                w.out.reserve(items.iter().map(|item| item.len()).sum::<usize>() + USUAL_PAYLOAD_LEN);
                 items.iter().for_each(|item| w.write_bytes(item));
             }
             Value::VoterStates(voter_states) => write_voter_states(w.field(name), voter_states),

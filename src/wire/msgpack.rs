@@ -58,14 +58,17 @@ impl<'a> Reader<'a> {
 
     /// Reads a raw byte.
     pub(crate) fn read_raw_byte(&mut self) -> Result<u8, DecodeError> {
-        let (&first, rest) = self.rest.split_first().ok_or(DecodeError::UnexpectedEnd)?;
+        // `ok_or` would create and drop an error for each byte in a program that is optimised for size.
+        let Some((&first, rest)) = self.rest.split_first() else { return Err(DecodeError::UnexpectedEnd) };
         self.rest = rest;
         Ok(first)
     }
 
     /// Reads `len` raw bytes.
     pub(crate) fn read_raw_bytes(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        let (taken, rest) = self.rest.split_at_checked(len).ok_or(DecodeError::UnexpectedEnd)?;
+        let Some((taken, rest)) = self.rest.split_at_checked(len) else {
+            return Err(DecodeError::UnexpectedEnd);
+        };
         self.rest = rest;
         Ok(taken)
     }
@@ -86,7 +89,7 @@ impl<'a> Reader<'a> {
         expected: &'static str,
         is_expected: impl Fn(Marker) -> bool,
     ) -> Result<(&'a [u8], usize), DecodeError> {
-        let first = *self.rest.first().ok_or(DecodeError::UnexpectedEnd)?;
+        let Some(&first) = self.rest.first() else { return Err(DecodeError::UnexpectedEnd) };
         if !is_expected(Marker::from_u8(first)) {
             return Err(DecodeError::UnexpectedType(expected));
         }
@@ -220,8 +223,9 @@ impl<'a> Reader<'a> {
 
     /// Returns the fields of a small record, for access by name.
     pub(crate) fn read_record(&mut self) -> Result<Record<'a>, DecodeError> {
-        let mut fields = Vec::new();
-        for _ in 0..self.read_map_len()? {
+        let len = self.read_map_len()?;
+        let mut fields = Vec::with_capacity(len.min(MAX_FIELDS));
+        for _ in 0..len {
             let name = self.read_bytes()?;
             let value = self.next_value()?;
             if fields.len() < MAX_FIELDS {

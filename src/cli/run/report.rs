@@ -261,5 +261,8 @@ fn print_planned_batches(batches: &[Vec<Text>], console: &mut Console<'_>) -> Re
 
 /// Escapes text from another host, but keeps the tabs with which scripts align their output.
 fn escape_except_tabs(text: &str) -> String {
+    if !text.contains('\t') {
+        return escape_unsafe_chars(text);
+    }
     text.split('\t').map(escape_unsafe_chars).collect::<Vec<_>>().join("\t")
 }

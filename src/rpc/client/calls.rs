@@ -324,11 +324,13 @@ impl Client {
     fn read_value(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ClientError> {
         // The system does not accept a timeout of zero.
         let timeout = timeout.map(|t| t.max(Duration::from_millis(1)));
-        self.socket.set_read_timeout(timeout).map_err(ClientError::Io)?;
         loop {
             if let Some(len) = self.scanner.scan(&self.input, MAX_VALUE).map_err(ClientError::Frame)? {
-                return Ok(self.input.drain(..len).collect());
+                let value = self.input.get(..len).unwrap_or_default().to_vec();
+                self.input.drain(..len);
+                return Ok(value);
             }
+            self.socket.set_read_timeout(timeout).map_err(ClientError::Io)?;
             let mut chunk = [0; CHUNK];
             match self.socket.read(&mut chunk) {
                 Ok(0) => return Err(ClientError::Closed),

@@ -6,6 +6,7 @@
 //! been filtered and truncated.
 
 use super::summary::ReceivedHistory;
+use crate::model::compact::CollectSet;
 use crate::model::{
     DatedRun, HistoryEntry, JobId, MAX_LISTED_RUNS, OutlineGroup, RunPart, RunRole, Text, compact,
 };
@@ -14,20 +15,29 @@ use std::collections::BTreeSet;
 /// Returns the outline of a history.
 pub fn outline_entries(entries: &[HistoryEntry]) -> Vec<OutlineGroup> {
     let mut groups: Vec<OutlineGroup> = Vec::new();
+    let mut targets: Vec<&Text> = Vec::new();
     for entry in entries {
-        let mut targets = BTreeSet::new();
+        targets.clear();
         match &entry.part {
-            RunPart::Target(part) => targets.extend([part.name.clone()]),
+            RunPart::Target(part) => targets.push(&part.name),
             RunPart::Caller(part) => {
                 let finished = part.results.iter().flat_map(|group| &group.members);
-                targets.extend(finished.chain(&part.unfinished).cloned());
+                targets.extend(finished.chain(&part.unfinished));
+                compact::sort(&mut targets);
+                targets.dedup();
             }
         }
         let role = entry.part.role();
         let run = DatedRun { id: entry.label.id, date: entry.label.date };
-        match groups.iter_mut().find(|group| group.role == role && group.targets == targets) {
+        match groups
+            .iter_mut()
+            .find(|group| group.role == role && group.targets.iter().eq(targets.iter().copied()))
+        {
             Some(group) => group.runs.push(run),
-            None => groups.push(OutlineGroup { role, targets, runs: vec![run] }),
+            None => {
+                let targets = targets.iter().copied().cloned().collect_set();
+                groups.push(OutlineGroup { role, targets, runs: vec![run] });
+            }
         }
     }
     groups

@@ -24,6 +24,9 @@ const CALLER_ENTRY: u8 = 83;
 const RESULT_GROUP: u8 = 84;
 const OUTLINE_GROUP: u8 = 85;
 
+/// Maximum number of items for which memory is reserved before they are read, because a list can claim any length.
+const MAX_RESERVED_ITEMS: usize = 256;
+
 /// Variants for the fields `Step` and `Storage`, which are encoded as an index into these lists.
 const STEPS: [TargetStep; 4] = [TargetStep::Script, TargetStep::Reboot, TargetStep::Check, TargetStep::Done];
 const STORAGES: [HistoryStorage; 6] = [
@@ -58,7 +61,7 @@ pub fn decode_request(bytes: &[u8]) -> Result<HistoryRequest, Problem> {
 
 pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
     let RunLabel { id, date, handler, payload, is_payload_cut, caller, user } = &entry.label;
-    let mut fields = vec![
+    let common = [
         ("ID", number(Some(id.0))),
         ("Date", number(u64::try_from(date.as_millis()).ok())),
         ("Name", Value::Bytes(handler.as_bytes())),
@@ -71,27 +74,27 @@ pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
     match &entry.part {
         RunPart::Target(TargetPart { name, step, outcome, reboot, has_check, boot }) => {
             let outcome = encode_outcome(outcome);
-            fields.extend([
+            let own = [
                 ("Target", Value::Bytes(name.as_bytes())),
                 ("Step", encode_position(STEPS.iter().position(|known| known == step))),
                 ("Outcome", Value::Bytes(&outcome)),
                 ("Reboot", Value::Switch(*reboot)),
                 ("Check", Value::Switch(*has_check)),
                 ("Boot", number(*boot)),
-            ]);
-            encode(TARGET_ENTRY, &fields)
+            ];
+            encode(TARGET_ENTRY, &[&common[..], &own].concat())
         }
         RunPart::Caller(CallerPart { results, unfinished, stop_reason }) => {
             let groups: Vec<Vec<u8>> = results.iter().map(encode_group).collect();
             let groups: Vec<&[u8]> = groups.iter().map(Vec::as_slice).collect();
             let unfinished: Vec<&[u8]> = unfinished.iter().map(Text::as_bytes).collect();
-            fields.extend([
+            let own = [
                 ("Results", Value::List(&groups)),
                 ("Unfinished", Value::List(&unfinished)),
                 ("Stopped", Value::Switch(stop_reason.is_some())),
                 ("Reason", optional_name(stop_reason)),
-            ]);
-            encode(CALLER_ENTRY, &fields)
+            ];
+            encode(CALLER_ENTRY, &[&common[..], &own].concat())
         }
     }
 }
@@ -129,12 +132,14 @@ fn encode_outline_group(group: &OutlineGroup) -> Vec<u8> {
     )
 }
 
+#[cfg(feature = "internals")]
 pub fn encode_response(history: &MemberHistory) -> Vec<u8> {
-    encode_history(
-        &history.entries.iter().map(encode_entry).collect::<Vec<_>>(),
-        history,
-        env!("CARGO_PKG_VERSION"),
-    )
+    encode_response_with(&history.entries.iter().map(encode_entry).collect::<Vec<_>>(), history)
+}
+
+/// Encodes a response whose entries are already encoded. The entries of `rest` are ignored.
+pub(super) fn encode_response_with(entries: &[Vec<u8>], rest: &MemberHistory) -> Vec<u8> {
+    encode_history(entries, rest, env!("CARGO_PKG_VERSION"))
 }
 
 /// Encodes `history`, with `entries` instead of its own entries. Each of `entries` is a result of [`encode_entry`].
@@ -156,8 +161,9 @@ fn encode_history(entries: &[Vec<u8>], history: &MemberHistory, release: &str) -
 
 pub fn decode_response(bytes: &[u8]) -> Result<MemberHistory, Problem> {
     read_payload(HISTORY, bytes, |r| {
-        let mut entries = Vec::new();
-        for bytes in read_list(r, "Entries")? {
+        let encoded = read_list(r, "Entries")?;
+        let mut entries = Vec::with_capacity(encoded.len().min(MAX_RESERVED_ITEMS));
+        for bytes in encoded {
             entries.push(read_entry(bytes)?);
         }
         let mut outline = Vec::new();
@@ -194,8 +200,9 @@ pub fn decode_file(bytes: &[u8]) -> Result<MemberHistory, Problem> {
 
 fn read_list<'a>(record: &Record<'a>, field: &str) -> Result<Vec<&'a [u8]>, DecodeError> {
     let mut list = record.field(field);
-    let mut items = Vec::new();
-    for _ in 0..list.read_list_len()? {
+    let len = list.read_list_len()?;
+    let mut items = Vec::with_capacity(len.min(MAX_RESERVED_ITEMS));
+    for _ in 0..len {
         items.push(list.read_bytes()?);
     }
     Ok(items)

@@ -93,7 +93,8 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<
 fn summarize_run(sources: &[Source], selected: Option<&BTreeSet<Text>>) -> Option<RunSummary> {
     let label = &sources.first()?.entry.label;
     let mut state = RunState::Unknown;
-    let mut mentions: Vec<(&Text, Mention)> = Vec::new();
+    // Usually, the caller and the target itself mention each target.
+    let mut mentions: Vec<(&Text, Mention)> = Vec::with_capacity(2 * sources.len());
     for source in sources {
         match &source.entry.part {
             RunPart::Target(part) => mentions.push((&part.name, Mention::Own(*source, part))),
