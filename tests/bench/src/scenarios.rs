@@ -50,6 +50,12 @@ pub fn median(mut figures: Vec<f64>) -> f64 {
     figures.get(figures.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
+/// Returns the median of the resident memory of the agents.
+fn median_megabytes(cluster: &Cluster) -> Outcome<f64> {
+    let resident = cluster.agents.iter().map(Agent::resident).collect::<Outcome<Vec<_>>>()?;
+    Ok(median(resident) / 1e6)
+}
+
 fn size(program: &Program, _: usize) -> Outcome<Vec<Figure>> {
     Ok(vec![("size of the program (MB)", std::fs::metadata(&program.path)?.len() as f64 / 1e6)])
 }
@@ -80,10 +86,9 @@ fn idle(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     let before = cluster.cpu()?;
     thread::sleep(MEASURED);
     let cpu = (cluster.cpu()? - before) / MEASURED.as_secs_f64() * 60.0 / members as f64;
-    let resident = cluster.agents.iter().map(|agent| agent.resident()).collect::<Outcome<Vec<_>>>()?;
     Ok(vec![
         ("idle agent: CPU time per minute (ms)", cpu * 1e3),
-        ("idle agent: memory (MB)", median(resident) / 1e6),
+        ("idle agent: memory (MB)", median_megabytes(&cluster)?),
     ])
 }
 
@@ -179,6 +184,7 @@ fn burst(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
     Ok(vec![
         ("2,000 events at once: lost deliveries (%)", lost * 100.0),
         ("2,000 events at once: last delivery after (s)", last.duration_since(start).as_secs_f64()),
+        ("2,000 events at once: memory afterwards (MB)", median_megabytes(&cluster)?),
     ])
 }
 
