@@ -20,6 +20,8 @@ _Unwind_SetIP = abort;
    function belongs to the first section with a matching pattern. Each pattern of rare code has its own section, so that
    tests/packages/check can check that it matches a function.
 
+   Patterns for our own code name modules or types. One for a single function would silently stop matching when the
+   function is renamed or inlined. tests/packages/check fails if an idle agent needs too much memory, and
    `scripts/bench --ours PATH idle` shows the effect of a change. */
 SECTIONS {
     /DISCARD/ : { *(.eh_frame) *(.gcc_except_table .gcc_except_table.*) }
@@ -34,17 +36,12 @@ SECTIONS {
         *(.text.*4core*9addr2line .text.*5alloc*9addr2line .text.*5alloc*5gimli .text.*4core*14rustc_demangle)
     }
 
-    /* Functions that every agent runs, although they belong to the modules below. */
+    /* Files and types inside the modules below that every agent enters, if only to find that a feature is off. */
     .text.common : {
-        /* The functions of cli.rs, and the commands that it lists and starts. */
-        *(.text._RNvNtC*4serf3cli* .text.*3cli16dispatch_command* .text.*7Program8commands* .text.*3cli5agent*)
-        /* Functions that find out that their feature is not configured. */
-        *(.text.*6daemon*5spawn .text.*10HttpServer4bind*)
-        *(.text.*4mdns15start_discovery .text.*4mdns18check_cluster_name)
-        *(.text.*4Line10from_event .text.*8snapshot5field* .text.*4Jobs13handle_update)
-        *(.text.*8segments16next_watch_tasks .text.*14SnapshotSender4lock .text.*8JobFiles15beside_snapshot)
-        *(.text.*9Elections4tick .text.*9Elections13next_deadline .text.*9Elections8statuses)
-        *(.text.*15SharedElections3new .text.*9listeners15check_listeners)
+        *(.text._RNvNtC*4serf3cli* .text._RNCNvNtC*4serf3cli* .text.*3cli*7Program[0-9]* .text.*3cli5agent*)
+        *(.text.*4http5actor* .text.*4http6server* .text.*8snapshot6sender* .text.*8snapshot4line*)
+        *(.text.*4runs10known_jobs* .text.*8floating8segments* .text.*8floating9listeners*)
+        *(.text.*8election*9Elections* .text.*8election*15SharedElections*)
     }
 
     /* Decompression of HashiCorp's messages. Many agents run it now and then, so it follows the common code. */
@@ -63,24 +60,21 @@ SECTIONS {
     .text.keeper : { *(.text.*8executor6keeper*) }
     .text.archive : { *(.text.*8executor7archive*) }
     .text.history : { *(.text.*6daemon7history*) }
-    .text.jobs : { *(.text.*8executor9job_files*) }
     .text.runs : { *(.text.*4serf4runs*) }
     .text.payloads : { *(.text.*4wire7payload*) }
     .text.records : { *(.text.*6record4runs* .text.*6record8messages* .text.*6record8rotation*) }
     .text.requests : { *(.text.*6server11run_request*) }
 
     /* Optional features. */
-    .text.election : { *(.text.*4serf8election* .text.*14parse_election*) }
+    .text.election : { *(.text.*4serf8election*) }
     .text.leaders : { *(.text.*5tasks9elections*) }
+    .text.addresses : { *(.text.*5tasks8floating*) }
     .text.ballots : { *(.text.*4wire6ballot*) }
     .text.floating : { *(.text.*6daemon8floating*) }
     .text.http : { *(.text.*6daemon4http*) }
-    .text.nameserver : { *(.text.*6daemon3dns*) }
     .text.responder : { *(.text.*3dns9responder*) }
     .text.zone : { *(.text.*3dns4zone*) }
-    .text.mdns : { *(.text.*3net4mdns*) }
     .text.srv : { *(.text.*3net10srv_lookup*) }
-    .text.metrics : { *(.text.*6daemon7metrics*) }
     .text.report : { *(.text.*9telemetry6report*) }
     .text.snapshot : { *(.text.*5agent8snapshot*) }
     .text.lines : { *(.text.*4node8snapshot*) }
