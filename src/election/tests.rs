@@ -437,3 +437,42 @@ fn short_hold_is_extended_only_for_a_renewal_of_the_address() {
     assert_eq!(hold(MS(900)), usual);
     assert!(hold(MS(100)) > exchange::MIN_ADDRESS_LIFETIME + exchange::ADDRESS_EXPIRY_DELAY);
 }
+
+/// The address is renewed only after the responses have arrived, so it would lapse in a slow network otherwise.
+#[test]
+fn hold_for_an_address_allows_for_the_latest_round_trip() {
+    let (lease, start) = (MS(400), Moment::ZERO);
+    let hold_after = |round_trip| {
+        let mut holds = holds::Holds::default();
+        holds.record_request(MS(600), lease, start);
+        holds.begin_term(Some(start), start + round_trip);
+        // Later steps see the same quorum again.
+        holds.record_quorum(Some(start), start + MS(300));
+        holds.hold_time_for_address(MS(600), lease, start + MS(300), start + MS(300))
+    };
+    assert_eq!(hold_after(MS(30)) - hold_after(MS(10)), MS(40));
+}
+
+#[test]
+fn candidate_that_is_excluded_before_the_votes_arrive_does_not_lead() {
+    let mut me = Candidate::with(Some(3), &[("w1", "witness")]);
+    me.delay = MS(100);
+    let reaches = |me: &mut Candidate, stage| {
+        (0..1000).any(|_| {
+            me.run(MS(5));
+            me.elections.elections[0].stage == stage
+        })
+    };
+    assert!(reaches(&mut me, ContestStage::Candidate));
+    me.candidacy.readiness = Readiness::Excluded(Reason::CheckNotPassing);
+    assert!(!reaches(&mut me, ContestStage::Leader));
+}
+
+#[test]
+fn member_that_is_leaving_does_not_become_the_leader() {
+    let mut me = Candidate::with(Some(3), &[("w1", "witness")]);
+    me.run(S(1));
+    me.member.members.begin_leave(&mut Effects::default());
+    me.run(S(10));
+    assert_eq!(me.elections.election_results()[0].term, 0);
+}

@@ -160,6 +160,18 @@ fn key_report_counts_responses_like_serf() {
     assert_eq!(report.messages[&b"a"[..]], "truncated key list response, showing first 1 of 2 keys");
 }
 
+/// A late change could undo one that the member no longer remembers.
+#[test]
+fn change_that_is_older_than_all_remembered_ones_is_refused() {
+    let query = |ltime| QueryKey { ltime: crate::model::LamportTime(ltime), id: 0 };
+    let install = change(KeyOperation::Install, NEW);
+    let mut order = KeyOrder::default();
+    let newest = 10 + MAX_ORDERED_CHANGES as u64;
+    assert!((10..=newest).all(|ltime| order.admit_change(query(ltime), &install)));
+    assert!(!order.admit_change(query(9), &install));
+    assert!(order.admit_change(query(11), &install));
+}
+
 #[test]
 fn debug_output_contains_no_key() {
     let shown = format!("{:?} {:?}", command(KeyOperation::Install, NEW), change(KeyOperation::Install, NEW));

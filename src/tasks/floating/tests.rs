@@ -1,11 +1,15 @@
-//! Tests of the conclusions from ARP requests. `tests/simulation/leader` runs them in whole networks.
+//! Tests of the conclusions from ARP requests, and of the count of lapses. `tests/simulation/leader` tests whole
+//! networks.
 
 use super::requests::{ArpSchedule, Purpose};
+use super::tenure::Tenure;
 use super::{ArpResult, ArpSender, Arrivals};
 use crate::election::{ArpAbility, Holder, LeaderHardware};
 use crate::membership::tests::S;
 use crate::model::{HardwareAddress, Moment, Network};
+use crate::telemetry::report::format_prometheus;
 use crate::wire::arp_summary::ArpSummary;
+use std::sync::Arc;
 
 const OWN: HardwareAddress = HardwareAddress([2; 6]);
 const PARTNER: HardwareAddress = HardwareAddress([4; 6]);
@@ -72,4 +76,15 @@ fn host_that_can_no_longer_ask_reports_no_old_results() {
     assert_eq!(has_results(standby.summary()), [true; 3]);
     standby.ask(ArpAbility::NoSource);
     assert_eq!(has_results(standby.summary()), [false; 3]);
+}
+
+#[test]
+fn only_the_loss_of_a_wanted_address_counts_as_a_lapse() {
+    let (election, config) = ("lapsing".into(), Arc::default());
+    let mut tenure = Tenure::default();
+    for wanted in [None, Some(&config), None] {
+        tenure.record_hold(&election, &config, false, Moment::ZERO);
+        tenure.record_loss(&election, wanted);
+    }
+    assert!(format_prometheus().contains("serf_election_address_lapses_total{name=\"lapsing\"} 1\n"));
 }
