@@ -20,8 +20,8 @@ _Unwind_SetIP = abort;
    function belongs to the first section with a matching pattern. Each pattern of rare code has its own section, so that
    tests/packages/check can check that it matches a function.
 
-   Patterns for our own code name modules or types. One for a single function would silently stop matching when the
-   function is renamed or inlined. tests/packages/check fails if an idle agent needs too much memory, and
+   Patterns for our own code name modules or types. A pattern for a single function would silently stop matching when
+   the function is renamed or inlined. tests/packages/check fails if an idle agent needs too much memory, and
    `scripts/bench --ours PATH idle` shows the effect of a change. */
 SECTIONS {
     /DISCARD/ : { *(.eh_frame) *(.gcc_except_table .gcc_except_table.*) }

@@ -1,11 +1,11 @@
-//! Decodes a vote request. On the wire, two of its numbers also tell the purpose of the request.
+//! Decodes a vote request. On the wire, the fields `hold_ms` and `confirmed_ms` also encode its purpose.
 
 use std::time::Duration;
 
 /// Purpose for which a member sends a vote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestPurpose {
-    /// The sender wants no vote, and only tests whether the voter responds.
+    /// The sender requests no vote, and only tests whether the voter responds.
     TestConnectivity,
     /// The sender is a candidate, or is beginning or ending its term.
     Contend,

@@ -42,7 +42,7 @@ pub(crate) struct Execution {
     pub ends: Moment,
     pub outcome: JobOutcome,
     pub has_ended: bool,
-    /// Whether the files of the job say that its result is in the log.
+    /// Whether the files of the job mark its result as logged.
     pub is_logged: bool,
 }
 
