@@ -114,6 +114,14 @@ impl Candidate {
         sent
     }
 
+    /// Advances the time until the election is in this stage, for at most five seconds. Returns whether it is.
+    fn reaches_stage(&mut self, stage: ContestStage) -> bool {
+        (0..1000).any(|_| {
+            self.run(MS(5));
+            self.elections.elections[0].stage == stage
+        })
+    }
+
     fn respond(&mut self, mut transmit: Transmit) {
         let Some(from) = self.connected.iter().find(|who| addr(who) == transmit.to.addr).map(name) else {
             return;
@@ -457,15 +465,32 @@ fn hold_for_an_address_allows_for_the_latest_round_trip() {
 fn candidate_that_is_excluded_before_the_votes_arrive_does_not_lead() {
     let mut me = Candidate::with(Some(3), &[("w1", "witness")]);
     me.delay = MS(100);
-    let reaches = |me: &mut Candidate, stage| {
-        (0..1000).any(|_| {
-            me.run(MS(5));
-            me.elections.elections[0].stage == stage
-        })
-    };
-    assert!(reaches(&mut me, ContestStage::Candidate));
+    assert!(me.reaches_stage(ContestStage::Candidate));
     me.candidacy.readiness = Readiness::Excluded(Reason::CheckNotPassing);
-    assert!(!reaches(&mut me, ContestStage::Leader));
+    assert!(!me.reaches_stage(ContestStage::Leader));
+}
+
+/// Half of the votes are a quorum only for a leader, which then waits longer before its next requests.
+#[test]
+fn candidate_with_half_of_the_votes_soon_repeats_a_lost_request() {
+    let mut me = Candidate::with(Some(4), &[("w1", "witness"), ("w2", "witness")]);
+    me.run(S(1));
+    me.connected = vec!["w1"];
+    assert!(me.reaches_stage(ContestStage::Candidate));
+    me.run(MS(20));
+    assert!(!me.leads());
+    me.connected.push("w2");
+    me.run(MS(150));
+    assert!(me.leads());
+}
+
+#[test]
+fn leader_gives_the_lack_of_a_quorum_as_the_reason_when_its_lease_ends() {
+    let mut me = Candidate::with(Some(3), &[("w", "witness")]);
+    me.run(S(4));
+    me.connected.clear();
+    assert!(me.reaches_stage(ContestStage::Resigning(Reason::NoQuorum)));
+    assert_eq!(me.elections.election_results()[0].resignation, Some(Reason::NoQuorum));
 }
 
 #[test]
