@@ -16,6 +16,7 @@ mod push_pulls;
 mod random_selection;
 mod recovery;
 mod regressions;
+mod stalls;
 mod suspicion_timeouts;
 mod swim;
 mod versions;
