@@ -104,13 +104,21 @@ pub(super) struct Listed {
 /// Results that `serf run` has printed, by member. Members are missing if the command has lost its agent.
 pub(super) type Report = BTreeMap<String, String>;
 
+pub(super) struct SentEvent {
+    pub(super) name: String,
+    /// For an event that was sent during a partition: how often the agent of each host had ended before.
+    pub(super) exits_before: Option<[usize; SIZE]>,
+}
+
 pub(super) struct Cluster {
     pub(super) hosts: [Host; SIZE],
     pub(super) network: Hosts,
     /// Reports by the name of their run.
     pub(super) runs: Mutex<BTreeMap<String, Report>>,
     /// Events that an agent has accepted in this round.
-    pub(super) events: Mutex<Vec<String>>,
+    pub(super) events: Mutex<Vec<SentEvent>>,
+    /// Whether the switches are disconnected from each other.
+    pub(super) is_partitioned: AtomicBool,
     serial: AtomicU32,
 }
 
@@ -127,6 +135,7 @@ impl Cluster {
             network,
             runs: Mutex::default(),
             events: Mutex::default(),
+            is_partitioned: AtomicBool::default(),
             serial: AtomicU32::default(),
         }
     }

@@ -1,6 +1,6 @@
 //! Actions of the operator, and faults. Each fault ends by itself.
 
-use super::cluster::{Cluster, Host, Report, SIZE};
+use super::cluster::{Cluster, Host, Report, SIZE, SentEvent};
 use crate::harness::{poll_until, soon, wait_until};
 use fastrand::Rng;
 use serde_json::Value;
@@ -66,8 +66,12 @@ fn perform(incident: Incident, cluster: &Cluster, host: &Host, mut rng: Rng) {
         Incident::Deploy => deploy(cluster, host, &mut rng),
         Incident::Event => {
             let name = cluster.new_name("event");
+            let exits = cluster.hosts.each_ref().map(|host| host.lines("exits").len());
+            let was_partitioned = cluster.is_partitioned.load(Ordering::Relaxed);
             if machine.try_run(&format!("serf event {name}")).is_ok() {
-                cluster.events.lock().unwrap().push(name);
+                let is_partitioned = was_partitioned || cluster.is_partitioned.load(Ordering::Relaxed);
+                let exits_before = is_partitioned.then_some(exits);
+                cluster.events.lock().unwrap().push(SentEvent { name, exits_before });
             }
         }
         Incident::ToggleMaintenance => toggle_maintenance(host),
@@ -98,9 +102,11 @@ fn perform(incident: Incident, cluster: &Cluster, host: &Host, mut rng: Rng) {
             machine.run("rm /var/lib/serf/filler");
         }
         Incident::Partition => {
+            cluster.is_partitioned.store(true, Ordering::Relaxed);
             cluster.network.disconnect_switches();
             let_pass(length);
             cluster.network.reconnect_switches();
+            cluster.is_partitioned.store(false, Ordering::Relaxed);
         }
     }
 }

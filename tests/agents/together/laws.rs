@@ -1,6 +1,6 @@
 //! Promises of the manual that have to hold after a round.
 
-use super::cluster::{Cluster, Host, SIZE};
+use super::cluster::{Cluster, Host, SIZE, SentEvent};
 use crate::harness::netns::AddressHolders;
 use crate::harness::{Deadline, wait_until, within};
 use std::sync::atomic::Ordering;
@@ -45,16 +45,21 @@ pub(super) fn check_agreement(cluster: &Cluster, address: &AddressHolders) {
     assert!(history.iter().all(|holders| holders.len() <= 1), "two hosts had the address: {history:?}");
 }
 
-/// An event that has reached any host runs once on all of them. A sender that crashes can lose it entirely.
+/// An event that has reached any host runs once on all of them. A sender that crashes can lose it entirely, and
+/// the other side of a partition can miss it if all hosts that have it restart.
 pub(super) fn check_events(cluster: &Cluster) {
     let has_remembered = |host: &&Host| !host.may_have_forgotten.swap(false, Ordering::Relaxed);
     let hosts: Vec<&Host> = cluster.hosts.iter().filter(has_remembered).collect();
-    for event in cluster.events.lock().unwrap().drain(..) {
-        wait_until(settling_time(), &format!("{event} runs once"), || {
-            let count = |host: &&Host| host.lines("events").iter().filter(|line| **line == event).count();
+    for SentEvent { name, exits_before } in cluster.events.lock().unwrap().drain(..) {
+        wait_until(settling_time(), &format!("{name} runs once"), || {
+            let count = |host: &&Host| host.lines("events").iter().filter(|line| **line == name).count();
             let counts: Vec<usize> = hosts.iter().map(count).collect();
             let is_lost = hosts.len() < SIZE && counts.iter().all(|count| *count == 0);
-            if is_lost || counts.iter().all(|count| *count == 1) {
+            let is_forgotten = exits_before.is_some_and(|exits| {
+                let mut holders = cluster.hosts.iter().zip(exits).filter(|(host, _)| count(host) > 0);
+                counts.contains(&1) && holders.all(|(host, before)| host.lines("exits").len() > before)
+            });
+            if is_lost || counts.iter().all(|count| *count == 1 || *count == 0 && is_forgotten) {
                 Ok(())
             } else {
                 Err(format!("{counts:?}"))
