@@ -14,6 +14,33 @@ use std::time::Duration;
 /// Maximum number of lines of an example.
 pub(crate) const MAX_LINES: usize = 18;
 
+/// Copies the folder `$etc` to `$files/etc`. Links among the files that tests write become copies, because a write would
+/// follow them to this machine's own files. Each command stands alone, because `sh -e` ignores a failure before `&&`.
+const COPY_ETC: &str = r#"
+    mkdir "$files/etc"
+    cp -a "$etc/." "$files/etc"
+    written='conf.d default dnsmasq.d group haproxy hosts init.d keepalived nginx passwd unbound wireguard'
+    cd "$files/etc"
+    find $written -type l 2> /dev/null | while read -r link; do
+        rm "$link"
+        [ ! -e "$etc/$link" ] || cp -aL "$etc/$link" "$link"
+    done
+    rm -rf resolv.conf serf
+    echo nameserver 127.0.0.1 > resolv.conf"#;
+
+/// Process 1 of a host, after [`COPY_ETC`].
+const RUN_HOST: &str = r#"
+    hostname "$1"
+    mount --bind "$files/etc" /etc
+    for directory in /run /var/log /var/lib/nginx /var/lib/serf /usr/local/bin; do
+        mkdir -p $directory
+        mount -t tmpfs none $directory
+    done
+    mkdir -p /run/dnsmasq /var/log/nginx /etc/dnsmasq.d /etc/wireguard /etc/serf "$files/bin"
+    ln -s "$2" "$files/bin/serf"
+    touch "$files/ready"
+    exec cat"#;
+
 /// Returns the indented examples below a heading in a topic of the manual.
 pub(crate) fn examples(topic: &str, heading: &str) -> Vec<String> {
     let printed = run(&serf(), ["help", topic]);
@@ -42,25 +69,17 @@ impl Machine {
     /// Starts the host with this number, which is called `n` followed by the number. The programs under test are in
     /// its search path.
     pub(crate) fn boot(hosts: &Hosts, number: u8) -> Machine {
-        const SETUP: &str = "hostname $1
-            mkdir $2/etc && cp -a /etc/. $2/etc && mount --bind $2/etc /etc
-            for directory in /run /var/log /var/lib/nginx /var/lib/serf /usr/local/bin; do
-                mkdir -p $directory && mount -t tmpfs none $directory
-            done
-            mkdir -p /run/dnsmasq /var/log/nginx /etc/dnsmasq.d /etc/wireguard /etc/serf $2/bin
-            ln -s $3 $2/bin/serf
-            echo nameserver 127.0.0.1 > $2/etc/resolv.conf
-            touch $2/ready
-            exec cat";
         let name = format!("n{number}");
         let files = Scratch::new("machine");
         let directory = files.path().to_str().unwrap().to_string();
         let mut init = hosts.command("unshare", number);
         init.args(["--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-        init.args(["sh", "-ec", SETUP, "sh", &name, &directory]).arg(serf());
+        init.args(["sh", "-ec", &[COPY_ETC, RUN_HOST].concat(), "sh", &name]).arg(serf());
+        init.env("etc", "/etc").env("files", &directory);
         // `unshare` and process 1 ignore signals. The end of their input stops them if the tests are interrupted.
-        let init = init.stdin(Stdio::piped()).spawn().unwrap();
+        let mut init = init.stdin(Stdio::piped()).spawn().unwrap();
         wait_until(soon(), "the virtual host has started", || {
+            assert_eq!(init.try_wait().unwrap(), None, "the virtual host could not be set up");
             if files.path().join("ready").exists() { Ok(()) } else { Err(String::new()) }
         });
         let path = format!("{directory}/bin:/usr/sbin:/usr/bin:/sbin:/bin");
@@ -142,4 +161,26 @@ pub(crate) fn responding_hosts(balancer: &Machine, port: u16) -> Result<String, 
         "for i in 1 2 3 4 5 6; do curl -fs -m 2 localhost:{port}/name; echo; done | sort -u"
     ))?;
     Ok(names.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn writes_to_the_copy_of_etc_reach_no_other_file() {
+    let scratch = Scratch::new("etc");
+    let outside = scratch.file("outside", "unchanged");
+    let copy_and_run = |etc: &str, script: &str| {
+        let files = Scratch::new("copy");
+        let mut shell = command(Path::new("sh"));
+        shell.args(["-ec", &format!("{COPY_ETC}\n{script}")]);
+        shell.env("etc", scratch.path().join(etc)).env("files", files.path());
+        run_command(shell, Duration::from_secs(60))
+    };
+    for name in ["resolv.conf", "hosts", "haproxy/haproxy.cfg"] {
+        let link = scratch.path().join("etc").join(name);
+        fs::create_dir_all(link.parent().unwrap()).unwrap();
+        std::os::unix::fs::symlink(&outside, link).unwrap();
+    }
+    copy_and_run("etc", "grep unchanged hosts; echo changed | tee hosts haproxy/haproxy.cfg")
+        .expect_success();
+    copy_and_run("missing", &format!("echo changed > '{outside}'")).expect_failure();
+    assert_eq!(fs::read_to_string(outside).unwrap(), "unchanged");
 }
