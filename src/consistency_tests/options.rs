@@ -20,7 +20,8 @@ fn rows_of_the_table_are_consistent() {
     let keys: Vec<&str> = settings().map(|row| row.key()).collect();
     for (i, row) in settings().enumerate() {
         let at = row.key();
-        assert!(at.chars().all(|c| c.is_ascii_lowercase() || "_.46".contains(c)), "{at}");
+        let is_lower_case = at.chars().all(|c| c.is_ascii_lowercase() || "_.46".contains(c));
+        assert!(is_lower_case || at == "MsgpackUseNewTimeFormat", "{at}");
         assert!(!keys[..i].contains(&at), "{at} twice");
         assert_option_is_consistent(row, at);
     }

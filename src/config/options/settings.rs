@@ -403,6 +403,8 @@ const FLAGS: &[OptionSpec] = &[
 
 /// Settings of `serf agent` that have no flag, sorted by key. `manual/settings.md` describes them.
 pub(crate) const FILE_ONLY: &[OptionSpec] = &[
+    // The key has no effect, and is spelled as in newer versions of HashiCorp's Serf.
+    file_setting(Switch, "MsgpackUseNewTimeFormat"),
     file_setting(Duration, "crash_patience")
         // If `detection_time` is set, the default is derived from that setting.
         .default(DefaultValue::Words("2s"))

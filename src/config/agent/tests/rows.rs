@@ -97,7 +97,8 @@ fn settings_reach_the_configuration_and_reload_as_their_rows_define() {
     let scratch = Scratch::new("rows");
     let load = |row, value, flags: &[String]| load_with(&scratch, row, value, flags).unwrap().0;
     // As in HashiCorp's Serf, only the flag has an effect on compression.
-    for row in settings().filter(|row| row.key() != "enable_compression") {
+    let without_effect = ["enable_compression", "MsgpackUseNewTimeFormat"];
+    for row in settings().filter(|row| !without_effect.contains(&row.key())) {
         let key = row.key();
         let value = other_value(&scratch, row);
         let old = load(row, None, &[]);
