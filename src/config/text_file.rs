@@ -183,9 +183,9 @@ pub(super) fn locate_syntax_error(
     let start = (0..=byte).rev().find(|at| rest.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80));
     let found = rest.get(start.unwrap_or_default()..).and_then(|rest| rest.utf8_chunks().next());
     let found = found.and_then(|chunk| chunk.valid().chars().next());
-    if matches!(found, Some('/' | '#')) {
-        return comment_error(line);
-    }
+    let line_start: usize = text.split_inclusive(|byte| *byte == b'\n').take(at).map(<[u8]>::len).sum();
+    let parts = text.split_at_checked(line_start + start.unwrap_or_default()).filter(|_| e.is_syntax());
+    let slip = parts.and_then(|(before, after)| Slip::recognise(before, after));
     let what = e.to_string();
     let mut what = what.rsplit_once(" at line ").map_or(&*what, |(what, _)| what).to_string();
     if let Some((found, expected)) =
@@ -198,10 +198,38 @@ pub(super) fn locate_syntax_error(
         };
         what = format!("expected {}, found {}", plain(expected), plain(found));
     }
+    match slip {
+        Some(Slip::Comment) => return comment_error(line),
+        Some(Slip::TrailingComma) => what = "trailing comma".into(),
+        Some(Slip::UnescapedQuote) => what += r#" (for a quote inside a text, write \")"#,
+        None => {}
+    }
     if let Some(found) = found.and_then(describe_lookalike) {
         what += &format!(" (found {found})");
     }
     FileProblem { column, ..FileProblem::on_line(line, what) }
+}
+
+/// Common cause of a syntax error, which the message of the parser does not name.
+enum Slip {
+    Comment,
+    TrailingComma,
+    UnescapedQuote,
+}
+
+impl Slip {
+    /// Recognises the cause by the text around an error. `after` begins with the unexpected character.
+    fn recognise(before: &[u8], after: &[u8]) -> Option<Slip> {
+        let previous = before.trim_ascii_end().last();
+        match after {
+            [b'/', b'/' | b'*', ..] => Some(Slip::Comment),
+            [b'}' | b']', ..] if previous == Some(&b',') => Some(Slip::TrailingComma),
+            [] | [b'}' | b']' | b',' | b':' | b'\r' | b'\n', ..] => None,
+            _ if before.ends_with(b"\"") => Some(Slip::UnescapedQuote),
+            [b'#', ..] => Some(Slip::Comment),
+            _ => None,
+        }
+    }
 }
 
 pub(super) fn comment_error(line: usize) -> FileProblem {
