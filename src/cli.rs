@@ -10,7 +10,7 @@
 //! | `usage` | formats the help of a command |
 //! | `pager` | shows long pages of `help` in the user's pager |
 //! | `connection` | connects client commands to an agent |
-//! | `service_access` | checks that the service can use its files and ports |
+//! | `check_config`, `service_check` | check a configuration for users, and before a start or a restart of the service |
 //! | `survey` | asks all members, for `jobs` and `version -all` |
 //! | `payload` | reads the payload of events and queries |
 //! | `run_command` | runs and repeats the shell command of `members -run` and `status -run` |
@@ -32,6 +32,7 @@
 
 mod agent;
 mod as_root;
+mod check_config;
 mod completion;
 mod connection;
 mod console;
@@ -60,7 +61,7 @@ mod ready;
 mod rtt;
 mod run;
 mod run_command;
-mod service_access;
+mod service_check;
 mod status;
 mod survey;
 mod tags;
@@ -73,6 +74,7 @@ use crate::config::options::{self, CommandSpec, Operands, SettingKind};
 use crate::config::{Flags, Parsed, parse_arguments};
 use crate::manual;
 use crate::model::Text;
+use crate::system::service::CHECK_FLAG;
 use crate::telemetry::metrics;
 use console::{Console, Failure};
 use format::{FORMAT, OutputFormat};
@@ -90,7 +92,7 @@ const NO_SUCH_COMMAND: u8 = 127;
 pub const SERF: Program = Program {
     name: "serf",
     host_commands: HOST_COMMANDS,
-    assistant: crate::daemon::run_assistant,
+    assistant: run_assistant,
     client_commands: CLIENT_COMMANDS,
     topics: manual::TOPICS,
     metrics: metrics::markdown_table,
@@ -111,6 +113,13 @@ const HOST_COMMANDS: &[CliCommand] = &[
     client_command(&as_root::COMMAND, as_root::run),
     client_command(&init::COMMAND, init::run),
 ];
+
+fn run_assistant(arguments: &[OsString]) -> Option<ExitCode> {
+    match arguments {
+        [flag, rest @ ..] if flag == CHECK_FLAG => Some(service_check::run(rest)),
+        _ => crate::daemon::run_assistant(arguments),
+    }
+}
 
 const fn client_command(spec: &'static CommandSpec, run: CommandFn) -> CliCommand {
     CliCommand { spec, action: Action::Client(run) }

@@ -6,11 +6,13 @@
 //! | `flags` | parses the arguments of a command |
 //! | `text_file` | opens and decodes text files, and describes errors in them |
 //! | `files`, `json` | find and parse configuration files |
+//! | `ignored_text` | text in these files that has no effect |
 //! | `nearest` | suggests names for misspelled keys, flags and commands |
 //! | `raw` | all values by key, with their sources and the defaults of the option table |
 //! | `reading` | converts values to the types of the configuration |
 //! | `cross_checks`, `addresses`, `encryption`, `handlers`, `checks`, `leader` | settings that need more than the option table |
 //! | `agent` | the validated [`AgentConfig`], and which of its settings a reload changes |
+//! | `load_error` | why a configuration could not be loaded |
 //! | `exposure` | who can reach the agent, and make it run its event handlers |
 //! | `sources` | the files and lines from which a configuration was read, and its checksum |
 //! | `stored_files` | the files in which an agent stores its state |
@@ -28,8 +30,10 @@ mod exposure;
 mod files;
 pub(crate) mod flags;
 mod handlers;
+mod ignored_text;
 pub mod json;
 mod leader;
+mod load_error;
 pub(crate) mod nearest;
 pub mod options;
 pub mod raw;
@@ -48,6 +52,8 @@ pub use encryption::KeySource;
 pub(crate) use error_text::sanitize_message;
 pub use flags::Flags;
 pub(crate) use flags::{Parsed, parse_arguments};
+pub(crate) use ignored_text::IgnoredText;
+pub(crate) use load_error::LoadFailure;
 pub(crate) use sources::{ConfigSources, SettingsChecksum};
 pub(crate) use stored_files::{BesideSnapshot, StoredFiles};
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
 //! | `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
+//! | `findings/` | | what is wrong with a configuration on this host, for reloads and for the commands that check or restart |
 //! | `assistants` | | the entry of the processes that outlive the agent: keepers of jobs, and the sweeper of addresses |
 //! | `readiness` | | whether the agent is ready, for `/readyz` and `serf ready` |
 //! | `signals`, `limits` | | signals; warnings about resource limits |
@@ -27,6 +28,7 @@ mod changes;
 mod dns;
 mod dump;
 mod executor;
+pub(crate) mod findings;
 mod floating;
 mod gauges;
 mod history;
@@ -55,5 +57,4 @@ pub(crate) use executor::{
     EVENT_VARIABLE, is_script_variable, is_unprotected_handler, remove_untrusted_tags,
 };
 pub(crate) use process::run;
-pub(crate) use start::check_config;
-pub(crate) use terminal::message_start;
+pub(crate) use terminal::{copy_to_syslog, message_start};

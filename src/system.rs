@@ -14,6 +14,7 @@ pub(crate) mod getent;
 pub(crate) mod links;
 pub(crate) mod netlink;
 pub(crate) mod privileges;
+pub(crate) mod process;
 pub(crate) mod service;
 pub(crate) mod shell;
 pub(crate) mod socket_owner;

@@ -26,7 +26,7 @@ pub use logger::{LogOptions, Logger};
 pub use rate_limit::{LogPermit, RateLimit};
 pub use syslog::Facility;
 #[cfg(feature = "programs")]
-pub(crate) use syslog::check_syslog;
+pub(crate) use syslog::{check_syslog, send_error_to_syslog};
 pub use timestamps::format_rfc3339;
 pub(crate) use timestamps::http_date;
 pub use writer::Format;

@@ -51,6 +51,7 @@ SECTIONS {
     .text.cli : { *(.text.*4serf3cli*) }
     .text.client : { *(.text.*3rpc6client*) }
     .text.attention : { *(.text.*3rpc9attention*) }
+    .text.findings : { *(.text.*6daemon8findings* .text.*6config10load_error* .text.*6system7process*) }
     .text.manual : { *(.text.*4serf6manual*) }
     .text.newcomer : { *(.text.*4serf8newcomer*) }
 

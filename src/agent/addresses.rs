@@ -35,6 +35,13 @@ impl Sockets {
     }
 }
 
+/// Checks the choice of the addresses as [`Sockets::open`] does, but listens at none of them.
+pub(crate) fn check_endpoints(config: &AgentConfig) -> io::Result<Endpoints> {
+    let endpoints = find_endpoints(config)?;
+    check_seeds_are_reachable(config, endpoints.advertise)?;
+    Ok(endpoints)
+}
+
 /// Opens the TCP and the UDP socket for gossip on the same port. If the port is 0, the system chooses one for TCP, and
 /// UDP uses the same. If the host lacks the address, the error is of the kind `AddrNotAvailable`.
 pub(super) fn bind_sockets(endpoints: &mut Endpoints) -> io::Result<(TcpListener, UdpSocket)> {

@@ -22,7 +22,17 @@ pub(crate) struct KeyringStore {
 impl KeyringStore {
     /// Loads the configured keys. Returns `None` if encryption is disabled. `warn` receives warnings about the
     /// permissions of the keyring file.
-    pub(crate) fn load(source: &KeySource, mut warn: impl FnMut(String)) -> io::Result<Option<KeyringStore>> {
+    pub(crate) fn load(source: &KeySource, warn: impl FnMut(String)) -> io::Result<Option<KeyringStore>> {
+        let store = KeyringStore::read(source, warn)?;
+        if let (Some(store), KeySource::File(path)) = (&store, source) {
+            let count = store.ring.load().len();
+            log::info!(target: "agent", "Restored keyring with {count} keys from {}", path.display());
+        }
+        Ok(store)
+    }
+
+    /// Like [`KeyringStore::load`], but logs nothing.
+    pub(crate) fn read(source: &KeySource, mut warn: impl FnMut(String)) -> io::Result<Option<KeyringStore>> {
         let path = match source {
             KeySource::None => return Ok(None),
             KeySource::Key(ring) => {
@@ -46,7 +56,6 @@ impl KeyringStore {
         }
         let ring =
             parse_keyring(&file.text).map_err(|problem| io::Error::other(file.error_message(problem)))?;
-        log::info!(target: "agent", "Restored keyring with {} keys from {shown}", ring.len());
         // Key changes cannot be saved to a pipe, so keys that were read from a pipe are kept only in memory.
         let kept = Some(path.clone()).filter(|_| file.is_regular_file());
         Ok(Some(KeyringStore { ring: SharedKeyring::new(ring), file: kept }))

@@ -47,13 +47,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Checks the settings and files of a member, without changing anything. `warn` receives warnings about the files.
-pub(crate) fn check_config(config: &AgentConfig, warn: impl FnMut(String)) -> io::Result<()> {
-    mdns::check_cluster_name(config.discover.as_deref())?;
-    KeyringStore::load(&config.keys, warn)?;
-    config.snapshot_path.as_deref().map_or(Ok(()), Snapshot::check_path)
-}
-
 /// Member whose threads have not started yet.
 pub(crate) struct PreparedMember<'a> {
     config: &'a AgentConfig,

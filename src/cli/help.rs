@@ -25,7 +25,7 @@ const MAX_OTHER_SECTIONS: usize = 5;
 pub struct Program {
     pub(super) name: &'static str,
     pub(super) host_commands: &'static [CliCommand],
-    /// Function that takes over if the arguments show that the agent has started this program for work of its own.
+    /// Function that takes over if the arguments show that the agent or its service has started this program.
     pub(super) assistant: fn(&[OsString]) -> Option<ExitCode>,
     pub(super) client_commands: &'static [CliCommand],
     pub(super) topics: &'static [Topic],

@@ -31,7 +31,7 @@ mod token;
 
 use super::console::{Console, Failure};
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
-use crate::config::{AgentConfig, Flags, parse_listen_address};
+use crate::config::{AgentConfig, Flags, LoadedConfig, parse_listen_address, sanitize_message};
 use crate::model::compact::CollectSet;
 use crate::model::{Context, Problem, Text, problem};
 use crate::rpc::record::MemberInfo;
@@ -41,9 +41,9 @@ use address::announced_address;
 use decision::{Action, Request, decide};
 use exclusion::check_is_not_excluded;
 use files::{FileChange, catch_signals, check_is_writable, unchanged};
-use host::{InitFacts, RunningAgent, ask_agent, load_config, load_keys};
+use host::{InitFacts, RunningAgent, ask_agent, load_config, load_config_with_sources, load_keys};
 use plan::Plan;
-use preflight::check_agent_would_return;
+use preflight::{check_agent_would_return, examine_plan};
 use restart::Restart;
 use settings::OWN_FILE;
 use snapshot_backup::SnapshotBackup;
@@ -126,8 +126,17 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 }
 
 fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console<'_>) -> Result<(), Failure> {
-    let facts = InitFacts::collect(token.map_or(&[], |token| &token.seeds)).map_err(unchanged)?;
+    let LoadedConfig { config, warnings, sources } = load_config_with_sources().map_err(unchanged)?;
+    // A folder without files is no mistake here, because this command writes the first one.
+    if !sources.files().is_empty() {
+        warnings.iter().for_each(|line| console.print_error_line(sanitize_message(line)));
+    }
+    let seeds = token.map_or(&[][..], |token| &token.seeds);
+    let facts = InitFacts::collect(config, sources.checksum, seeds).map_err(unchanged)?;
     let plan = make_plan(&facts, bind, token).map_err(unchanged)?;
+    let findings = examine_plan(&facts, &sources, &plan);
+    findings.check_is_accepted().map_err(unchanged)?;
+    findings.warnings().iter().for_each(|line| console.print_error_line(line));
     if let Some(agent) = plan.find_unaffected_agent(&facts) {
         check_is_not_excluded(&facts.config, agent).map_err(unchanged)?;
         let outcome = if boot::enable_after_reset()? { ENABLED } else { "Nothing has been changed." };

@@ -10,8 +10,9 @@ use super::cross_checks::{
 use super::encryption::{KeySource, key_from_environment, read_key_source};
 use super::files;
 use super::flags::Flags;
-use super::handlers::EventScript;
+use super::handlers::{EventScript, read_event_handlers};
 use super::leader::read_elections;
+use super::load_error::LoadError;
 use super::options::{OptionSpec, setting_spec};
 use super::raw::{RawConfig, Value, ValueSource};
 use super::reading::Setting;
@@ -171,7 +172,7 @@ agent_config! {
         /// Maximum time that a leave or force-leave waits for its broadcast; at least 1 s.
         broadcast_timeout: Duration;
         /// Scripts to run for events. Each script has its own queue.
-        event_handlers: Vec<EventScript>;
+        event_handlers: Vec<EventScript> = read_event_handlers(raw)?;
         /// Scripts that run at intervals and publish their results as tags of this member.
         checks: Vec<Check> = read_checks(raw, &tags)?;
         /// Elections in which this member takes part.
@@ -216,16 +217,25 @@ impl AgentConfig {
     ///
     /// For a reload, pass the same flags and set `is_reload`.
     pub(crate) fn load(flags: &Flags, is_reload: bool) -> Result<(AgentConfig, Vec<String>), Problem> {
-        AgentConfig::load_with_sources(flags, is_reload).map(|loaded| (loaded.config, loaded.warnings))
+        let loaded = AgentConfig::load_with_sources(flags, is_reload)?;
+        Ok((loaded.config, loaded.warnings))
     }
 
     /// Like [`AgentConfig::load`], but also returns where the settings come from.
-    pub(crate) fn load_with_sources(flags: &Flags, is_reload: bool) -> Result<LoadedConfig, Problem> {
+    pub(crate) fn load_with_sources(flags: &Flags, is_reload: bool) -> Result<LoadedConfig, LoadError> {
         let mut raw = RawConfig { is_reload, key_variable: key_from_environment(), ..RawConfig::default() };
-        files::read_config_paths(&flags.config_paths(), &mut raw)?;
+        let read = files::read_config_paths(&flags.config_paths(), &mut raw);
         let checksum = SettingsChecksum::of_files(&raw);
         raw.push_flags(flags);
-        let config = AgentConfig::from_raw(&mut raw)?;
+        read.map_err(|problem| LoadError::in_files(problem, &flags.config_paths(), &mut raw))?;
+        let config =
+            AgentConfig::validate(&mut raw).map_err(|problem| LoadError::in_values(problem, &mut raw))?;
+        Ok(LoadedConfig { config, warnings: raw.warning_lines(), sources: ConfigSources { raw, checksum } })
+    }
+
+    /// Builds the configuration of a daemon, and adds the warnings about it to `raw`.
+    fn validate(raw: &mut RawConfig) -> Result<AgentConfig, Problem> {
+        let config = AgentConfig::from_raw(raw)?;
         let mut warnings = Vec::new();
         if config.rejoin_after_leave && config.snapshot_path.is_none() {
             warnings.push("'RejoinAfterLeave' enabled without snapshot file".to_string());
@@ -256,11 +266,11 @@ impl AgentConfig {
         if runs_scripts && !Path::new(SHELL).exists() {
             warnings.push(format!("event handlers and checks need {SHELL}, which does not exist"));
         }
-        if !is_reload {
+        if !raw.is_reload {
             warnings.extend(config.access_warnings());
         }
         warnings.into_iter().for_each(|text| raw.warn(text));
-        Ok(LoadedConfig { config, warnings: raw.warning_lines(), sources: ConfigSources { raw, checksum } })
+        Ok(config)
     }
 
     /// Returns warnings if other users or hosts can read the key or run the handlers.
@@ -313,6 +323,16 @@ impl AgentConfig {
             ("dns_addr", self.dns_addr),
         ];
         listeners.into_iter().filter_map(|(key, addr)| Some((key, addr?))).collect()
+    }
+
+    /// Returns the addresses of `bind` and of the other listeners.
+    pub(crate) fn listen_addresses(&self) -> Vec<SocketAddr> {
+        [self.bind].into_iter().chain(self.listeners().into_iter().map(|(_, addr)| addr)).collect()
+    }
+
+    /// Returns the facility for syslog, or `None` if syslog is off.
+    pub(crate) fn syslog(&self) -> Option<Facility> {
+        self.enable_syslog.then_some(self.syslog_facility)
     }
 
     pub(crate) fn handler_filters(&self) -> Vec<EventFilter> {

@@ -135,7 +135,7 @@ mod tests {
 
     fn read(name: &str, json: &str) -> Result<Vec<Check>, Problem> {
         let mut raw = RawConfig::default();
-        let file = ValueSource::File("'a.json', line 3, key 'checks'".into());
+        let file = ValueSource::File { path: "a.json".into(), line: 3, key: "checks" };
         let value = Value { name: Some(name.into()), text: json.into(), source: file };
         raw.push_value(const { setting_spec("checks") }, value);
         read_checks(&mut raw, &Tags::from_pairs(["role=web"]).unwrap())

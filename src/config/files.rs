@@ -20,25 +20,32 @@ pub(super) fn read_config_paths(paths: &[Text], raw: &mut RawConfig) -> Result<(
             read_config_file(path, raw)?;
             continue;
         }
-        let files = list_json_files(path)?;
+        let files = list_json_files(path, &mut raw.skipped_files)?;
         if files.is_empty() {
             let path = path.display();
             raw.warn(format!("no file in '{path}' ends in .json: nothing is read from there"));
         }
-        files.iter().try_for_each(|file| read_config_file(file, raw))?;
+        // The files after an invalid one are read too, because they may say that errors go to syslog.
+        let mut result = Ok(());
+        for file in &files {
+            result = result.and(read_config_file(file, raw));
+        }
+        result?;
     }
     Ok(())
 }
 
 /// Returns the regular files of a directory whose names end in `.json`, sorted by name. Subdirectories are not
-/// searched.
-fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
+/// searched. Adds the other entries to `skipped`, unless they are hidden.
+fn list_json_files(directory: &Path, skipped: &mut Vec<PathBuf>) -> Result<Vec<PathBuf>, Problem> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).map_err(|e| read_error_message(directory, &e))? {
         let name = entry.map_err(|e| read_error_message(directory, &e))?.file_name();
         let bytes = name.as_encoded_bytes();
         if bytes.ends_with(b".json") && !IGNORED_PREFIXES.iter().any(|start| bytes.starts_with(start)) {
             files.push(directory.join(name));
+        } else if !bytes.starts_with(b".") && skipped.len() < MAX_FILES {
+            skipped.push(directory.join(name));
         }
         if files.len() > MAX_FILES {
             let directory = directory.display();
@@ -52,8 +59,11 @@ fn list_json_files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
     for path in files {
         if metadata(&path)?.is_file() {
             regular.push(path);
+        } else {
+            skipped.push(path);
         }
     }
+    compact::sort(skipped);
     Ok(regular)
 }
 

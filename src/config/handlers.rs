@@ -2,9 +2,45 @@
 //!
 //! `messaging/event_filter.rs` applies the filters, and `tasks.rs` decides when the scripts run.
 
+use super::options::setting_spec;
+use super::raw::{RawConfig, Value, ValueSource};
+use super::reading::Setting;
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
 use crate::model::{Problem, Text, decode_utf8_lossy, problem, split_pair};
 pub(super) use crate::tasks::EventScript;
+use std::collections::BTreeMap;
+
+/// Returns the event handlers from files and flags, and warns about those that are probably mistakes.
+pub(super) fn read_event_handlers(raw: &mut RawConfig) -> Result<Vec<EventScript>, Problem> {
+    let handlers: Vec<EventScript> = Vec::read(raw, const { setting_spec("event_handlers") })?;
+    let mut warnings = Vec::new();
+    let mut files_by_query = BTreeMap::new();
+    for (handler, Value { source, .. }) in handlers.iter().zip(raw.all_values("event_handlers")) {
+        if let Some(EventFilter::User(Some(name)) | EventFilter::Query(Some(name))) = handler.filters.last()
+            && name.as_bytes().ends_with(b" ")
+        {
+            warnings.push(format!(
+                "{source}: the handler runs only for the name '{name}', which ends with a space; remove the spaces \
+                 around '='"
+            ));
+        }
+        let ValueSource::File { path, .. } = source else { continue };
+        for filter in &handler.filters {
+            if let EventFilter::Query(Some(name)) = filter
+                && let Some(earlier) = files_by_query.insert(name, path).filter(|earlier| *earlier != path)
+            {
+                warnings.push(format!(
+                    "both '{}' and '{}' handle the query '{name}', so both scripts run; remove one of them, unless \
+                     that is intended",
+                    earlier.display(),
+                    path.display()
+                ));
+            }
+        }
+    }
+    warnings.into_iter().for_each(|text| raw.warn(text));
+    Ok(handlers)
+}
 
 impl EventScript {
     /// Parses `script`, `event=script` or `event,event=script`. The text before the first `=` is the filter; an empty
@@ -28,9 +64,10 @@ impl EventScript {
             EventFilter::parse_item(item).ok_or_else(|| {
                 let event = decode_utf8_lossy(item);
                 let known = EventFilter::describe_valid_filters();
+                let advice = if item.ends_with(b" ") { "write no spaces around '='; " } else { "" };
                 format!(
                     "Invalid event script: Event '{event}' invoking '{script}': '{event}' is no event (expected \
-                     {known}; before a script that contains '=' write '*=')"
+                     {known}; {advice}before a script that contains '=' write '*=')"
                 )
             })
         };

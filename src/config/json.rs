@@ -3,6 +3,7 @@
 //! `serde_json` checks the syntax. Values are first kept as slices of the text ([`RawValue`]), because the start of a
 //! slice gives the line of the value. Nested objects are parsed only as deeply as the option table defines settings.
 
+use super::ignored_text::IgnoredText;
 use super::nearest::suggest_setting;
 use super::options::{OptionSpec, SettingKind, Syntax, settings};
 use super::raw::{RawConfig, Value, ValueSource};
@@ -37,7 +38,8 @@ pub fn read_settings(
     let breaks = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut reader = JsonReader { path, text: &text, breaks, raw, secret: None };
     if let Some(line) = first_non_utf8_line(bytes) {
-        reader.warn(line, "not UTF-8; each such byte is read as U+FFFD");
+        let warning = reader.describe(line, "not UTF-8; each such byte is read as U+FFFD");
+        reader.raw.warn(warning);
     }
     reader.read_document()?;
     Ok(reader.secret)
@@ -79,7 +81,10 @@ impl<'a> JsonReader<'a, '_> {
         match rest.chars().next() {
             None => {}
             Some('/' | '#') => return Err(comment_error(self.line_number(rest))),
-            Some(_) => self.warn(self.line_number(rest), "the text after the JSON object is ignored"),
+            Some(_) => {
+                let what = "the text after the JSON object is ignored";
+                self.raw.ignore(IgnoredText::remainder(rest, self.describe(self.line_number(rest), what)));
+            }
         }
         Ok(first)
     }
@@ -96,9 +101,10 @@ impl<'a> JsonReader<'a, '_> {
         for (key, value) in self.parse_slice::<Entries<'a>>(text)?.0.into_iter().rev() {
             let line = self.line_number(value.get());
             if let Some(again) = later.get(&key) {
-                let shown = shorten_for_message(&qualified_key(group, &key));
+                let full = qualified_key(group, &key);
+                let shown = shorten_for_message(&full);
                 let what = format!("key '{shown}' is set again on line {again}; the last value is used");
-                self.warn(line, &what);
+                self.raw.ignore(IgnoredText::replaced_value(&full, value.get(), self.describe(line, &what)));
             } else {
                 later.insert(key.clone(), line);
                 members.push((key, value));
@@ -108,8 +114,8 @@ impl<'a> JsonReader<'a, '_> {
         Ok(members)
     }
 
-    fn warn(&mut self, line: usize, what: &str) {
-        self.raw.warn(format!("'{}', line {line}: {what}", self.path.display()));
+    fn describe(&self, line: usize, what: &str) -> String {
+        format!("'{}', line {line}: {what}", self.path.display())
     }
 
     /// Adds the settings of a JSON object. `group` is the object's key, or empty for the top-level object.
@@ -195,6 +201,10 @@ impl<'a> JsonReader<'a, '_> {
                     };
                     let place = || shorten_for_message(&format!("{key}.{name}"));
                     let text = text.ok_or_else(|| self.type_error(place(), item, false, &expected))?;
+                    if option.kind.object_example().is_some() {
+                        // The object is interpreted later, when the lines of its repeated keys are no longer known.
+                        self.object_entries(&place(), item.get())?;
+                    }
                     self.push_value(option, item, Some(name.into()), text);
                 }
                 return Ok(());
@@ -233,9 +243,8 @@ impl<'a> JsonReader<'a, '_> {
     }
 
     fn push_value(&mut self, option: &OptionSpec, written: &RawValue, name: Option<Text>, text: String) {
-        let path = self.path.display();
         let line = self.line_number(written.get());
-        let source = ValueSource::File(format!("'{path}', line {line}, key '{}'", option.key()));
+        let source = ValueSource::File { path: self.path.into(), line, key: option.key() };
         self.raw.push_value(option, Value { name, text: text.into(), source });
     }
 

@@ -249,7 +249,7 @@ mod tests {
 
     fn read(name: &str, json: &str) -> Result<(Vec<ElectionConfig>, Vec<String>), Problem> {
         let mut raw = RawConfig::default();
-        let file = ValueSource::File("'a.json', line 3, key 'leader'".into());
+        let file = ValueSource::File { path: "a.json".into(), line: 3, key: "leader" };
         let value = Value { name: Some(name.into()), text: json.into(), source: file };
         raw.push_value(const { setting_spec("leader") }, value);
         let name = "web".into();

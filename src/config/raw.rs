@@ -5,10 +5,12 @@
 //! count.
 
 use super::flags::Flags;
+use super::ignored_text::IgnoredText;
 use super::options::{AGENT, DefaultValue, OptionSpec, Syntax, setting_spec};
 use crate::model::{Problem, Text, problem};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 
 /// Values of all settings, by key. Later values of a setting take precedence over earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +23,10 @@ pub struct RawConfig {
     /// Settings that were given an empty or zero value, which counts as not set, with the source of each value.
     pub(super) empty_values: BTreeMap<&'static str, ValueSource>,
     /// Files that have been read.
-    pub(super) files: Vec<std::path::PathBuf>,
+    pub(super) files: Vec<PathBuf>,
+    /// Entries of configuration directories that have not been read.
+    pub(super) skipped_files: Vec<PathBuf>,
+    pub(super) ignored_texts: Vec<IgnoredText>,
     /// Warnings about the configuration, one line each.
     pub(super) warnings: Vec<ConfigWarning>,
 }
@@ -37,6 +42,11 @@ pub(super) struct ConfigWarning {
 impl RawConfig {
     pub(super) fn warn(&mut self, text: String) {
         self.warnings.push(ConfigWarning { heading: "Warning", text });
+    }
+
+    pub(super) fn ignore(&mut self, text: IgnoredText) {
+        self.warn(text.description.clone());
+        self.ignored_texts.push(text);
     }
 
     /// Warns about each entry of the setting `key` that a file replaces with another one of the same name. Users may
@@ -144,8 +154,8 @@ pub(crate) enum ValueSource {
     Program(&'static str),
     /// The environment variable with this name.
     Environment(&'static str),
-    /// A configuration file, described by its path, the line of the value and the full key.
-    File(String),
+    /// A configuration file, with the line of the value and the full key.
+    File { path: PathBuf, line: usize, key: &'static str },
 }
 
 impl ValueSource {
@@ -153,7 +163,7 @@ impl ValueSource {
     pub(super) fn error_message(&self, problem: impl fmt::Display) -> Problem {
         match self {
             // Control characters are replaced, so that the message stays on one line.
-            ValueSource::File(_) | ValueSource::Environment(_) => {
+            ValueSource::File { .. } | ValueSource::Environment(_) => {
                 problem!("Error in {self}: {}", problem.to_string().replace(char::is_control, " "))
             }
             // The source is omitted for flags: the message already names the setting, and the user has just typed the
@@ -171,7 +181,9 @@ impl fmt::Display for ValueSource {
             ValueSource::Flag(flag) => write!(f, "-{flag}"),
             ValueSource::Environment(name) => f.write_str(name),
             ValueSource::Program(method) => write!(f, "Config::{method}"),
-            ValueSource::File(place) => f.write_str(place),
+            ValueSource::File { path, line, key } => {
+                write!(f, "'{}', line {line}, key '{key}'", path.display())
+            }
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The files from which a configuration was read: their paths, the line of each value, and a checksum of the values.
 
 use super::addresses::host_name;
+use super::ignored_text::IgnoredText;
 use super::raw::{RawConfig, ValueSource};
-use crate::model::{FNV_START, fnv1a};
+use crate::model::{FNV_START, Problem, Text, fnv1a, problem};
+use std::fmt::Display;
 use std::path::PathBuf;
 
 /// Checksum of the settings in the configuration files. `serf init` uses it to detect that the running agent needs no
@@ -43,17 +45,35 @@ impl ConfigSources {
         &self.raw.files
     }
 
+    pub(crate) fn skipped_files(&self) -> &[PathBuf] {
+        &self.raw.skipped_files
+    }
+
+    pub(crate) fn ignored_texts(&self) -> &[IgnoredText] {
+        &self.raw.ignored_texts
+    }
+
     /// Returns a readable description (file, line and key) of each place in the configuration files that sets `key`.
     /// Unless the setting is a list, only the last place has an effect.
-    pub(crate) fn places(&self, key: &str) -> Vec<&str> {
-        let mut places = Vec::new();
-        for value in self.raw.all_values(key) {
-            if let ValueSource::File(place) = &value.source
-                && !places.contains(&place.as_str())
-            {
-                places.push(place.as_str());
-            }
-        }
+    pub(crate) fn places(&self, key: &str) -> Vec<String> {
+        let sources = self.raw.all_values(key).iter().map(|value| &value.source);
+        let in_files = sources.filter(|source| matches!(source, ValueSource::File { .. }));
+        let mut places: Vec<String> = in_files.map(ValueSource::to_string).collect();
+        places.dedup();
         places
+    }
+
+    /// Returns a readable description of the place that defines an election.
+    pub(crate) fn place_of_election(&self, name: &Text) -> Option<String> {
+        let value = self.raw.all_values("leader").iter().rfind(|value| value.name.as_ref() == Some(name))?;
+        Some(value.source.to_string())
+    }
+
+    /// Returns the message of a problem with a setting, which names the file if the setting is from one.
+    pub(crate) fn locate_problem(&self, key: &str, problem: &dyn Display) -> Problem {
+        match self.raw.value_source(key) {
+            ValueSource::File { path, line, .. } => problem!("'{}', line {line}: {problem}", path.display()),
+            _ => Problem::new(problem),
+        }
     }
 }

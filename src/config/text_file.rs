@@ -154,6 +154,12 @@ impl TextFile {
     }
 }
 
+/// Returns whether the path is a pipe, a device or an inherited file descriptor, whose content only one process gets.
+pub(crate) fn is_stream(path: &Path) -> bool {
+    ["/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|start| path.starts_with(start))
+        || fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
+}
+
 /// Returns the number of the first line with invalid UTF-8, starting from 1.
 pub(crate) fn first_non_utf8_line(text: &[u8]) -> Option<usize> {
     let valid = std::str::from_utf8(text).err()?.valid_up_to();

@@ -2,39 +2,45 @@
 //! the main thread, because they read or write files, which can be slow.
 
 use super::executor::JobFiles;
-use super::floating::{check_listeners, check_places};
+use super::findings::{Entrance, Ports, RunningConfig, examine};
 use super::main_loop::Daemon;
 use super::start::log_warning;
+use super::stats::ReloadOutcome;
 use super::tags::write_tags_file;
 use super::terminal::print_line;
 use crate::config::{AgentConfig, LoadedConfig};
 use crate::model::{Moment, Problem, problem};
 use crate::rpc::record::TagsCall;
 use crate::rpc::server::{CallId, RpcReply};
+use crate::system::privileges::lowest_own_port;
 use crate::tasks::{DrainMap, DrainWrite, ScriptConfig, ScriptInput};
 use std::time::Duration;
 
 impl Daemon {
     /// Reloads the configuration after a SIGHUP. If the configuration contains an error, nothing changes.
-    pub(super) fn reload(&mut self) -> Result<(), Problem> {
+    pub(super) fn reload(&mut self) -> Result<ReloadOutcome, Problem> {
         print_line(&self.logger, "Reloading configuration...");
         let LoadedConfig { config: new, warnings, sources } =
             AgentConfig::load_with_sources(&self.flags, true)?;
-        check_listeners(&new).map_err(Problem::new)?;
-        // Refuse a mistyped address. Otherwise, each reloaded host would drop the addresses that work.
-        for election in &new.leader {
-            let mut previous = self.config.leader.iter().filter(|old| old.name == election.name);
-            if previous.any(|old| old.address != election.address) {
-                election.address.as_deref().map_or(Ok(()), check_places)?;
-            }
-        }
+        let entrance =
+            Entrance::Reload(RunningConfig { config: &self.config, ignored_texts: &self.ignored_texts });
+        let ports = Ports { held: Some(self.config.listen_addresses()), lowest_allowed: lowest_own_port() };
+        let findings = examine(&new, &sources, entrance, &ports);
+        findings.check_is_accepted()?;
         let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning);
         let tags = tags.map_err(|why| why.to_string())?;
-        warnings.into_iter().for_each(log_warning);
+        warnings.into_iter().chain(findings.warnings()).for_each(log_warning);
+        let outcome = if findings.prevent_start() {
+            ReloadOutcome::AppliedButUnstartable
+        } else {
+            ReloadOutcome::Applied
+        };
         if tags.effective_tags() != self.tags.effective_tags() {
             self.handle.set_tags(tags.effective_tags()).map_err(Problem::new)?;
         }
         self.tags = tags;
+        self.ignored_texts = sources.ignored_texts().to_vec();
+        self.services.report_ignored_texts(&self.ignored_texts);
         let changes = self.config.reload(new);
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
@@ -58,7 +64,7 @@ impl Daemon {
         if !changes.at_restart.is_empty() {
             log::warn!(target: "agent", "These settings changed and take effect after a restart: {}", format_setting_names(&changes.at_restart));
         }
-        Ok(())
+        Ok(outcome)
     }
 
     /// Changes this member's tags at the request of an RPC client. The new tags are announced even if the tags file

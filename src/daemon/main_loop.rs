@@ -6,10 +6,11 @@ use super::notify::Notifier;
 use super::readiness::Stage;
 use super::services::Services;
 use super::signals::{Signal, Signals};
-use super::terminal::{print_error, print_indented, print_line};
+use super::stats::ReloadOutcome;
+use super::terminal::{copy_to_syslog, print_error, print_indented, print_line};
 use crate::agent::{EndReason, Handle, RunningMember};
 use crate::channel::{Mailbox, Receiver};
-use crate::config::{AgentConfig, Flags};
+use crate::config::{AgentConfig, Flags, IgnoredText};
 use crate::membership::LocalStatus;
 use crate::rpc::server::CallId;
 use crate::tasks::{DrainFile, OwnTags, WriteRetry};
@@ -45,6 +46,8 @@ pub(super) struct Daemon {
     pub(super) config: AgentConfig,
     /// Flags of the command line. They name the configuration files that a reload reads.
     pub(super) flags: Flags,
+    /// Text that had no effect in the files from which the current settings were read.
+    pub(super) ignored_texts: Vec<IgnoredText>,
     pub(super) tags: OwnTags,
     pub(super) logger: Logger,
     pub(super) notifier: Notifier,
@@ -137,6 +140,7 @@ impl Daemon {
             }
             ToMain::StartJoinFinished(Err(why)) => {
                 print_error(&why.to_string());
+                copy_to_syslog(self.config.syslog(), &why.to_string());
                 return Break(Exit::Error);
             }
             ToMain::Signal(signal) => return self.handle_signal(signal),
@@ -254,12 +258,12 @@ impl Daemon {
     /// Reloads the configuration, and notifies the service manager when the reload begins and ends.
     fn reload_and_notify(&mut self) {
         self.notifier.notify_reloading();
-        let result = self.reload();
-        if let Err(why) = &result {
+        let outcome = self.reload().unwrap_or_else(|why| {
             log::error!(target: "agent", "Failed to reload configuration, nothing has changed: {why}");
-        }
-        self.services.report_reload(result.is_ok());
-        self.notifier.report_reload(result.is_ok());
+            ReloadOutcome::Refused
+        });
+        self.services.report_reload(outcome);
+        self.notifier.report_reload(outcome != ReloadOutcome::Refused);
         self.notifier.notify_ready();
     }
 }

@@ -9,12 +9,12 @@ use super::metrics;
 use super::readiness::ReadinessCheck;
 use super::requests::AgentExecutor;
 use super::rpc::{RpcMessage, RpcSender, RpcServer};
-use super::stats::{StatsSource, scripts_by_filter};
+use super::stats::{ConfigHealth, ReloadOutcome, StatsSource, scripts_by_filter};
 use super::terminal::print_line;
 use crate::agent::{Handle, PreparedMember};
 use crate::channel::Mailbox;
-use crate::config::{AgentConfig, Flags, SettingsChecksum};
-use crate::model::{Event, FNV_START, fnv1a};
+use crate::config::{AgentConfig, Flags, IgnoredText, SettingsChecksum};
+use crate::model::{Event, FNV_START, Lock, fnv1a};
 use crate::rpc::record::LeaveCall;
 use crate::rpc::server::{CallId, ListBudget, RpcReply};
 use crate::system::thread::{Service, Thread};
@@ -24,7 +24,6 @@ use crate::telemetry::Logger;
 use crate::telemetry::metrics::PROCESS_START;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) struct Services {
@@ -37,7 +36,7 @@ pub(super) struct Services {
     pub(super) executor: Service<ExecutorSender>,
     /// File with the history for `serf jobs`. `None` without a snapshot.
     history: Option<HistoryFile>,
-    has_failed_reload: Arc<AtomicBool>,
+    config_health: Arc<Lock<ConfigHealth>>,
 }
 
 impl Services {
@@ -63,7 +62,7 @@ impl Services {
             metrics::spawn(config, handle.clone()).map_err(with_context("Failed to start metrics"))?;
         let has_seeds = config.has_seeds() || member.will_rejoin();
         let stats_source = StatsSource::new(config, flags, has_seeds, scripts.clone());
-        let has_failed_reload = Arc::clone(&stats_source.has_failed_reload);
+        let config_health = Arc::clone(&stats_source.config_health);
         let http_thread = super::http::spawn(
             config,
             handle.clone(),
@@ -98,7 +97,7 @@ impl Services {
         }
         let executor = start_executor(config, member, scripts, main.clone())?;
         let optional = [metrics, http_thread, dns];
-        Ok(Services { optional, http, readiness, rpc, executor, history, has_failed_reload })
+        Ok(Services { optional, http, readiness, rpc, executor, history, config_health })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -144,10 +143,15 @@ impl Services {
         self.rpc.sender.send(RpcMessage::Settings { handlers: scripts_by_filter(config), checksum });
     }
 
+    /// Records for `serf status` what the files of the current settings contain without effect.
+    pub(super) fn report_ignored_texts(&self, texts: &[IgnoredText]) {
+        self.config_health.lock().has_ignored_settings = texts.iter().any(|text| text.is_vital);
+    }
+
     /// Records the result of a reload for `serf status`. A successful reload may have repaired the event handlers.
-    pub(super) fn report_reload(&self, has_succeeded: bool) {
-        self.has_failed_reload.store(!has_succeeded, Ordering::Relaxed);
-        if has_succeeded {
+    pub(super) fn report_reload(&self, outcome: ReloadOutcome) {
+        self.config_health.lock().last_reload = outcome;
+        if outcome != ReloadOutcome::Refused {
             self.executor.sender.status().forget_broken_handlers();
         }
     }

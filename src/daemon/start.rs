@@ -8,14 +8,14 @@ use super::messages::ToMain;
 use super::notify::{self, Notifier};
 use super::services::Services;
 use super::signals::Signals;
-use super::tags::read_tags_file;
+use super::tags::restore_tags;
 use super::terminal::{print_banner, print_line};
-use crate::agent::{self, Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
+use crate::agent::{Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
 use crate::channel::{Mailbox, bounded};
-use crate::config::{AgentConfig, Flags, SettingsChecksum};
+use crate::config::{AgentConfig, ConfigSources, Flags};
 use crate::system::sockets::is_local_address;
 use crate::system::with_context;
-use crate::tasks::{DrainFile, OwnTags, ScriptInput, WriteRetry, initial_tags};
+use crate::tasks::{DrainFile, ScriptInput, WriteRetry, initial_tags};
 use crate::telemetry::Logger;
 use std::io;
 use std::time::Duration;
@@ -25,35 +25,22 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Extension of the startup timeout that the agent requests from the service manager each time it retries an address.
 const STARTUP_EXTENSION: Duration = Duration::from_secs(30);
 
-/// Checks whether an agent could start with this configuration. Addresses that the host can still get, for example
-/// from DHCP, are not checked. `warn` receives warnings about the files that the configuration names.
-pub(crate) fn check_config(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<()> {
-    check_listeners(config)?;
-    restore_tags(config, &mut warn)?;
-    agent::check_config(config, warn)
-}
-
 pub(super) fn log_warning(warning: String) {
     log::warn!(target: "agent", "{warning}");
-}
-
-fn restore_tags(config: &AgentConfig, mut warn: impl FnMut(String)) -> io::Result<OwnTags> {
-    let stored = config.tags_file.as_ref().map(|path| read_tags_file(path, &mut warn)).transpose()?;
-    let tags = OwnTags::new(config.tags.clone(), stored);
-    let place = config.tags_file.as_ref().map(|path| format!(" (with the tags in '{}')", path.display()));
-    tags.with_config(config.tags.clone(), config.check_and_election_tags(), warn)
-        .map_err(|why| io::Error::other(format!("{why}{}", place.unwrap_or_default())))
 }
 
 /// Starts the member and the other threads of the daemon.
 pub(super) fn start(
     config: AgentConfig,
-    checksum: SettingsChecksum,
+    sources: ConfigSources,
     flags: Flags,
     logger: &Logger,
 ) -> io::Result<Daemon> {
     check_listeners(&config)?;
-    let mut tags = restore_tags(&config, log_warning)?;
+    let (mut tags, num_stored) = restore_tags(&config, log_warning)?;
+    if let Some(path) = config.tags_file.as_ref().filter(|path| path.exists()) {
+        log::info!(target: "agent", "Restored {num_stored} tag(s) from {}", path.display());
+    }
     tags.update_results(initial_tags(&config.leader));
     let notifier = Notifier::from_environment();
     let keys = KeyringStore::load(&config.keys, log_warning)?;
@@ -69,7 +56,8 @@ pub(super) fn start(
     prepared.let_scripts_record_user_events();
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &flags, &prepared, &mailbox, logger)?;
-    services.report_settings(&config, Some(checksum));
+    services.report_settings(&config, Some(sources.checksum));
+    services.report_ignored_texts(sources.ignored_texts());
     let main = mailbox.clone();
     let [handlers, for_jobs] = [(); 2].map(|()| services.executor.sender.clone());
     let running = prepared.start(Hooks {
@@ -87,6 +75,7 @@ pub(super) fn start(
     let mut daemon = Daemon {
         config,
         flags,
+        ignored_texts: sources.ignored_texts().to_vec(),
         tags,
         logger: logger.clone(),
         notifier,

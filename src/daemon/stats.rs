@@ -8,7 +8,7 @@ use crate::config::{AgentConfig, EventScript, Flags, KeySource, SettingsChecksum
 use crate::election::{ElectionStatus, Voters};
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
-use crate::model::{Moment, ResultTag, Text, format_duration};
+use crate::model::{Lock, Moment, ResultTag, Text, format_duration};
 use crate::rpc::record::{BrokenHandler, Startup, Transport, VoterCounts};
 use crate::rpc::server::stats_writer::StatsWriter;
 use crate::telemetry::metric_types::Value;
@@ -16,12 +16,28 @@ use crate::telemetry::{counters, metrics, unwritten};
 use crate::wire::seal::Keyring;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Maximum time for which the thread count and the memory use of the process are cached.
 const PROCESS_GAUGES_LIFETIME: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ReloadOutcome {
+    #[default]
+    Applied,
+    /// The reload was applied, but the agent would not start with the same files.
+    AppliedButUnstartable,
+    Refused,
+}
+
+/// Facts about the configuration files that `serf status` reports.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ConfigHealth {
+    pub(super) last_reload: ReloadOutcome,
+    /// Whether the current settings come from files in which `checks` or `leader` is ignored.
+    pub(super) has_ignored_settings: bool,
+}
 
 /// Data for the `stats` command that comes from the daemon rather than from the local member's handle.
 #[derive(Clone, Debug)]
@@ -33,8 +49,8 @@ pub(crate) struct StatsSource {
     /// Entries of the group `startup`.
     startup: Vec<(&'static str, String)>,
     pub(super) checks: ScriptStatus,
-    /// Whether the last reload has failed. All clones share the flag.
-    pub(super) has_failed_reload: Arc<AtomicBool>,
+    /// State of the configuration, which all clones share.
+    pub(super) config_health: Arc<Lock<ConfigHealth>>,
     /// Whether gossip is encrypted.
     encrypted: bool,
     /// The setting `encrypt_verify_outgoing`.
@@ -66,7 +82,7 @@ impl StatsSource {
             settings_checksum: None,
             startup: Startup::describe(config, flags),
             checks,
-            has_failed_reload: Arc::default(),
+            config_health: Arc::default(),
             encrypted: config.keys != KeySource::None,
             verifies_outgoing: config.encrypt_verify_outgoing,
             requires_key: config.requires_key(),
@@ -180,6 +196,7 @@ impl StatsSource {
     ) {
         let [event_time, query_time] = handle.lamport_times();
         let gauges = handle.gauges();
+        let ConfigHealth { last_reload, has_ignored_settings } = *self.config_health.lock();
         out.add_formatted("members", members.len());
         out.add_formatted("failed", members.num_failed());
         out.add_formatted("left", members.num_left());
@@ -187,11 +204,13 @@ impl StatsSource {
         out.add_formatted("contact", members.contact().as_str());
         out.add_formatted("expects_peers", handle.expects_members());
         out.add_formatted("has_cluster", handle.has_cluster());
-        out.add_formatted("has_failed_reload", self.has_failed_reload.load(Relaxed));
+        out.add_formatted("has_failed_reload", last_reload == ReloadOutcome::Refused);
+        out.add_formatted("has_ignored_settings", has_ignored_settings);
         out.add_formatted("has_joined", members.has_joined);
         out.add_formatted("has_lost_list", members.may_lack_stopped_members(handle.now()));
         out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
+        out.add_formatted("has_start_obstacle", last_reload == ReloadOutcome::AppliedButUnstartable);
         out.add_formatted("is_name_contested", gauges.is_name_contested.load(Relaxed));
         out.add_formatted("requires_key", self.requires_key);
         out.add_formatted("uptime", handle.now().since(members.local_row().known_since).as_secs());

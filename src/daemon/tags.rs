@@ -1,15 +1,31 @@
 //! The tags file, which keeps the tags that were changed at run time across restarts.
 
+use crate::config::AgentConfig;
 use crate::config::text_file::{self, FileKind, FileProblem, TextFile, first_non_utf8_line};
 use crate::model::compact::CollectMap;
 use crate::model::{Problem, Tags, Text, problem};
 use crate::system::atomic_file;
+use crate::tasks::OwnTags;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::{fs, io};
 
+/// Returns the tags with which an agent starts, and the number of tags in its tags file.
+pub(super) fn restore_tags(
+    config: &AgentConfig,
+    mut warn: impl FnMut(String),
+) -> io::Result<(OwnTags, usize)> {
+    let stored = config.tags_file.as_ref().map(|path| read_tags_file(path, &mut warn)).transpose()?;
+    let num_stored = stored.as_ref().map_or(0, BTreeMap::len);
+    let place = config.tags_file.as_ref().map(|path| format!(" (with the tags in '{}')", path.display()));
+    let tags = OwnTags::new(config.tags.clone(), stored)
+        .with_config(config.tags.clone(), config.check_and_election_tags(), warn)
+        .map_err(|why| io::Error::other(format!("{why}{}", place.unwrap_or_default())))?;
+    Ok((tags, num_stored))
+}
+
 /// Reads the tags file. A missing file counts as empty. `warn` receives warnings about its content.
-pub(super) fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::Result<BTreeMap<Text, Text>> {
+fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::Result<BTreeMap<Text, Text>> {
     if fs::metadata(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {
         return Ok(BTreeMap::new());
     }
@@ -19,7 +35,6 @@ pub(super) fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::R
     if let Some(line) = first_non_utf8_line(&file.text) {
         warn(format!("'{}', line {line}: not UTF-8; each such byte is shown as U+FFFD", path.display()));
     }
-    log::info!(target: "agent", "Restored {} tag(s) from {}", tags.len(), path.display());
     Ok(tags)
 }
 

@@ -3,7 +3,7 @@
 
 use crate::agent::Endpoints;
 use crate::config::{AgentConfig, KeySource, sanitize_message};
-use crate::telemetry::{Logger, is_journal, journal_prefix};
+use crate::telemetry::{Facility, Logger, is_journal, journal_prefix, send_error_to_syslog};
 use log::Level;
 use std::io::{self, Write};
 
@@ -53,4 +53,11 @@ pub(crate) fn print_error(line: &str) {
     // because standard error may be closed.
     let _ = io::stderr()
         .write_all(format!("{}{}\n", message_start(Level::Error), sanitize_message(line)).as_bytes());
+}
+
+/// Sends a fatal error to syslog if that is on, because many service managers discard standard error.
+pub(crate) fn copy_to_syslog(facility: Option<Facility>, error: &str) {
+    if let Some(facility) = facility {
+        send_error_to_syslog(facility, &format!("agent: {}", sanitize_message(error)));
+    }
 }

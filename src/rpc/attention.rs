@@ -257,6 +257,16 @@ impl Concerns {
             let message = "The last reload of this agent has failed, so it may not start again";
             self.add(ConcernKind::FailedReload, message, advice);
         }
+        if agent.has_start_obstacle == Some(true) {
+            let message = "This agent would not start again with the files of its last reload";
+            self.add(ConcernKind::StartObstacle, message, advice);
+        }
+        if agent.has_ignored_settings == Some(true) {
+            let message = "This agent ignores checks or elections in its configuration files";
+            let advice =
+                "Correct the file, and reload the agent. For the place, run: sudo serf agent -check-config";
+            self.add(ConcernKind::IgnoredSettings, message, advice);
+        }
         for name in agent.failed_stops() {
             let message = format!("The script 'stop' of {name} has failed, so this host may act as a leader");
             let advice = "Undo 'start' by hand, correct the error that the agent has logged, and reload the agent. If \

@@ -4,6 +4,9 @@
 use std::fs;
 use std::io::{self, ErrorKind};
 
+/// Lowest port that needs no capability, if the kernel has no setting for it.
+const DEFAULT_FIRST_FREE_PORT: u16 = 1024;
+
 /// Capability of Linux, with its number (capabilities(7)).
 #[derive(Clone, Copy)]
 pub(crate) struct Capability {
@@ -14,24 +17,37 @@ pub(crate) struct Capability {
 impl Capability {
     const CHOWN: Capability = Capability { name: "cap_chown", number: 0 };
     const DAC_OVERRIDE: Capability = Capability { name: "cap_dac_override", number: 1 };
+    const DAC_READ_SEARCH: Capability = Capability { name: "cap_dac_read_search", number: 2 };
     pub(crate) const NET_BIND_SERVICE: Capability = Capability { name: "cap_net_bind_service", number: 10 };
     pub(crate) const NET_ADMIN: Capability = Capability { name: "cap_net_admin", number: 12 };
     pub(crate) const NET_RAW: Capability = Capability { name: "cap_net_raw", number: 13 };
+
+    /// Returns whether a list in the notation of systemd or OpenRC names this capability.
+    pub(crate) fn is_in(&self, names: &str) -> bool {
+        names.to_ascii_lowercase().contains(self.name)
+    }
 }
 
-/// User and capabilities that are in effect for a process.
+/// User, groups and capabilities that are in effect for a process.
 pub(crate) struct ProcessRights {
     pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) supplementary_groups: Vec<u32>,
     capabilities: u64,
 }
 
 impl ProcessRights {
-    /// Reads the user and the capabilities of a process. `process` is a process id or `self`, as in `/proc`.
+    /// Reads the rights of a process. `process` is a process id or `self`, as in `/proc`.
     pub(crate) fn read(process: &str) -> Option<ProcessRights> {
         let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
         Some(ProcessRights {
             uid: field("Uid:")?.split_whitespace().nth(1)?.parse().ok()?,
+            gid: field("Gid:")?.split_whitespace().nth(1)?.parse().ok()?,
+            supplementary_groups: field("Groups:")?
+                .split_whitespace()
+                .filter_map(|id| id.parse().ok())
+                .collect(),
             capabilities: u64::from_str_radix(field("CapEff:")?.trim(), 16).ok()?,
         })
     }
@@ -39,6 +55,46 @@ impl ProcessRights {
     pub(crate) fn has(&self, capability: &Capability) -> bool {
         self.capabilities & (1 << capability.number) != 0
     }
+
+    /// Returns whether the process can read files that its user cannot.
+    pub(crate) fn exceeds_file_rights_of_user(&self) -> bool {
+        self.uid != 0 && (self.has(&Capability::DAC_OVERRIDE) || self.has(&Capability::DAC_READ_SEARCH))
+    }
+}
+
+/// Returns the lowest port at which a process without `CAP_NET_BIND_SERVICE` may listen.
+pub(crate) fn lowest_unprivileged_port() -> u16 {
+    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();
+    setting.trim().parse().unwrap_or(DEFAULT_FIRST_FREE_PORT)
+}
+
+/// Returns the lowest port at which this process may listen, or 0 if its rights are unknown.
+pub(crate) fn lowest_own_port() -> u16 {
+    let is_restricted =
+        ProcessRights::read("self").is_some_and(|own| !own.has(&Capability::NET_BIND_SERVICE));
+    if is_restricted { lowest_unprivileged_port() } else { 0 }
+}
+
+/// Returns whether `setcap` has given capabilities to the file of this program.
+pub(crate) fn has_file_capabilities() -> bool {
+    #[cfg(target_os = "linux")]
+    return rustix::fs::getxattr("/proc/self/exe", "security.capability", &mut [0_u8; 32]).is_ok();
+    #[cfg(not(target_os = "linux"))]
+    false
+}
+
+/// Makes this process another user for good.
+#[cfg(target_os = "linux")]
+pub(crate) fn become_user(uid: u32, gid: u32, supplementary_groups: &[u32]) -> io::Result<()> {
+    use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
+    setgroups(&supplementary_groups.iter().copied().map(Gid::from_raw).collect::<Vec<_>>())?;
+    setgid(Gid::from_raw(gid))?;
+    Ok(setuid(Uid::from_raw(uid))?)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn become_user(_: u32, _: u32, _: &[u32]) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
 }
 
 pub(crate) fn is_root() -> bool {

@@ -15,6 +15,11 @@ pub(crate) const CONFIG_FOLDER: &str = "/etc/serf";
 /// Folder in which the service runs, except on OpenWrt.
 pub(crate) const WORKING_FOLDER: &str = "/var/lib/serf";
 
+/// First argument with which `serf` checks whether the service would start (`cli/service_check.rs`).
+pub(crate) const CHECK_FLAG: &str = "--check-service";
+/// Exit status with which that check refuses: `EX_CONFIG` of sysexits(3).
+pub(crate) const REFUSAL_STATUS: u8 = 78;
+
 /// Shell commands of a service manager besides systemd.
 struct OtherManager {
     /// Path that exists if this manager has the service.
@@ -93,6 +98,12 @@ pub(crate) const DROP_IN_FOLDER: &str = "/etc/systemd/system/serf.service.d";
 /// Returns whether this host runs systemd, and has the agent's service.
 pub(crate) fn is_installed() -> bool {
     Path::new("/run/systemd/system").exists() && systemctl(&["cat", "serf.service"]).is_ok()
+}
+
+/// Returns a setting of the service, if systemd manages it.
+pub(crate) fn read_property(name: &str) -> Option<String> {
+    let show = || systemctl(&["show", "--value", "--property", name, "serf.service"]).ok();
+    is_installed().then(show)?
 }
 
 /// Returns the folder for files that the agent changes, and that have to survive a reboot.

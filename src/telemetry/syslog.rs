@@ -1,9 +1,10 @@
-//! Sends log lines to syslog (RFC 3164) through the Unix socket of this host. Used by the log thread.
+//! Sends log lines to syslog (RFC 3164) through the Unix socket of this host.
 //!
 //! Sending never blocks. If the socket is missing or full, lines are dropped and counted.
 #![allow(clippy::disallowed_methods, reason = "belongs to the log thread, which does its own I/O")]
 
 use super::counters;
+use super::timestamps::TimeFormatter;
 use crate::model::{Problem, problem};
 use log::Level;
 use mio::net::UnixStream;
@@ -11,6 +12,7 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::SystemTime;
 
 /// Path of the syslog socket on Linux.
 pub(super) const SYSLOG_SOCKET: &str = "/dev/log";
@@ -19,6 +21,15 @@ pub(super) const SYSLOG_SOCKET: &str = "/dev/log";
 #[cfg(feature = "programs")]
 pub(crate) fn check_syslog() -> io::Result<()> {
     Socket::open(SYSLOG_SOCKET.as_ref()).map(drop)
+}
+
+/// Sends an error as one line without the log thread, which may not exist yet. Does nothing if no daemon is listening.
+#[cfg(feature = "programs")]
+pub(crate) fn send_error_to_syslog(facility: Facility, message: &str) {
+    if let Ok(mut syslog) = Syslog::connect(SYSLOG_SOCKET.as_ref(), facility) {
+        let timestamp = TimeFormatter::from_environment().syslog_timestamp(SystemTime::now());
+        syslog.write(&timestamp, Level::Error, &message.replace(char::is_control, " "));
+    }
 }
 
 #[derive(Debug)]

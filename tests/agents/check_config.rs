@@ -11,6 +11,8 @@ use std::path::Path;
 fn check(args: &[&str]) -> CommandOutput {
     let program = serf();
     let mut line = vec![program.to_str().expect("the path is UTF-8"), "agent", "-check-config", "-node=n"];
+    // Without an address, the warnings would depend on the interfaces of this machine.
+    line.push("-bind=127.0.0.1");
     if rustix::process::geteuid().is_root() {
         line.splice(..0, ["setpriv", "--inh-caps=-all", "--bounding-set=-dac_override,-dac_read_search"]);
     }
@@ -161,8 +163,8 @@ fn valid_configuration_is_confirmed() {
              Configuration is valid\n"
         )
     );
-    assert_eq!(output.stderr, "");
-    // The check does not bind the addresses, so even an address of another host is accepted.
+    assert_eq!(output.stderr, format!("Read '{path}'\n"));
+    // The configuration may be meant for another host.
     check(&["-bind=203.0.113.1", "-rpc-addr=203.0.113.1"]).expect_success();
 }
 
@@ -180,7 +182,12 @@ fn directory_without_json_files_causes_a_warning() {
         format!("==> Warning: no file in '{path}' ends in .json: nothing is read from there\n{valid}")
     );
     scratch.file("agent.json", "\u{feff}{}");
-    assert_eq!(check(&["-config-dir", path]).expect_success(), valid);
+    let output = check(&["-config-dir", path]);
+    assert_eq!(output.expect_success(), valid);
+    let skipped = format!("Skipped '{path}/agent.conf': only files that end in .json are read\n");
+    assert_eq!(output.stderr, format!("Read '{path}/agent.json'\n{skipped}"));
+    scratch.file("vip.json", r#"{"leader": {"vip": {"check": "web"}}}"#);
+    assert!(check(&["-config-dir", path]).expect_failure().contains(&skipped));
 }
 
 #[test]
@@ -227,7 +234,7 @@ fn file_that_replaces_an_election_or_a_check_causes_a_warning() {
     let folder = format!("-config-dir={}", scratch.path().display());
     scratch.file("a.json", first);
     scratch.file("b.json", first);
-    assert_eq!(check(&[&folder, "-check=db=c"]).all_output().trim(), "Configuration is valid");
+    assert_eq!(check(&[&folder, "-check=db=c"]).expect_success().trim(), "Configuration is valid");
 
     scratch.file("b.json", r#"{"checks": {"web": {"script": "c"}}, "leader": {"vip": {"check": "web"}}}"#);
     let output = check(&[&folder]);

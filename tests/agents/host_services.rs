@@ -228,4 +228,22 @@ fn log_is_sent_to_syslog() {
     assert!(started.starts_with("<29>") && started.contains(" serf["), "{started}");
     assert!(lines.contains("serf: EventMemberJoin: n1 "), "{lines}");
     assert_eq!(n1.wait_exit(within(20)).code(), Some(0));
+
+    // The broken file precedes the one that turns syslog on.
+    scratch.file("broken.json", "{");
+    let file = format!("-config-file={settings}");
+    for (flags, cause) in [
+        (vec![format!("-config-dir={}", scratch.path().display())], "broken.json"),
+        (vec![file.clone(), "-keyring-file=/no/keyring".into()], "/no/keyring"),
+        (vec![file, format!("-join={}", net.gossip(2))], "Failed to join"),
+    ] {
+        let spec = net.agent("n1", 1).program(Path::new(&wrapper));
+        flags.into_iter().fold(spec, |spec, flag| spec.flag(flag)).run().expect_failure();
+        wait_until(soon(), "syslog receives the fatal error", || {
+            let mut buffer = [0; 8192];
+            let n = syslog.recv(&mut buffer).map_err(|e| e.to_string())?;
+            let line = String::from_utf8_lossy(&buffer[..n]);
+            if line.starts_with("<27>") && line.contains(cause) { Ok(()) } else { Err(line.into()) }
+        });
+    }
 }

@@ -4,7 +4,6 @@ use super::address::{HostNetwork, Route, announced_address, is_other_host};
 use super::settings::{OWN_FILE, OwnSettings};
 use crate::agent::{Host, InterfaceAddr, KeyringStore, is_snapshot_in_use};
 use crate::cli::connection::has_no_listener;
-use crate::cli::service_access::check_service_access;
 use crate::config::{AgentConfig, Flags, KeySource, LoadedConfig, SettingsChecksum, StoredFiles};
 use crate::model::{Context, NodeName, Problem, Status, problem};
 use crate::node::snapshot::{Line, MemberParser};
@@ -53,9 +52,11 @@ pub(super) enum StoredKeys {
 
 impl InitFacts {
     /// Reads the state of this host. `seeds` are the seed addresses from the join token, or empty without a token.
-    pub(super) fn collect(seeds: &[SocketAddr]) -> Result<InitFacts, Problem> {
-        let LoadedConfig { config, sources, .. } = load_config_with_sources()?;
-        check_service_access(&config, &sources)?;
+    pub(super) fn collect(
+        config: AgentConfig,
+        settings_checksum: SettingsChecksum,
+        seeds: &[SocketAddr],
+    ) -> Result<InitFacts, Problem> {
         let own_file = fs::read(OWN_FILE).ok();
         let former_peers = PeerHistory::read(&config)?.former;
         let agent = match AgentState::find(&config) {
@@ -83,7 +84,7 @@ impl InitFacts {
         Ok(InitFacts {
             keys: read_stored_keys(&config.keys, state_folder)?,
             has_key_variable: has_key_variable(),
-            settings_checksum: sources.checksum,
+            settings_checksum,
             former_peers,
             network: HostNetwork { addresses: read_addresses(), route: find_route(seeds) },
             config,
@@ -110,7 +111,7 @@ pub(super) fn load_config_with_sources() -> Result<LoadedConfig, Problem> {
     } else {
         Flags::default()
     };
-    AgentConfig::load_with_sources(&flags, true)
+    Ok(AgentConfig::load_with_sources(&flags, true)?)
 }
 
 pub(super) fn load_keys(source: &KeySource) -> Result<Option<Keyring>, Problem> {

@@ -6,35 +6,42 @@ use super::decision::Action;
 use super::exclusion::{Refusal, find_refusal};
 use super::host::{InitFacts, RunningAgent, default_files};
 use super::plan::Plan;
-use crate::cli::service_access::is_port_denied;
-use crate::config::{AgentConfig, StoredFiles};
+use crate::config::{AgentConfig, ConfigSources, KeySource, StoredFiles};
+use crate::daemon::findings::{Entrance, Findings, Ports, examine, lowest_service_port};
 use crate::model::{Problem, problem};
 use crate::newcomer::RefusalReason;
 use crate::rpc::record::Startup;
 use crate::system::service::WORKING_FOLDER;
-use crate::system::sockets::is_local_address;
-use crate::telemetry::check_syslog;
-use nix::net::if_::if_nametoindex;
-use std::fmt::Display;
-use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
+/// Examines the configuration that the service will have after the plan has been carried out.
+pub(super) fn examine_plan(facts: &InitFacts, sources: &ConfigSources, plan: &Plan) -> Findings<'static> {
+    let mut config = AgentConfig { bind: plan.bind, ..facts.config.clone() };
+    for path in [&mut config.snapshot_path, &mut config.tags_file].into_iter().flatten() {
+        *path = Path::new(WORKING_FOLDER).join(&path);
+    }
+    // The command is about to create the keyring and the state folder.
+    if plan.new_keyring.is_some() {
+        config.keys = KeySource::None;
+    }
+    if !facts.state_folder.exists() {
+        config.snapshot_path.take_if(|path| path.parent() == Some(facts.state_folder));
+    }
+    let startup = facts.agent.as_ref().and_then(|agent| agent.info.startup());
+    let ports = startup.map_or_else(Ports::default, |startup| Ports {
+        held: Some(startup.addresses),
+        lowest_allowed: lowest_service_port(&config, startup.files.snapshot.as_deref()),
+    });
+    let stops_agent = facts.agent.is_some() && plan.find_unaffected_agent(facts).is_none();
+    examine(&config, sources, if stops_agent { Entrance::InitWithRestart } else { Entrance::Init }, &ports)
+}
+
+/// Checks that the restarted agent would keep what it has stored, and its place in the cluster.
 pub(super) fn check_agent_would_return(facts: &InitFacts, plan: &Plan) -> Result<(), Problem> {
     let Some(agent) = &facts.agent else { return Ok(()) };
-    if plan.new_keyring.is_none() {
-        crate::daemon::check_config(&facts.config, drop).map_err(Problem::new)?;
-    }
     if facts.own_file.is_some() {
         check_files_stay(facts, agent)?;
     }
-    if facts.config.enable_syslog {
-        check_syslog().map_err(|why| {
-            problem!("The agent would not start again: 'enable_syslog' is set, but no syslog daemon listens ({why}).")
-        })?;
-    }
-    check_listeners(&facts.config, plan, agent)?;
-    check_new_ports_are_allowed(&facts.config, plan, agent)?;
     if plan.action == Action::Repeat { check_members_accept(&facts.config, agent) } else { Ok(()) }
 }
 
@@ -55,67 +62,6 @@ fn check_files_stay(facts: &InitFacts, agent: &RunningAgent) -> Result<(), Probl
                 "'{key}' has changed, so the agent would forget what it has stored in {}. Stop the service, move the \
                  files whose names begin like that, and start it again.",
                 old.display()
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Returns whether two sockets cannot listen at these addresses at the same time.
-fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
-    a.port() != 0
-        && a.port() == b.port()
-        && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
-}
-
-/// Checks that the agent can listen at all addresses that are new.
-fn check_listeners(config: &AgentConfig, plan: &Plan, agent: &RunningAgent) -> Result<(), Problem> {
-    let refuse = |key: &str, value: &dyn Display, why: &str| {
-        Err(problem!("The agent would not start again: '{key}' is {value}, {why}. Correct that setting."))
-    };
-    if let Some(name) = config.interface.as_deref().filter(|name| if_nametoindex(*name).is_err()) {
-        return refuse("interface", &name, "and this host has no such interface");
-    }
-    let mut wanted = config.listeners();
-    if let Some((key, addr)) = wanted.iter().find(|(_, addr)| !is_local_address(*addr)) {
-        return refuse(key, addr, "and this host has no such address");
-    }
-    let Some(Startup { addresses: own, .. }) = agent.info.startup() else { return Ok(()) };
-    wanted.push(("bind", plan.bind));
-    for &(key, addr) in wanted.iter() {
-        let mut others = wanted.iter().filter(|(other, at)| *other != key && overlap(addr, *at));
-        // Overlapping addresses are no conflict if the agent already listens on this one, because `interface` can
-        // narrow a wildcard address.
-        if let Some((other, _)) = others.find(|(_, at)| *at == addr || !own.contains(&addr)) {
-            return refuse(key, &addr, &format!("which '{other}' uses too"));
-        }
-        if own.iter().any(|own| overlap(addr, *own)) {
-            continue;
-        }
-        let udp_error =
-            UdpSocket::bind(addr).err().filter(|_| key == "bind" || Some(addr) == config.dns_addr);
-        if TcpListener::bind(addr).err().or(udp_error).is_some_and(|why| why.kind() == ErrorKind::AddrInUse) {
-            return refuse(key, &addr, "which another program uses");
-        }
-    }
-    Ok(())
-}
-
-/// Checks that the user of the service may listen on the ports that the running agent does not have.
-fn check_new_ports_are_allowed(
-    config: &AgentConfig,
-    plan: &Plan,
-    agent: &RunningAgent,
-) -> Result<(), Problem> {
-    let Some(startup) = agent.info.startup() else { return Ok(()) };
-    for (key, addr) in config.listeners().into_iter().chain([("bind", plan.bind)]) {
-        let port = addr.port();
-        if startup.addresses.iter().all(|own| own.port() != port)
-            && is_port_denied(port, config, startup.files.snapshot.as_deref())
-        {
-            return Err(problem!(
-                "The agent would not start again: '{key}' is {addr}, and that port needs CAP_NET_BIND_SERVICE. Choose \
-                 another port, or give the service that capability ('serf help dns') and restart it yourself."
             ));
         }
     }

@@ -29,9 +29,9 @@ use super::restart::{SEE_LOG, START_TIMEOUT};
 use super::settings::OWN_FILE;
 use crate::agent::resolve_addr;
 use crate::cli::console::{Console, Failure};
-use crate::cli::service_access::check_service_access;
 use crate::config::{AgentConfig, Flags, LoadedConfig, StoredFiles};
 use crate::daemon::EVENT_VARIABLE;
+use crate::daemon::findings::{Entrance, Ports, examine};
 use crate::model::{Context, Problem, Text, problem};
 use crate::system::service::{self, CONFIG_FOLDER};
 use judgement::{Membership, find_opening_flags, find_opening_settings, has_key_outside_files, is_closed};
@@ -185,7 +185,7 @@ fn start_closed_service(
 ) -> Result<String, Problem> {
     let unusable = |why| problem!("The agent would not start. {why}");
     let LoadedConfig { config, sources, .. } = load_config_with_sources().map_err(unusable)?;
-    check_service_access(&config, &sources)?;
+    examine(&config, &sources, Entrance::Init, &Ports::default()).check_is_accepted()?;
     let mut findings = find_opening_settings(&config, &sources);
     findings.extend(find_opening_flags(former_agent.and_then(|agent| agent.info.startup())));
     if !findings.is_empty() {

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 
 mod files;
 mod rows;
+mod slips;
 
 fn build(arguments: &[&str]) -> Result<(AgentConfig, Vec<String>), Problem> {
     let mut all = vec!["-node=n".into()];

@@ -55,7 +55,8 @@ fn run_without_agent(command: &[String]) -> CommandOutput {
 /// Returns whether a command succeeded, or failed only because the agent or a file does not exist.
 fn arguments_were_accepted(ran: &CommandOutput) -> bool {
     let absent = ["Error connecting to Serf agent", "No such file"];
-    ran.err.is_empty() || absent.iter().any(|why| ran.err.contains(why)) && !ran.err.contains("Usage:")
+    ran.err.lines().all(|line| line.starts_with("Read '"))
+        || absent.iter().any(|why| ran.err.contains(why)) && !ran.err.contains("Usage:")
 }
 
 /// Returns whether a command would change this machine, run a script, or read the configuration or the terminal, even

@@ -35,6 +35,8 @@ concern_kinds! {
     Maintenance = "maintenance",
     Unreached = "unreached",
     FailedReload = "failed-reload",
+    StartObstacle = "start-obstacle",
+    IgnoredSettings = "ignored-settings",
     BrokenHandler = "broken-handler",
     UnwrittenFile = "unwritten-file",
     DroppedEvents = "dropped-events",
@@ -58,8 +60,8 @@ impl ConcernKind {
     fn is_about_agent(self) -> bool {
         use ConcernKind::*;
         match self {
-            NoAgent | Isolated | ContestedName | FailedStop | FailedReload | BrokenHandler
-            | UnwrittenFile | DroppedEvents | NoKey => true,
+            NoAgent | Isolated | ContestedName | FailedStop | FailedReload | StartObstacle
+            | IgnoredSettings | BrokenHandler | UnwrittenFile | DroppedEvents | NoKey => true,
             Leader | FailedMember | TooFewMembers | CriticalCheck | Election | NoSpareVoter
             | WarningCheck | Drain | Maintenance | Unreached => false,
         }

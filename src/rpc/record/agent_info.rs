@@ -31,6 +31,10 @@ pub(crate) struct AgentInfo {
     pub(crate) last_drop: Option<Duration>,
     /// Whether the agent has refused its last reload. Not reported up to 1.4.0.
     pub(crate) has_failed_reload: Option<bool>,
+    /// Whether the last reload has found that the agent would not start again. Not reported up to 1.6.0.
+    pub(crate) has_start_obstacle: Option<bool>,
+    /// Whether `checks` or `leader` is in text that the agent has ignored. Not reported up to 1.6.0.
+    pub(crate) has_ignored_settings: Option<bool>,
     /// Number of keys that the agent accepts. Not reported up to 1.4.0.
     pub(crate) keyring_size: Option<u64>,
     /// Whether the setting `rpc_users` is in effect. Reported since 1.2.0.
@@ -211,6 +215,8 @@ impl From<Stats> for AgentInfo {
             is_name_contested: flag("is_name_contested"),
             last_drop: text("native", "last_drop").and_then(|age| parse_duration(&age.to_lossy()).ok()),
             has_failed_reload: flag("has_failed_reload"),
+            has_start_obstacle: flag("has_start_obstacle"),
+            has_ignored_settings: flag("has_ignored_settings"),
             keyring_size: number("native", "keyring_size"),
             has_rpc_users: flag("has_rpc_users"),
             has_seeds: flag("has_seeds"),

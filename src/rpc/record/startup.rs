@@ -21,8 +21,7 @@ impl Startup {
     pub(crate) fn describe(config: &AgentConfig, flags: &Flags) -> Vec<(&'static str, String)> {
         let paths: Vec<String> =
             flags.config_paths().iter().map(|path| path.to_lossy().to_string()).collect();
-        let mut addresses = vec![config.bind.to_string()];
-        addresses.extend(config.listeners().iter().map(|(_, addr)| addr.to_string()));
+        let addresses: Vec<String> = config.listen_addresses().iter().map(SocketAddr::to_string).collect();
         let mut entries = vec![
             ("addresses", addresses.join(" ")),
             ("config_paths", paths.join(" ")),

@@ -100,13 +100,13 @@ impl Membership<'_> {
 pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSources) -> Vec<String> {
     const OPEN: &str = "Other hosts could connect to the agent";
     let mut findings = Vec::new();
-    let mut report = |effect: &str, places: &[&str]| {
+    let mut report = |effect: &str, places: &[String]| {
         findings.extend(places.iter().map(|place| format!("{effect}, because of {place}.")));
     };
     let last_place = |key| sources.places(key).pop();
     if !config.is_gossip_local() {
         let default = format!("the default of 'bind', which no file in {CONFIG_FOLDER} sets to 127.0.0.1");
-        report(OPEN, &[last_place("bind").or(last_place("interface")).unwrap_or(&default)]);
+        report(OPEN, &[last_place("bind").or(last_place("interface")).unwrap_or(default)]);
     }
     for key in config.public_listeners() {
         report(OPEN, last_place(key).as_slice());

@@ -6,24 +6,18 @@ use crate::config::{AgentConfig, BesideSnapshot, ConfigSources, StoredFiles};
 use crate::model::{Problem, problem};
 use crate::system::accounts::Accounts;
 use crate::system::links;
-use crate::system::privileges::{Capability, ProcessRights, is_root};
-use crate::system::service::{self, CONFIG_FOLDER, WORKING_FOLDER};
+use crate::system::privileges::{Capability, ProcessRights, is_root, lowest_unprivileged_port};
+use crate::system::service::{self, CONFIG_FOLDER, WORKING_FOLDER, read_property};
 use crate::system::shell::SHELL;
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Lowest port that needs no capability, if the kernel has no setting for it.
-const DEFAULT_FIRST_FREE_PORT: u16 = 1024;
-
 /// Returns an error that lists the files that the service's user cannot read, or has to write and cannot. The check is
 /// skipped unless this process is root.
 pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources) -> Result<(), Problem> {
-    // Files elsewhere are probably not meant for the service.
-    let is_for_service = sources.files().iter().any(|file| file.starts_with(CONFIG_FOLDER));
-    if !is_for_service || !is_root() || !service::exists() {
+    if !is_for_service(sources) || !is_root() || !service::exists() {
         return Ok(());
     }
     let accounts = Accounts::read();
@@ -56,24 +50,24 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
     }
 }
 
-/// Returns whether the port needs `CAP_NET_BIND_SERVICE`, and nothing shows that the service has it.
-/// `running_snapshot` is the snapshot that the running agent reports.
-pub(super) fn is_port_denied(port: u16, config: &AgentConfig, running_snapshot: Option<&Path>) -> bool {
-    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").unwrap_or_default();
-    if !(1..setting.trim().parse().unwrap_or(DEFAULT_FIRST_FREE_PORT)).contains(&port) || !service::exists() {
-        return false;
-    }
-    let is_granted = running_snapshot
-        .and_then(read_agent_rights)
-        .is_some_and(|rights| rights.has(&Capability::NET_BIND_SERVICE))
-        || read_property("AmbientCapabilities").is_some_and(|names| names.contains("cap_net_bind_service"));
-    !is_granted && ServiceUser::find(config, &Accounts::read()).is_some()
+/// Returns the lowest port at which the service may listen, as far as a command can find that out. `running_snapshot` is
+/// the snapshot of the running agent.
+pub(crate) fn lowest_service_port(config: &AgentConfig, running_snapshot: Option<&Path>) -> u16 {
+    let is_granted = || {
+        running_snapshot
+            .and_then(read_agent_rights)
+            .is_some_and(|rights| rights.has(&Capability::NET_BIND_SERVICE))
+            || read_property("AmbientCapabilities")
+                .is_some_and(|names| Capability::NET_BIND_SERVICE.is_in(&names))
+    };
+    let is_restricted =
+        service::exists() && !is_granted() && ServiceUser::find(config, &Accounts::read()).is_some();
+    if is_restricted { lowest_unprivileged_port() } else { 0 }
 }
 
-/// Returns a setting of the service, if systemd manages it.
-fn read_property(name: &str) -> Option<String> {
-    let show = || service::systemctl(&["show", "--value", "--property", name, "serf.service"]).ok();
-    service::is_installed().then(show)?
+/// Returns whether the configuration is that of the service. Files elsewhere are probably not meant for it.
+pub(crate) fn is_for_service(sources: &ConfigSources) -> bool {
+    sources.files().iter().any(|file| file.starts_with(CONFIG_FOLDER))
 }
 
 fn read_agent_rights(snapshot: &Path) -> Option<ProcessRights> {

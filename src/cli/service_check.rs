@@ -1,0 +1,174 @@
+//! The check before the service is started or restarted. It is not a command for users: the scripts of the services and
+//! the installers run it, and so does `serf leader -allow-addresses`.
+//!
+//! ```text
+//! serf --check-service
+//! serf --check-service start|supervised-start PID USER[:GROUP] CAPABILITIES agent FLAG…
+//! ```
+//!
+//! The first form takes the flags, the user and the working folder from the running agent. The second one is for a script
+//! that starts the agent itself: `PID` is the agent that it would stop, and an empty `USER` is the caller. The process
+//! becomes the agent's user, because root can read more files than that user, but follows fewer links.
+//!
+//! The exit status is [`REFUSAL_STATUS`] if the agent would not start. Callers go on after any other status, so that a
+//! check that cannot run prevents nothing.
+
+use super::console::Console;
+use crate::agent::find_snapshot_holder;
+use crate::config::options::AGENT;
+use crate::config::{AgentConfig, LoadFailure, LoadedConfig, Parsed, parse_arguments, sanitize_message};
+use crate::daemon::copy_to_syslog;
+use crate::daemon::findings::{Entrance, FindingKind, Findings, Ports, examine};
+use crate::model::{Context, Problem, problem};
+use crate::system::accounts::Accounts;
+use crate::system::privileges::{
+    Capability, ProcessRights, become_user, has_file_capabilities, lowest_own_port,
+};
+use crate::system::process::Process;
+use crate::system::service::{self, REFUSAL_STATUS};
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+/// Start of an agent that is to be checked.
+struct PlannedStart {
+    entrance: Entrance<'static>,
+    flags: Vec<OsString>,
+    ports: Ports,
+}
+
+enum CheckError {
+    Refused(Problem),
+    /// Whether the agent would start is unknown.
+    Unchecked(Problem),
+}
+
+pub(super) fn run(arguments: &[OsString]) -> ExitCode {
+    let mut out = std::io::stdout();
+    let mut err = std::io::stderr();
+    let console = &mut Console::for_std_streams(&mut out, &mut err);
+    let start = if arguments.is_empty() { imitate_running_agent() } else { imitate_script(arguments) };
+    match start.map_err(CheckError::Unchecked).and_then(|start| check(start, console)) {
+        Ok(()) => {}
+        Err(CheckError::Unchecked(why)) => {
+            console.warn(format!("the configuration has not been checked: {why}").as_bytes());
+        }
+        Err(CheckError::Refused(why)) => {
+            console.report_error(&why.to_string());
+            return ExitCode::from(REFUSAL_STATUS);
+        }
+    }
+    ExitCode::SUCCESS
+}
+
+fn check(start: PlannedStart, console: &mut Console<'_>) -> Result<(), CheckError> {
+    let PlannedStart { entrance, flags, ports } = start;
+    let Parsed::Run(flags) = parse_arguments(&AGENT, flags)
+        .context("Error in the flags of the service")
+        .map_err(CheckError::Refused)?
+    else {
+        return Err(CheckError::Unchecked("the flags of the service start no agent".into()));
+    };
+    let (findings, syslog) = match AgentConfig::load_with_sources(&flags, true) {
+        Ok(LoadedConfig { config, warnings, sources }) => {
+            warnings.iter().for_each(|line| console.print_error_line(sanitize_message(line)));
+            (examine(&config, &sources, entrance, &ports), config.syslog())
+        }
+        Err(error) => {
+            let kind = match error.failure {
+                LoadFailure::Invalid => FindingKind::Invalid,
+                LoadFailure::MissingInput => FindingKind::MissingInput,
+                LoadFailure::Stream => return Err(CheckError::Unchecked(error.problem)),
+            };
+            let mut findings = Findings::new(entrance);
+            findings.add(kind, error.problem);
+            (findings, error.syslog)
+        }
+    };
+    findings.warnings().iter().for_each(|line| console.print_error_line(line));
+    findings.check_is_accepted().map_err(|why| {
+        // Nobody reads the output of a boot or of an unattended upgrade.
+        copy_to_syslog(syslog, &why.to_string());
+        CheckError::Refused(why)
+    })
+}
+
+/// Takes on the surroundings in which a script will start the agent.
+fn imitate_script(arguments: &[OsString]) -> Result<PlannedStart, Problem> {
+    let [kind, id, user, capabilities, _command, flags @ ..] = arguments else {
+        return Err("the script of the service passes too few arguments".into());
+    };
+    let held = match &*id.to_string_lossy() {
+        "" => Some(Vec::new()),
+        id => id.parse().ok().and_then(|id| Process(id).listen_addresses()),
+    };
+    let entrance = match held.as_deref() {
+        // An agent without listeners still waits for its address, so its end is no loss.
+        Some([]) if kind == "start" => Entrance::Start,
+        Some([]) => Entrance::SupervisedStart,
+        _ => Entrance::Restart,
+    };
+    let mut has_all_ports = Capability::NET_BIND_SERVICE.is_in(&capabilities.to_string_lossy());
+    if !user.is_empty() {
+        has_all_ports |= has_file_capabilities();
+        become_named_user(&user.to_string_lossy())?;
+    }
+    let lowest_allowed = if has_all_ports { 0 } else { lowest_own_port() };
+    Ok(PlannedStart { entrance, flags: flags.to_vec(), ports: Ports { held, lowest_allowed } })
+}
+
+fn become_named_user(names: &str) -> Result<(), Problem> {
+    let accounts = Accounts::read();
+    let unknown = || problem!("'{names}' is not in /etc/passwd and /etc/group");
+    let (user, group) = names.split_once(':').unwrap_or((names, ""));
+    let (uid, primary_group) = accounts.ids(user).ok_or_else(unknown)?;
+    let gid = if group.is_empty() { primary_group } else { accounts.group_id(group).ok_or_else(unknown)? };
+    become_user(uid, gid, &accounts.supplementary_groups(uid)).context(format_args!("cannot act as '{user}'"))
+}
+
+/// Takes on the surroundings of the service's agent. Unlike the files of the service, the process shows the result of
+/// variables, wrapper scripts and sandboxes.
+fn imitate_running_agent() -> Result<PlannedStart, Problem> {
+    let (agent, running_flags) = find_agent().ok_or("the process of the agent was not found")?;
+    let flags = read_changed_flags(&running_flags)?.unwrap_or(running_flags);
+    let rights =
+        ProcessRights::read(&agent.0.to_string()).filter(|rights| !rights.exceeds_file_rights_of_user());
+    let rights = rights.ok_or("the agent has other rights than its user")?;
+    let held = agent.listen_addresses();
+    let granted = service::read_property("AmbientCapabilities").unwrap_or_default();
+    let has_all_ports =
+        rights.has(&Capability::NET_BIND_SERVICE) || Capability::NET_BIND_SERVICE.is_in(&granted);
+    agent
+        .enter_surroundings()
+        .and_then(|()| become_user(rights.uid, rights.gid, &rights.supplementary_groups))
+        .context("cannot act as the running agent")?;
+    let lowest_allowed = if has_all_ports { 0 } else { lowest_own_port() };
+    Ok(PlannedStart { entrance: Entrance::Restart, flags, ports: Ports { held, lowest_allowed } })
+}
+
+/// Returns the process of the service's agent, and its flags.
+fn find_agent() -> Option<(Process, Vec<OsString>)> {
+    let main_process = service::read_property("MainPID").and_then(|id| id.trim().parse().ok());
+    let snapshot_holder = find_snapshot_holder(&service::state_folder().join("snapshot"));
+    main_process.into_iter().chain(snapshot_holder).map(Process).find_map(|process| {
+        let arguments = process.arguments()?;
+        let (command, flags) = arguments.split_first()?;
+        (command == AGENT.name).then(|| (process, flags.to_vec()))
+    })
+}
+
+/// Returns the flags in the unit of systemd, if they visibly differ from those of the running agent.
+fn read_changed_flags(running: &[OsString]) -> Result<Option<Vec<OsString>>, Problem> {
+    let property = service::read_property("ExecStart").unwrap_or_default();
+    let command = property.split(" ; ").find_map(|field| field.strip_prefix("argv[]=")).unwrap_or_default();
+    let words: Vec<OsString> = command.split(' ').map(OsString::from).collect();
+    let [_program, name, flags @ ..] = &words[..] else { return Ok(None) };
+    let space = OsString::from(" ");
+    if name != AGENT.name || command.contains('$') || flags.join(&space) == running.join(&space) {
+        return Ok(None);
+    }
+    // systemd prints no quotes, so a value with a space falls apart.
+    match parse_arguments(&AGENT, flags.to_vec()) {
+        Ok(Parsed::Run(parsed)) if parsed.rest.is_empty() => Ok(Some(flags.to_vec())),
+        _ => Err("the flags of the service have changed since the agent started".into()),
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds out what is wrong with a configuration on this host. Every entrance calls [`examine`], and
+//! [`Entrance::refuses`] decides which findings are errors there. All other findings are warnings.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `verdict` | the kinds of findings, and which entrance refuses which |
+//! | `files` | the keyring, the tags file and the snapshot |
+//! | `listeners` | addresses, interfaces and ports |
+//! | `service_access` | what the user of the service may do, for commands that run as root |
+
+mod files;
+mod listeners;
+mod service_access;
+mod verdict;
+
+use super::floating::{check_listeners, check_places};
+use crate::agent::check_cluster_name;
+use crate::config::{AgentConfig, ConfigSources};
+use crate::model::compact::CollectSet;
+use crate::model::{Problem, problem};
+use crate::telemetry::check_syslog;
+pub(crate) use listeners::Ports;
+use service_access::check_service_access;
+pub(crate) use service_access::{is_for_service, lowest_service_port};
+pub(crate) use verdict::{Entrance, FindingKind, Findings, RunningConfig};
+
+/// Examines a configuration that has been loaded. Changes no file, and sends nothing.
+pub(crate) fn examine<'a>(
+    config: &AgentConfig,
+    sources: &ConfigSources,
+    entrance: Entrance<'a>,
+    ports: &Ports,
+) -> Findings<'a> {
+    let mut findings = Findings::new(entrance);
+    if !entrance.has_rights_of_agent() {
+        findings.add_error(FindingKind::NoAccess, check_service_access(config, sources));
+    }
+    findings.add_error(FindingKind::FloatingListener, check_listeners(config));
+    findings.add_error(FindingKind::Invalid, check_cluster_name(config.discover.as_deref()));
+    files::examine_files(config, &mut findings);
+    if config.enable_syslog
+        && let Err(why) = check_syslog()
+    {
+        let why = format!("'enable_syslog' is set, but no syslog daemon listens ({why})");
+        findings.add(FindingKind::Obstacle, sources.locate_problem("enable_syslog", &why));
+    }
+    listeners::examine_listeners(config, sources, ports, &mut findings);
+    examine_floating_addresses(config, sources, &mut findings);
+    if let Some(running) = entrance.running_config() {
+        findings.add_error(FindingKind::LossOfService, check_nothing_is_dropped(config, sources, running));
+    }
+    findings
+}
+
+fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, findings: &mut Findings<'_>) {
+    let running = findings.entrance.running_config().map_or(&[][..], |running| &running.config.leader);
+    for election in &config.leader {
+        let Some(Err(why)) = election.address.as_deref().map(check_places) else { continue };
+        // After a typing error, each reloaded host would drop the addresses that work.
+        let is_changed =
+            running.iter().any(|old| old.name == election.name && old.address != election.address);
+        let kind = if is_changed { FindingKind::LossOfService } else { FindingKind::Remark };
+        let place = sources.place_of_election(&election.name).unwrap_or_default();
+        findings.add(kind, problem!("{place}: {why}"));
+    }
+}
+
+/// Fails if the files have newly ignored text, and lack an election or a check that is running.
+fn check_nothing_is_dropped(
+    config: &AgentConfig,
+    sources: &ConfigSources,
+    running: RunningConfig<'_>,
+) -> Result<(), Problem> {
+    let known = running.ignored_texts.iter().map(|text| text.fingerprint).collect_set();
+    let new_text = sources.ignored_texts().iter().find(|text| !known.contains(&text.fingerprint));
+    let mut names = running.config.check_and_election_tags();
+    let dropped = names.find(|name| config.check_and_election_tags().all(|kept| kept != *name));
+    let Some((text, name)) = new_text.zip(dropped) else { return Ok(()) };
+    Err(problem!(
+        "{}, and the running election or check '{name}' would end. Look for a surplus brace or a repeated key",
+        text.description
+    ))
+}

@@ -1,0 +1,56 @@
+//! Findings about the files in which an agent stores its state.
+
+use super::verdict::{Entrance, FindingKind, Findings};
+use crate::agent::{KeyringStore, Snapshot};
+use crate::config::text_file::is_stream;
+use crate::config::{AgentConfig, StoredFiles};
+use crate::daemon::tags::restore_tags;
+use crate::model::{Problem, problem};
+use crate::system::links;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use std::path::Path;
+
+pub(super) fn examine_files(config: &AgentConfig, findings: &mut Findings<'_>) {
+    let entrance = findings.entrance;
+    let running = entrance.running_config();
+    let StoredFiles { keyring, snapshot, tags } = StoredFiles::from_config(config);
+    // Reading a pipe could block, and would take its content away from the agent.
+    let may_read = |path: &Path| matches!(entrance, Entrance::CheckConfig) || !is_stream(path);
+    let mut remarks = Vec::new();
+    if tags.as_deref().is_none_or(may_read) {
+        findings.add_error(FindingKind::Invalid, restore_tags(config, |text| remarks.push(text)));
+    }
+    if let Some(path) = keyring.filter(|path| may_read(path)) {
+        findings
+            .add_error(kind_of_failure(&path), KeyringStore::read(&config.keys, |text| remarks.push(text)));
+    }
+    // Only the snapshot's own thread touches the snapshot of a running agent, so that a slow disk delays nothing else.
+    let open_snapshot = running.and_then(|running| running.config.snapshot_path.as_ref());
+    if let Some(path) = snapshot.filter(|path| Some(path) != open_snapshot) {
+        findings.add_error(kind_of_failure(&path), Snapshot::check_path(&path));
+        if entrance.has_rights_of_agent() {
+            findings.add_error(FindingKind::NoAccess, check_snapshot_is_writable(&path));
+        }
+    }
+    // A running agent has logged these remarks already.
+    if running.is_none() {
+        remarks.into_iter().for_each(|text| findings.add(FindingKind::Remark, text.into()));
+    }
+}
+
+fn kind_of_failure(path: &Path) -> FindingKind {
+    if matches!(path.try_exists(), Ok(false)) { FindingKind::MissingInput } else { FindingKind::Invalid }
+}
+
+fn check_snapshot_is_writable(snapshot: &Path) -> Result<(), Problem> {
+    let file = links::resolve(snapshot).and_then(std::path::absolute).map_err(Problem::new)?;
+    let path = file.parent().filter(|_| !file.exists()).unwrap_or(&file);
+    match access(path, Access::WRITE_OK) {
+        Err(why @ (Errno::ACCESS | Errno::ROFS)) => Err(problem!(
+            "The agent cannot write to '{}', which 'snapshot_path' needs: {why}",
+            path.display()
+        )),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,90 @@
+//! Findings about the addresses at which an agent would listen.
+
+use super::verdict::{FindingKind, Findings};
+use crate::agent::check_endpoints;
+use crate::config::{AgentConfig, ConfigSources, RpcAddress};
+use crate::model::Problem;
+use crate::system::sockets::{bind_udp, bind_with_retry, is_local_address, listen};
+use nix::net::if_::if_nametoindex;
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+
+/// What an entrance has found out about the ports. By default nothing is known, and so no port counts as unavailable.
+#[derive(Default)]
+pub(crate) struct Ports {
+    /// Addresses that the running agent will release. The list is empty if no agent runs.
+    pub(crate) held: Option<Vec<SocketAddr>>,
+    /// Lowest port at which the new agent may listen.
+    pub(crate) lowest_allowed: u16,
+}
+
+pub(super) fn examine_listeners(
+    config: &AgentConfig,
+    sources: &ConfigSources,
+    ports: &Ports,
+    findings: &mut Findings<'_>,
+) {
+    let missing = if config.wait_for_address { FindingKind::AwaitedAddress } else { FindingKind::Obstacle };
+    let describe = |key: &str, value: &dyn Display, why: &str| {
+        sources.locate_problem(key, &format_args!("'{key}' is {value}, {why}"))
+    };
+    let mut wanted = config.listeners();
+    let unknown_interface = config.interface.as_deref().filter(|name| if_nametoindex(*name).is_err());
+    match (check_endpoints(config), unknown_interface) {
+        (Ok(endpoints), _) => wanted.push(("bind", endpoints.bind)),
+        (Err(_), Some(name)) => {
+            findings.add(missing, describe("interface", &name, "and this host has no such interface"));
+        }
+        (Err(why), None) if why.kind() == ErrorKind::AddrNotAvailable => {
+            findings.add(missing, Problem::new(why))
+        }
+        (Err(why), None) => findings.add(FindingKind::Obstacle, Problem::new(why)),
+    }
+    for (at, &(key, addr)) in wanted.iter().enumerate() {
+        if !is_local_address(addr) {
+            findings.add(missing, describe(key, &addr, "and this host has no such address"));
+        } else if let Some((other, _)) = wanted.iter().take(at).find(|(_, other)| overlap(addr, *other)) {
+            findings.add(FindingKind::Obstacle, describe(key, &addr, &format!("which '{other}' uses too")));
+        } else if let Some(why) = ports.find_obstacle(addr, key == "bind" || Some(addr) == config.dns_addr) {
+            findings.add(FindingKind::Obstacle, describe(key, &addr, why));
+        }
+    }
+    if let RpcAddress::Unix { path, .. } = &config.rpc_addr
+        && matches!(path.with_file_name(".").try_exists(), Ok(false))
+    {
+        findings.add(
+            FindingKind::Obstacle,
+            describe("rpc_addr", &config.rpc_addr, "whose folder does not exist"),
+        );
+    }
+}
+
+impl Ports {
+    /// Returns why a new agent could not get the port of this address, as the end of a sentence.
+    fn find_obstacle(&self, addr: SocketAddr, needs_udp: bool) -> Option<&'static str> {
+        let held = self.held.as_ref()?;
+        if (1..self.lowest_allowed).contains(&addr.port()) && held.iter().all(|own| own.port() != addr.port())
+        {
+            return Some(
+                "and that port needs CAP_NET_BIND_SERVICE. Choose another port, or give the service that capability \
+                 ('serf help dns') and restart it yourself",
+            );
+        }
+        if held.iter().any(|own| overlap(addr, *own)) {
+            return None;
+        }
+        let mut bound = bind_with_retry(|| listen(addr)).map(drop);
+        if needs_udp {
+            bound = bound.and_then(|()| bind_udp(addr).map(drop));
+        }
+        bound.is_err_and(|why| why.kind() == ErrorKind::AddrInUse).then_some("which another program uses")
+    }
+}
+
+/// Returns whether two sockets cannot listen at these addresses at the same time.
+fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    a.port() != 0
+        && a.port() == b.port()
+        && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
+}

@@ -1,0 +1,76 @@
+//! Facts about another process, from `/proc`. Most of them are readable only for root and for the user of the process.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+/// State of a listening socket in `/proc/net/tcp`.
+const LISTENING: &str = "0A";
+
+/// Process with this id.
+#[derive(Clone, Copy)]
+pub(crate) struct Process(pub(crate) u32);
+
+impl Process {
+    fn path(self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.0).into()
+    }
+
+    /// Returns the command line without the name of the program.
+    pub(crate) fn arguments(self) -> Option<Vec<OsString>> {
+        let line = fs::read(self.path("cmdline")).ok()?;
+        let words = line.strip_suffix(b"\0")?.split(|byte| *byte == 0);
+        Some(words.skip(1).map(|word| OsStr::from_bytes(word).into()).collect())
+    }
+
+    /// Gives the calling process the same view of the files, which a sandbox may have changed, and the same working
+    /// folder. Fails if the two processes are in different networks.
+    pub(crate) fn enter_surroundings(self) -> io::Result<()> {
+        let folder = fs::read_link(self.path("cwd"))?;
+        if fs::read_link(self.path("ns/net")).ok() != fs::read_link("/proc/self/ns/net").ok() {
+            return Err(io::Error::other("it has a network namespace of its own"));
+        }
+        std::os::unix::fs::chroot(self.path("root"))?;
+        std::env::set_current_dir(folder)
+    }
+
+    /// Returns the addresses at which the process accepts TCP connections.
+    pub(crate) fn listen_addresses(self) -> Option<Vec<SocketAddr>> {
+        let descriptors = fs::read_dir(self.path("fd")).ok()?.flatten();
+        let open: Vec<PathBuf> = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
+        // In a container, root may be able to list the descriptors, but not to read them.
+        if open.is_empty() {
+            return None;
+        }
+        let mut addresses = Vec::new();
+        let tables = [Some(File::open(self.path("net/tcp")).ok()?), File::open(self.path("net/tcp6")).ok()];
+        for table in tables.into_iter().flatten() {
+            for line in BufReader::new(table).lines().map_while(Result::ok) {
+                let columns: Vec<&str> = line.split_whitespace().collect();
+                if let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = columns[..]
+                    && open.contains(&format!("socket:[{inode}]").into())
+                {
+                    addresses.push(parse_address(address)?);
+                }
+            }
+        }
+        Some(addresses)
+    }
+}
+
+/// Parses an address of `/proc/net/tcp`, whose IP address consists of 32-bit words in the byte order of this host.
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (words, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..words.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(words.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let ip = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),
+    };
+    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+}
