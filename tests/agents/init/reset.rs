@@ -63,3 +63,17 @@ fn key_that_only_the_service_names_is_reported_and_starts_no_agent() {
         assert!(machine.try_run("serf info").is_err());
     }
 }
+
+#[test]
+fn retired_host_of_a_pair_does_not_start_again() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = &install(&hosts);
+    record_disabling(machine);
+    machine.write("etc/serf/vip.json", r#"{"leader": {"vip": {"pair": true, "address": "10.99.0.100/24"}}}"#);
+    machine.run("serf init");
+    let output = machine.run(RESET);
+    assert!(output.contains("'vip' alone, because of '/etc/serf/vip.json'"), "{output}");
+    assert!(output.contains("belongs to the pair 'vip'") && !output.contains("'voters'"), "{output}");
+    assert!(machine.try_run("serf info").is_err());
+    assert_eq!(machine.run("cat /var/log/disabled"), "serf disable\n");
+}

@@ -5,6 +5,7 @@ use crate::cli::init::address::announced_address;
 use crate::cli::init::host::RunningAgent;
 use crate::cli::init::settings::OWN_FILE;
 use crate::config::{AgentConfig, ConfigSources, KeySource};
+use crate::election::Voters;
 use crate::model::{ResultTag, Role, Text};
 use crate::rpc::record::{MemberInfo, Startup};
 use crate::system::service::CONFIG_FOLDER;
@@ -60,10 +61,19 @@ impl Membership<'_> {
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for election in self.elections() {
-            warnings.push(format!(
-                "this host is a voter in the election '{election}'. Replace it, or lower 'voters' on the other voters \
-                 afterwards. Otherwise the election may lose its majority."
-            ));
+            let is_pair =
+                self.config.leader.iter().any(|it| it.name == *election && it.rules.voters == Voters::Pair);
+            warnings.push(if is_pair {
+                format!(
+                    "this host belongs to the pair '{election}'. The other host holds the address alone, and has no \
+                     reserve until you replace this one."
+                )
+            } else {
+                format!(
+                    "this host is a voter in the election '{election}'. Replace it, or lower 'voters' on the other \
+                     voters afterwards. Otherwise the election may lose its majority."
+                )
+            });
         }
         let addr = self.addr();
         if self.may_be_seed(addr) {
@@ -96,7 +106,7 @@ impl Membership<'_> {
 }
 
 /// Returns a message for each setting that would let others connect to the agent after the reset, make the agent join a
-/// cluster again, or keep it from starting without its keyring.
+/// cluster again or lead without one, or keep it from starting without its keyring.
 pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSources) -> Vec<String> {
     const OPEN: &str = "Other hosts could connect to the agent";
     let mut findings = Vec::new();
@@ -120,6 +130,12 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
         ("keyring_file", "The agent would not start without its keyring"),
     ] {
         report(effect, &sources.places(key));
+    }
+    for election in config.leader.iter().filter(|election| !election.is_witness) {
+        if matches!(election.rules.voters, Voters::Unset | Voters::Count(1) | Voters::Pair) {
+            let effect = format!("This host could lead the election '{}' alone", election.name);
+            report(&effect, sources.place_of_election(&election.name).as_slice());
+        }
     }
     // The reset deletes the file of `serf init`, and with it the setting `rpc_users`.
     if config.has_handlers_for_local_users() {
@@ -187,6 +203,10 @@ mod tests {
             (closed(r#""event_handlers": ["true"]"#), Some(place("event_handlers"))),
             (closed(r#""event_handlers": ["true"], "rpc_users": []"#), None),
             (closed(r#""leader": {"db": {"voters": 3, "start": "true", "stop": "true"}}"#), None),
+            (closed(r#""leader": {"db": {"witness": true}}"#), None),
+            (closed(r#""leader": {"db": {}}"#), Some(place("leader"))),
+            (closed(r#""leader": {"db": {"voters": 1}}"#), Some(place("leader"))),
+            (closed(r#""leader": {"vip": {"pair": true, "address": "10.0.0.9"}}"#), Some(place("leader"))),
             (closed(r#""discover": "home""#), Some(place("discover"))),
             (closed(r#""encrypt_key": "enjTwAFRe4IE71bOFhirzQ==""#), Some(place("encrypt_key"))),
             (closed(r#""keyring_file": "/keyring""#), Some(place("keyring_file"))),
