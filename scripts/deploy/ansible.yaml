@@ -169,6 +169,20 @@
       changed_when: serf_rpm_installation.stdout != ''
       when: serf_uses_rpm
 
+    # A package only warns if the agent would not start again, and leaves the old one running. This task then fails, and
+    # completes the upgrade in the first run after the correction.
+    - name: Restart an agent whose program has been replaced
+      ansible.builtin.shell: |
+        pid=$(cat /run/serf.pid 2> /dev/null || systemctl show --value --property=MainPID serf.service)
+        readlink "/proc/$pid/exe" | grep -q '/serf.* (deleted)$' || exit 0
+        echo restarting
+        [ ! -e /run/serf.pid ] || exec /etc/init.d/serf restart
+        serf --check-service
+        [ $? != 78 ] && systemctl restart serf.service
+      register: serf_restart
+      changed_when: serf_restart.stdout != ''
+      when: serf_uses_deb or serf_uses_rpm
+
     # The file `installed` is written last, so that the next run repeats an installation that was interrupted.
     - name: Install the archive
       ansible.builtin.shell: |

@@ -25,6 +25,7 @@ mod tags;
 // Messages
 mod embedded;
 mod encryption;
+mod entrances;
 mod event_warnings;
 mod events;
 mod keys;

@@ -1,0 +1,78 @@
+//! Mistakes in the configuration of a service that the real init script runs. `tests/packages/mistakes` runs the same
+//! table with the other service managers, and with the installers.
+
+use crate::harness::netns::Hosts;
+use crate::harness::peers::tool;
+use crate::harness::virtual_host::Machine;
+use crate::harness::{command, run_command, soon, wait_until};
+use std::path::Path;
+use std::time::Duration;
+
+const SETUP: &str = r#"
+    touch /usr/local/bin/serf; mount --bind "$(command -v serf)" /usr/local/bin/serf
+    [ ! -S /dev/log ] || mount --bind /dev/null /dev/log
+    chmod 755 /etc /etc/serf /etc/init.d/serf; chmod 644 /etc/serf/*; rm -f /etc/default/serf
+    sed -i '/^_*serf:/d' /etc/passwd /etc/group
+    echo serf:x:64990:64990::/: >> /etc/passwd; echo serf:x:64990: >> /etc/group"#;
+
+fn install_service() -> Option<(Hosts, Machine)> {
+    let hosts = tool("start-stop-daemon").and_then(|_| Hosts::claim(1))?;
+    let machine = Machine::boot(&hosts, 1);
+    let script = include_str!("../../scripts/packaging/serf.init").replace("@BIN@", "/usr/local/bin");
+    machine.run("mkdir -p /etc/init.d");
+    machine.write("etc/init.d/serf", &script);
+    machine.write("etc/serf/agent.json", include_str!("../../scripts/packaging/agent.json"));
+    machine.run(SETUP);
+    Some((hosts, machine))
+}
+
+fn check_entrances(entrances: &[&str]) {
+    let Some((_hosts, machine)) = install_service() else { return };
+    let prefix = machine.command_prefix();
+    let mut table = command(Path::new(&prefix[0]));
+    table.args(&prefix[1..]).args(["env", "--default-signal"]);
+    table.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/packages/entrances"));
+    table.args(["/etc/init.d/serf", "10.99.0.1"]).args(entrances);
+    run_command(table, Duration::from_secs(300)).expect_success();
+}
+
+#[test]
+fn commands_follow_the_table() {
+    check_entrances(&["check=serf agent -check-config", "init=serf init"]);
+}
+
+#[test]
+fn reload_follows_the_table() {
+    check_entrances(&["reload=/etc/init.d/serf reload"]);
+}
+
+#[test]
+fn restart_follows_the_table() {
+    check_entrances(&["restart=/etc/init.d/serf restart"]);
+}
+
+#[test]
+fn text_that_was_ignored_at_the_start_is_a_concern_but_prevents_no_reload() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    machine.write("etc/serf/web.json", r#"{"checks": {"web": {"script": "true"}}}, "leader": {}}"#);
+    machine.run("chmod 644 /etc/serf/web.json; /etc/init.d/serf start");
+    wait_until(soon(), "the concern", || machine.try_run("serf status | grep 'ignores checks or elections'"));
+    machine.write("etc/serf/web.json", "{},\n    \"leader\": {}\n}");
+    machine.run("/etc/init.d/serf reload; serf status | grep 'ignores checks or elections'");
+}
+
+#[test]
+fn check_reads_no_pipe_and_uses_the_working_folder_of_the_agent() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    // Debian's start-stop-daemon runs the agent in the root folder.
+    machine.write("etc/default/serf", "DAEMON_ARGS='-config-dir=etc/serf -keyring-file=/run/keys'");
+    machine
+        .run(r#"mkfifo -m 644 /run/keys; /etc/init.d/serf start; echo "[\"$(serf keygen)\"]" > /run/keys"#);
+    wait_until(soon(), "the agent", || machine.try_run("serf info | grep 'encrypted = true'"));
+    machine.run("/etc/init.d/serf reload; serf status");
+
+    machine.write("etc/default/serf", "DAEMON_ARGS=-config-file=/run/keys");
+    let output = machine.run("/etc/init.d/serf restart 2>&1; cat /etc/serf/agent.json > /run/keys");
+    assert!(output.contains("has not been checked"), "{output}");
+    wait_until(soon(), "the new agent", || machine.try_run("serf info | grep 'encrypted = false'"));
+}
