@@ -13,6 +13,7 @@ use crate::model::{Moment, Problem, problem};
 use crate::rpc::record::TagsCall;
 use crate::rpc::server::{CallId, RpcReply};
 use crate::system::privileges::lowest_own_port;
+use crate::system::process::Process;
 use crate::tasks::{DrainMap, DrainWrite, ScriptConfig, ScriptInput};
 use std::time::Duration;
 
@@ -24,7 +25,10 @@ impl Daemon {
             AgentConfig::load_with_sources(&self.flags, true)?;
         let entrance =
             Entrance::Reload(RunningConfig { config: &self.config, ignored_texts: &self.ignored_texts });
-        let ports = Ports { held: Some(self.config.listen_addresses()), lowest_allowed: lowest_own_port() };
+        // The process shows which address `interface` has resulted in.
+        let held =
+            Process(std::process::id()).listen_addresses().or_else(|| Some(self.config.listen_addresses()));
+        let ports = Ports { held, lowest_allowed: lowest_own_port() };
         let findings = examine(&new, &sources, entrance, &ports);
         findings.check_is_accepted()?;
         let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning);

@@ -48,11 +48,11 @@ impl Process {
         let mut addresses = Vec::new();
         let tables = [Some(File::open(self.path("net/tcp")).ok()?), File::open(self.path("net/tcp6")).ok()];
         for table in tables.into_iter().flatten() {
-            for line in BufReader::new(table).lines().map_while(Result::ok) {
+            for line in BufReader::new(table).lines().map_while(Result::ok).skip(1) {
                 let columns: Vec<&str> = line.split_whitespace().collect();
-                if let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = columns[..]
-                    && open.contains(&format!("socket:[{inode}]").into())
-                {
+                // The listeners precede the connections, of which a load balancer has very many.
+                let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = columns[..] else { break };
+                if open.contains(&format!("socket:[{inode}]").into()) {
                     addresses.push(parse_address(address)?);
                 }
             }

@@ -76,3 +76,25 @@ fn check_reads_no_pipe_and_uses_the_working_folder_of_the_agent() {
     assert!(output.contains("has not been checked"), "{output}");
     wait_until(soon(), "the new agent", || machine.try_run("serf info | grep 'encrypted = false'"));
 }
+
+#[test]
+fn agent_that_has_lost_its_network_is_restarted_and_waits() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    for settings in ["{}", r#"{"bind": "10.99.0.1"}"#, r#"{"interface": "eth0"}"#] {
+        machine.write("etc/serf/agent.json", settings);
+        machine.run("/etc/init.d/serf restart; serf ready -wait=1m; ip address flush dev eth0");
+        let status = machine.run("/etc/init.d/serf reload; serf status -format=json || true");
+        assert!(!status.contains("start-obstacle"), "{settings}: {status}");
+        let output = machine.run("/etc/init.d/serf restart 2>&1");
+        assert!(output.contains("could not start on this host now"), "{settings}: {output}");
+        machine.run("ip address add 10.99.0.1/24 dev eth0; serf ready -wait=1m");
+    }
+}
+
+#[test]
+fn folder_may_appear_while_the_agent_waits_for_its_address() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    machine.write("etc/serf/agent.json", r#"{"bind": "10.99.0.9", "snapshot_path": "/run/late/snapshot"}"#);
+    machine.run("/etc/init.d/serf start; install -d -o serf /run/late");
+    machine.run("ip address add 10.99.0.9/24 dev eth0; serf ready -wait=1m");
+}

@@ -1,13 +1,13 @@
 //! Findings about the addresses at which an agent would listen.
 
 use super::verdict::{FindingKind, Findings};
-use crate::agent::check_endpoints;
+use crate::agent::{AddressNeeded, check_endpoints};
 use crate::config::{AgentConfig, ConfigSources, RpcAddress};
 use crate::model::Problem;
 use crate::system::sockets::{bind_udp, bind_with_retry, is_local_address, listen};
 use nix::net::if_::if_nametoindex;
 use std::fmt::Display;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 /// What an entrance has found out about the ports. By default nothing is known, and so no port counts as unavailable.
@@ -25,13 +25,20 @@ pub(super) fn examine_listeners(
     ports: &Ports,
     findings: &mut Findings<'_>,
 ) {
-    let missing = if config.wait_for_address { FindingKind::AwaitedAddress } else { FindingKind::Obstacle };
+    let endpoints = check_endpoints(config);
+    let missing = if ports.has_lost_gossip_address(config, endpoints.as_ref().err()) {
+        FindingKind::LostNetwork
+    } else if config.wait_for_address {
+        FindingKind::AwaitedAddress
+    } else {
+        FindingKind::Obstacle
+    };
     let describe = |key: &str, value: &dyn Display, why: &str| {
         sources.locate_problem(key, &format_args!("'{key}' is {value}, {why}"))
     };
     let mut wanted = config.listeners();
     let unknown_interface = config.interface.as_deref().filter(|name| if_nametoindex(*name).is_err());
-    match (check_endpoints(config), unknown_interface) {
+    match (endpoints, unknown_interface) {
         (Ok(endpoints), _) => wanted.push(("bind", endpoints.bind)),
         (Err(_), Some(name)) => {
             findings.add(missing, describe("interface", &name, "and this host has no such interface"));
@@ -61,6 +68,15 @@ pub(super) fn examine_listeners(
 }
 
 impl Ports {
+    /// Returns whether the host has lost the address at which the running agent gossips. `error` is the reason why a new
+    /// agent finds no address.
+    fn has_lost_gossip_address(&self, config: &AgentConfig, error: Option<&io::Error>) -> bool {
+        let needed = error.and_then(|why| why.get_ref()?.downcast_ref());
+        let has_no_choice = matches!(needed, Some(AddressNeeded::NoneIsPrivate { .. }));
+        let mut gossip = self.held.iter().flatten().filter(|own| own.port() == config.bind.port());
+        gossip.any(|own| if own.ip().is_unspecified() { has_no_choice } else { !is_local_address(*own) })
+    }
+
     /// Returns why a new agent could not get the port of this address, as the end of a sentence.
     fn find_obstacle(&self, addr: SocketAddr, needs_udp: bool) -> Option<&'static str> {
         let held = self.held.as_ref()?;

@@ -18,6 +18,9 @@ pub(crate) enum FindingKind {
     Obstacle,
     /// This host lacks an address or an interface, and the agent would wait for it.
     AwaitedAddress,
+    /// This host lacks an address or an interface, and the running agent is cut off too. A restart then loses nothing,
+    /// and the service starts when the network returns.
+    LostNetwork,
     /// A reload would end a floating address, an election or a check, probably because of a typing error.
     LossOfService,
     /// The agent would start, but perhaps not work as intended.
@@ -62,7 +65,8 @@ impl<'a> Entrance<'a> {
             Entrance::CheckConfig => matches!(kind, Invalid | MissingInput | NoAccess | FloatingListener),
             Entrance::Reload(_) => matches!(kind, FloatingListener | LossOfService),
             Entrance::Init => kind == NoAccess,
-            Entrance::InitWithRestart | Entrance::Restart => kind.prevents_start(),
+            Entrance::InitWithRestart => kind.prevents_start(),
+            Entrance::Restart => kind.prevents_start() && kind != LostNetwork,
             Entrance::Start => kind.prevents_start() && kind != AwaitedAddress,
             Entrance::SupervisedStart => kind == Invalid,
         }
@@ -99,15 +103,22 @@ impl<'a> Findings<'a> {
         }
     }
 
+    fn is_refused(&self, kind: FindingKind) -> bool {
+        // While a starting agent waits for its address, the boot can also bring what else is missing.
+        let will_wait = matches!(self.entrance, Entrance::Start)
+            && self.list.iter().any(|(kind, _)| *kind == FindingKind::AwaitedAddress);
+        if will_wait { Entrance::SupervisedStart.refuses(kind) } else { self.entrance.refuses(kind) }
+    }
+
     /// Returns the first finding that the entrance refuses as an error.
     pub(crate) fn check_is_accepted(&self) -> Result<(), Problem> {
-        let refused = self.list.iter().find(|(kind, _)| self.entrance.refuses(*kind));
+        let refused = self.list.iter().find(|(kind, _)| self.is_refused(*kind));
         refused.map_or(Ok(()), |(_, problem)| Err(problem.clone()))
     }
 
     /// Returns a line for each finding that the entrance accepts.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let accepted = self.list.iter().filter(|(kind, _)| !self.entrance.refuses(*kind));
+        let accepted = self.list.iter().filter(|(kind, _)| !self.is_refused(*kind));
         let describe = |(kind, problem): &(FindingKind, Problem)| {
             let effect =
                 if kind.prevents_start() { "an agent could not start on this host now: " } else { "" };
@@ -116,7 +127,8 @@ impl<'a> Findings<'a> {
         accepted.map(describe).collect()
     }
 
+    /// Returns whether an agent would not start, even after a lost network has returned.
     pub(crate) fn prevent_start(&self) -> bool {
-        self.list.iter().any(|(kind, _)| kind.prevents_start())
+        self.list.iter().any(|(kind, _)| Entrance::Restart.refuses(*kind))
     }
 }
