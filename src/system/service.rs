@@ -68,8 +68,9 @@ impl BootSwitch {
         } else if exists("/etc/rc.common") {
             BootSwitch { disable: "/etc/init.d/serf disable", enable: "/etc/init.d/serf enable" }
         } else if exists("/run/openrc") {
-            // `rc-update` fails for a service that is in no runlevel.
-            let disable = "! ls /etc/runlevels/*/serf > /dev/null 2>&1 || rc-update --all delete serf";
+            // `rc-update` fails for each runlevel that lacks the service, so only the result counts.
+            let disable =
+                "rc-update --all delete serf 2> /dev/null; ! ls /etc/runlevels/*/serf > /dev/null 2>&1";
             BootSwitch { disable, enable: "rc-update add serf" }
         } else {
             // Prefer `disable`, because a package upgrade restores removed links but not disabled ones. `disable` fails
