@@ -228,7 +228,7 @@ impl Slip {
     fn recognise(before: &[u8], after: &[u8]) -> Option<Slip> {
         let previous = before.trim_ascii_end().last();
         match after {
-            [b'/', b'/' | b'*', ..] => Some(Slip::Comment),
+            [b'/', b'/' | b'*', ..] | [b'#', b' ', ..] => Some(Slip::Comment),
             [b'}' | b']', ..] if previous == Some(&b',') => Some(Slip::TrailingComma),
             [] | [b'}' | b']' | b',' | b':' | b'\r' | b'\n', ..] => None,
             _ if before.ends_with(b"\"") => Some(Slip::UnescapedQuote),

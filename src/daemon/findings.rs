@@ -17,11 +17,13 @@ use super::floating::{check_listeners, check_places};
 use crate::agent::check_cluster_name;
 use crate::config::{AgentConfig, ConfigSources};
 use crate::model::compact::CollectSet;
-use crate::model::{Problem, problem};
+use crate::model::{Problem, Text, problem};
 use crate::telemetry::check_syslog;
 pub(crate) use listeners::Ports;
 use service_access::check_service_access;
 pub(crate) use service_access::{is_for_service, lowest_service_port};
+use std::fmt;
+use std::net::IpAddr;
 pub(crate) use verdict::{Entrance, FindingKind, Findings, RunningConfig};
 
 /// Examines a configuration that has been loaded. Changes no file, and sends nothing.
@@ -65,7 +67,7 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
     }
 }
 
-/// Fails if the files have newly ignored text, and lack an election or a check that is running.
+/// Fails if the files have newly ignored text, and lack an election, a check or a floating address of the running agent.
 fn check_nothing_is_dropped(
     config: &AgentConfig,
     sources: &ConfigSources,
@@ -73,11 +75,40 @@ fn check_nothing_is_dropped(
 ) -> Result<(), Problem> {
     let known = running.ignored_texts.iter().map(|text| text.fingerprint).collect_set();
     let new_text = sources.ignored_texts().iter().find(|text| !known.contains(&text.fingerprint));
-    let mut names = running.config.check_and_election_tags();
-    let dropped = names.find(|name| config.check_and_election_tags().all(|kept| kept != *name));
-    let Some((text, name)) = new_text.zip(dropped) else { return Ok(()) };
+    let kept = list_duties(config);
+    let dropped = list_duties(running.config).into_iter().find(|duty| !kept.contains(duty));
+    let Some((text, duty)) = new_text.zip(dropped) else { return Ok(()) };
     Err(problem!(
-        "{}, and the running election or check '{name}' would end. Look for a surplus brace or a repeated key",
+        "{}, and {duty} would be dropped. Look for a surplus brace or a repeated key",
         text.description
     ))
+}
+
+/// Part of a configuration on which the clients of a service depend.
+#[derive(PartialEq)]
+enum Duty<'a> {
+    Election(&'a Text),
+    Check(&'a Text),
+    Address(IpAddr),
+}
+
+impl fmt::Display for Duty<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Duty::Election(name) => write!(f, "the election '{name}'"),
+            Duty::Check(name) => write!(f, "the check '{name}'"),
+            Duty::Address(ip) => write!(f, "the floating address {ip}"),
+        }
+    }
+}
+
+fn list_duties(config: &AgentConfig) -> Vec<Duty<'_>> {
+    let mut duties = Vec::new();
+    for election in &config.leader {
+        duties.push(Duty::Election(&election.name));
+        let addresses = election.address.iter().flat_map(|floating| &floating.addresses);
+        duties.extend(addresses.map(|address| Duty::Address(address.ip)));
+    }
+    duties.extend(config.checks.iter().map(|check| Duty::Check(&check.name)));
+    duties
 }
