@@ -45,12 +45,15 @@ fn kind_of_failure(path: &Path) -> FindingKind {
 
 fn check_snapshot_is_writable(snapshot: &Path) -> Result<(), Problem> {
     let file = links::resolve(snapshot).and_then(std::path::absolute).map_err(Problem::new)?;
-    let path = file.parent().filter(|_| !file.exists()).unwrap_or(&file);
+    check_is_writable(file.parent().filter(|_| !file.exists()).unwrap_or(&file), "snapshot_path")
+}
+
+/// Fails if this process may not write to a file or a folder that the setting `key` needs.
+pub(super) fn check_is_writable(path: &Path, key: &str) -> Result<(), Problem> {
     match access(path, Access::WRITE_OK) {
-        Err(why @ (Errno::ACCESS | Errno::ROFS)) => Err(problem!(
-            "The agent cannot write to '{}', which 'snapshot_path' needs: {why}",
-            path.display()
-        )),
+        Err(why @ (Errno::ACCESS | Errno::ROFS)) => {
+            Err(problem!("The agent cannot write to '{}', which '{key}' needs: {why}", path.display()))
+        }
         _ => Ok(()),
     }
 }

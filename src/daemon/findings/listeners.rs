@@ -1,5 +1,6 @@
 //! Findings about the addresses at which an agent would listen.
 
+use super::files::check_is_writable;
 use super::verdict::{FindingKind, Findings};
 use crate::agent::{AddressNeeded, check_endpoints};
 use crate::config::{AgentConfig, ConfigSources, RpcAddress};
@@ -58,12 +59,15 @@ pub(super) fn examine_listeners(
         }
     }
     if let RpcAddress::Unix { path, .. } = &config.rpc_addr
-        && matches!(path.with_file_name(".").try_exists(), Ok(false))
+        && let Ok(socket) = std::path::absolute(path)
+        && let Some(folder) = socket.parent()
     {
-        findings.add(
-            FindingKind::Obstacle,
-            describe("rpc_addr", &config.rpc_addr, "whose folder does not exist"),
-        );
+        if matches!(folder.try_exists(), Ok(false)) {
+            let problem = describe("rpc_addr", &config.rpc_addr, "whose folder does not exist");
+            findings.add(FindingKind::Obstacle, problem);
+        } else if findings.entrance.has_rights_of_agent() {
+            findings.add_error(FindingKind::NoAccess, check_is_writable(folder, "rpc_addr"));
+        }
     }
 }
 
