@@ -74,7 +74,7 @@ use crate::config::options::{self, CommandSpec, Operands, SettingKind};
 use crate::config::{Flags, Parsed, parse_arguments};
 use crate::manual;
 use crate::model::Text;
-use crate::system::service::CHECK_FLAG;
+use crate::system::restart_check::CHECK_FLAG;
 use crate::telemetry::metrics;
 use console::{Console, Failure};
 use format::{FORMAT, OutputFormat};

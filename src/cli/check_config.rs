@@ -3,10 +3,11 @@
 use super::console::{Console, Failure};
 use crate::agent::find_snapshot_holder;
 use crate::config::{AgentConfig, Flags, LoadedConfig, sanitize_message};
-use crate::daemon::findings::{Entrance, Ports, examine, is_for_service, lowest_service_port};
+use crate::daemon::findings::{Entrance, FindingKind, Ports, examine, is_for_service, lowest_service_port};
 use crate::daemon::message_start;
-use crate::model::Problem;
+use crate::model::{Context, Problem};
 use crate::system::process::Process;
+use crate::system::restart_check::check_restart;
 use crate::system::service::CONFIG_FOLDER;
 use log::Level;
 use std::path::{Path, PathBuf};
@@ -42,8 +43,12 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         held: snapshot.and_then(find_snapshot_holder).and_then(|id| Process(id).listen_addresses()),
         lowest_allowed: if is_for_service(&sources) { lowest_service_port(&config, snapshot) } else { 0 },
     };
-    let findings = examine(&config, &sources, Entrance::CheckConfig, &ports);
+    let mut findings = examine(&config, &sources, Entrance::CheckConfig, &ports);
     findings.check_is_accepted().map_err(failure)?;
+    // The sandbox of the service can hide a file, or make it read-only.
+    if is_for_service(&sources) && !findings.prevent_start() {
+        findings.add_error(FindingKind::Obstacle, check_restart().context("in the sandbox of the service"));
+    }
     for warning in findings.warnings() {
         console.print_line(message_start(Level::Warn) + &warning)?;
     }

@@ -36,6 +36,7 @@ use crate::model::compact::CollectSet;
 use crate::model::{Context, Problem, Text, problem};
 use crate::rpc::record::MemberInfo;
 use crate::system::privileges::is_root;
+use crate::system::restart_check::check_restart;
 use crate::system::service::{self, CONFIG_FOLDER};
 use address::announced_address;
 use decision::{Action, Request, decide};
@@ -149,6 +150,8 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
     let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
     let config = change
         .write_settings()
+        // Only the complete files can be checked in the sandbox of the service.
+        .and_then(|config| check_restart().context("In the sandbox of the service").map(|_warnings| config))
         .map_err(|why| problem!("{why}\n{}", describe_restoration(&change, change.undo())))?;
     // Back up the snapshot only for a join, because only a join adds members of another cluster to it.
     let snapshot =

@@ -9,11 +9,8 @@ use crate::model::{ResultTag, Role, Status, TagKind, Text, choose_leader, format
 use crate::rpc::record::{AgentInfo, Confirmation, MemberInfo, MembersFilteredCall, ReportedLeader};
 use crate::rpc::{Client, ClientError};
 use crate::system::capabilities::allow_addresses;
-use crate::system::privileges::is_root;
-use crate::system::service::{self, CHECK_FLAG, REFUSAL_STATUS};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Interval at which `-wait` polls the agent for a leader.
@@ -59,8 +56,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let wait = flags.duration_value(&WAIT).unwrap_or_default();
     let election = match (flags.rest.as_slice(), flags.is_enabled(&ALLOW_ADDRESSES)) {
         ([], true) if flags.num_given() == 1 => {
-            check_agent_would_return(console)?;
-            let path = allow_addresses()?;
+            let path = allow_addresses(|warning| console.print_error_line(warning))?;
             return console.print_line(format!("The service may now hold floating addresses ({path})"));
         }
         (_, true) => return Err(Failure::Misuse("-allow-addresses takes no other arguments".into())),
@@ -123,33 +119,6 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-}
-
-/// Fails if the service is running under systemd, and its agent would not start again.
-fn check_agent_would_return(console: &mut Console<'_>) -> Result<(), Failure> {
-    if !is_root() || !service::is_installed() || service::systemctl(&["is-active", "serf.service"]).is_err() {
-        return Ok(());
-    }
-    let own_program = std::env::current_exe().unwrap_or_default();
-    // `serf-ctl` lacks the code of the agent, so it needs the `serf` beside it.
-    for program in [&own_program, &own_program.with_file_name("serf")] {
-        let Ok(output) = Command::new(program).arg(CHECK_FLAG).env_remove("SERF_ENCRYPT_KEY").output() else {
-            continue;
-        };
-        let report = String::from_utf8_lossy(&output.stderr);
-        if output.status.code() == Some(REFUSAL_STATUS.into()) {
-            return Err(Failure::Message(format!(
-                "{report}The agent would not start again, so nothing has been changed. Correct that, and repeat this \
-                 command."
-            )));
-        }
-        if output.status.success() {
-            report.lines().for_each(|line| console.print_error_line(line));
-            return Ok(());
-        }
-    }
-    console.warn(b"the configuration has not been checked: that needs the program 'serf' of this release");
-    Ok(())
 }
 
 pub(super) fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberInfo>, ClientError> {

@@ -1,5 +1,5 @@
 //! The check before the service is started or restarted. It is not a command for users: the scripts of the services and
-//! the installers run it, and so does `serf leader -allow-addresses`.
+//! the installers run it, and so do some commands (`system/restart_check.rs`).
 //!
 //! ```text
 //! serf --check-service
@@ -10,8 +10,8 @@
 //! that starts the agent itself: `PID` is the agent that it would stop, and an empty `USER` is the caller. The process
 //! becomes the agent's user, because root can read more files than that user, but follows fewer links.
 //!
-//! The exit status is [`REFUSAL_STATUS`] if the agent would not start. Callers go on after any other status, so that a
-//! check that cannot run prevents nothing.
+//! The exit status is [`REFUSAL_STATUS`] if the agent would not start, and the last line of standard error is then the
+//! cause. Callers go on after any other status, so that a check that cannot run prevents nothing.
 
 use super::console::Console;
 use crate::agent::find_snapshot_holder;
@@ -25,7 +25,9 @@ use crate::system::privileges::{
     Capability, ProcessRights, become_user, has_file_capabilities, lowest_own_port,
 };
 use crate::system::process::Process;
-use crate::system::service::{self, REFUSAL_STATUS};
+use crate::system::restart_check::REFUSAL_STATUS;
+use crate::system::service;
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -86,8 +88,10 @@ fn check(start: PlannedStart, console: &mut Console<'_>) -> Result<(), CheckErro
     };
     findings.warnings().iter().for_each(|line| console.print_error_line(line));
     findings.check_is_accepted().map_err(|why| {
-        // Nobody reads the output of a boot or of an unattended upgrade.
-        copy_to_syslog(syslog, &why.to_string());
+        // Nobody reads the output of a boot.
+        if matches!(entrance, Entrance::Start | Entrance::SupervisedStart) {
+            copy_to_syslog(syslog, &why.to_string());
+        }
         CheckError::Refused(why)
     })
 }
@@ -129,20 +133,43 @@ fn become_named_user(names: &str) -> Result<(), Problem> {
 /// variables, wrapper scripts and sandboxes.
 fn imitate_running_agent() -> Result<PlannedStart, Problem> {
     let (agent, running_flags) = find_agent().ok_or("the process of the agent was not found")?;
-    let flags = read_changed_flags(&running_flags)?.unwrap_or(running_flags);
+    let property = |name| service::read_property(name).unwrap_or_default();
+    let command = property("ExecStart");
+    let flags = find_changed_flags(&command, &running_flags)?.unwrap_or(running_flags);
+    let is_dynamic = command.contains('$') || !property("ExecStartPre").trim().is_empty();
+    let writable_paths = property("ReadWritePaths");
     let rights =
         ProcessRights::read(&agent.0.to_string()).filter(|rights| !rights.exceeds_file_rights_of_user());
     let rights = rights.ok_or("the agent has other rights than its user")?;
+    let accounts = Accounts::read();
+    if accounts.ids(property("User").trim()).is_some_and(|(uid, _)| uid != rights.uid) {
+        return Err("the agent does not run as the user of the service".into());
+    }
+    // The new agent also gets the groups that have been added since the start.
+    let mut groups = accounts.supplementary_groups(rights.uid);
+    groups.extend(
+        property("SupplementaryGroups").split_whitespace().filter_map(|name| accounts.group_id(name)),
+    );
+    groups.extend(&rights.supplementary_groups);
     let held = agent.listen_addresses();
-    let granted = service::read_property("AmbientCapabilities").unwrap_or_default();
+    let granted = property("AmbientCapabilities");
     let has_all_ports =
         rights.has(&Capability::NET_BIND_SERVICE) || Capability::NET_BIND_SERVICE.is_in(&granted);
     agent
         .enter_surroundings()
-        .and_then(|()| become_user(rights.uid, rights.gid, &rights.supplementary_groups))
+        .and_then(|()| become_user(rights.uid, rights.gid, &groups))
         .context("cannot act as the running agent")?;
     let lowest_allowed = if has_all_ports { 0 } else { lowest_own_port() };
-    Ok(PlannedStart { entrance: Entrance::Restart, flags, ports: Ports { held, lowest_allowed } })
+    let has_outdated_sandbox = writable_paths.split_whitespace().any(is_read_only);
+    let entrance =
+        if is_dynamic || has_outdated_sandbox { Entrance::UncertainRestart } else { Entrance::Restart };
+    Ok(PlannedStart { entrance, flags, ports: Ports { held, lowest_allowed } })
+}
+
+/// Returns whether an entry of `ReadWritePaths` is mounted read-only for this process.
+fn is_read_only(entry: &str) -> bool {
+    statvfs(entry.trim_start_matches(['-', '+']))
+        .is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
 /// Returns the process of the service's agent, and its flags.
@@ -156,9 +183,8 @@ fn find_agent() -> Option<(Process, Vec<OsString>)> {
     })
 }
 
-/// Returns the flags in the unit of systemd, if they visibly differ from those of the running agent.
-fn read_changed_flags(running: &[OsString]) -> Result<Option<Vec<OsString>>, Problem> {
-    let property = service::read_property("ExecStart").unwrap_or_default();
+/// Returns the flags in the property `ExecStart`, if they visibly differ from those of the running agent.
+fn find_changed_flags(property: &str, running: &[OsString]) -> Result<Option<Vec<OsString>>, Problem> {
     let command = property.split(" ; ").find_map(|field| field.strip_prefix("argv[]=")).unwrap_or_default();
     let words: Vec<OsString> = command.split(' ').map(OsString::from).collect();
     let [_program, name, flags @ ..] = &words[..] else { return Ok(None) };

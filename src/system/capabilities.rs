@@ -1,6 +1,7 @@
 //! Capabilities of the agent's service under systemd.
 
-use super::privileges::{Capability, describe_what_root_lacks, explain_file_error};
+use super::privileges::{Capability, describe_what_root_lacks, explain_file_error, is_root};
+use super::restart_check::check_restart;
 use super::service::{self, DROP_IN_FOLDER};
 use crate::model::{Context, Problem, problem};
 use std::fs;
@@ -12,8 +13,8 @@ AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
 const BOUNDING_SET: &str = "CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\n";
 
 /// Gives the service the capabilities for floating addresses, and restarts it if it is running. Returns the path of the
-/// file that grants them.
-pub(crate) fn allow_addresses() -> Result<String, Problem> {
+/// file that grants them. `warn` receives lines with warnings about the configuration.
+pub(crate) fn allow_addresses(warn: impl FnMut(String)) -> Result<String, Problem> {
     if !service::is_installed() {
         let finding = describe_what_root_lacks(&[Capability::NET_ADMIN, Capability::NET_RAW]);
         return Err(problem!(
@@ -23,6 +24,17 @@ pub(crate) fn allow_addresses() -> Result<String, Problem> {
             )
         ));
     }
+    // The restart would apply the operator's pending changes of the unit, so the check has to see them.
+    if is_root() {
+        service::systemctl(&["daemon-reload"]).context("Error")?;
+    }
+    let warnings = check_restart().map_err(|why| {
+        problem!(
+            "{why}\nThe agent would not start again, so nothing has been changed. Correct that, and repeat this \
+             command. If you have corrected it in the unit, first run 'systemctl restart serf'."
+        )
+    })?;
+    warnings.into_iter().for_each(warn);
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
     // `CapabilityBoundingSet=` extends a restricted set, but would restrict an unrestricted one. An unrestricted set is
     // recognized by `cap_mac_override`, which nobody would grant on purpose.

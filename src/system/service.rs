@@ -15,11 +15,6 @@ pub(crate) const CONFIG_FOLDER: &str = "/etc/serf";
 /// Folder in which the service runs, except on OpenWrt.
 pub(crate) const WORKING_FOLDER: &str = "/var/lib/serf";
 
-/// First argument with which `serf` checks whether the service would start (`cli/service_check.rs`).
-pub(crate) const CHECK_FLAG: &str = "--check-service";
-/// Exit status with which that check refuses: `EX_CONFIG` of sysexits(3).
-pub(crate) const REFUSAL_STATUS: u8 = 78;
-
 /// Shell commands of a service manager besides systemd.
 struct OtherManager {
     /// Path that exists if this manager has the service.

@@ -52,6 +52,8 @@ pub(crate) enum Entrance<'a> {
     InitWithRestart,
     /// A script or `serf leader -allow-addresses`, before it stops an agent.
     Restart,
+    /// A restart by a unit of systemd that may prepare other flags, files or rights than the running agent has.
+    UncertainRestart,
     /// The start by an init script, which is not repeated if the agent exits.
     Start,
     /// The start by OpenRC, which is repeated until the host has all that the agent needs.
@@ -68,7 +70,7 @@ impl<'a> Entrance<'a> {
             Entrance::InitWithRestart => kind.prevents_start(),
             Entrance::Restart => kind.prevents_start() && kind != LostNetwork,
             Entrance::Start => kind.prevents_start() && kind != AwaitedAddress,
-            Entrance::SupervisedStart => kind == Invalid,
+            Entrance::UncertainRestart | Entrance::SupervisedStart => kind == Invalid,
         }
     }
 
@@ -97,7 +99,7 @@ impl<'a> Findings<'a> {
         self.list.push((kind, problem));
     }
 
-    pub(super) fn add_error<T>(&mut self, kind: FindingKind, result: Result<T, impl Display>) {
+    pub(crate) fn add_error<T>(&mut self, kind: FindingKind, result: Result<T, impl Display>) {
         if let Err(why) = result {
             self.add(kind, Problem::new(why));
         }
