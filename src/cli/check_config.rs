@@ -3,9 +3,9 @@
 use super::console::{Console, Failure};
 use crate::agent::find_snapshot_holder;
 use crate::config::{AgentConfig, Flags, LoadedConfig, sanitize_message};
-use crate::daemon::findings::{Entrance, FindingKind, Ports, examine, is_for_service, lowest_service_port};
+use crate::daemon::findings::{Entrance, Ports, examine, is_for_service, lowest_service_port};
 use crate::daemon::message_start;
-use crate::model::{Context, Problem};
+use crate::model::Problem;
 use crate::system::process::Process;
 use crate::system::restart_check::check_restart;
 use crate::system::service::CONFIG_FOLDER;
@@ -35,21 +35,26 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         console.print_error_line(format!("Read '{}'", printable(path)));
     }
     print_skipped_files(sources.skipped_files(), console);
-    for warning in warnings {
-        console.print_line(message_start(Level::Warn) + &sanitize_message(&warning))?;
+    for warning in &warnings {
+        console.print_line(message_start(Level::Warn) + &sanitize_message(warning))?;
     }
     let snapshot = config.snapshot_path.as_deref();
     let ports = Ports {
         held: snapshot.and_then(find_snapshot_holder).and_then(|id| Process(id).listen_addresses()),
         lowest_allowed: if is_for_service(&sources) { lowest_service_port(&config, snapshot) } else { 0 },
     };
-    let mut findings = examine(&config, &sources, Entrance::CheckConfig, &ports);
+    let findings = examine(&config, &sources, Entrance::CheckConfig, &ports);
     findings.check_is_accepted().map_err(failure)?;
+    let mut found = findings.warnings();
     // The sandbox of the service can hide a file, or make it read-only.
     if is_for_service(&sources) && !findings.prevent_start() {
-        findings.add_error(FindingKind::Obstacle, check_restart().context("in the sandbox of the service"));
+        let mut more = check_restart().unwrap_or_else(|why| {
+            vec![format!("Warning: an agent could not start in the sandbox of the service: {why}")]
+        });
+        more.retain(|line| !found.contains(line) && !warnings.contains(line));
+        found.extend(more);
     }
-    for warning in findings.warnings() {
+    for warning in found {
         console.print_line(message_start(Level::Warn) + &warning)?;
     }
     console.print_line("Configuration is valid")

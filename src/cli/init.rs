@@ -36,7 +36,6 @@ use crate::model::compact::CollectSet;
 use crate::model::{Context, Problem, Text, problem};
 use crate::rpc::record::MemberInfo;
 use crate::system::privileges::is_root;
-use crate::system::restart_check::check_restart;
 use crate::system::service::{self, CONFIG_FOLDER};
 use address::announced_address;
 use decision::{Action, Request, decide};
@@ -44,7 +43,7 @@ use exclusion::check_is_not_excluded;
 use files::{FileChange, catch_signals, check_is_writable, unchanged};
 use host::{InitFacts, RunningAgent, ask_agent, load_config, load_config_with_sources, load_keys};
 use plan::Plan;
-use preflight::{check_agent_would_return, examine_plan};
+use preflight::{check_agent_would_return, check_sandbox, examine_plan};
 use restart::Restart;
 use settings::OWN_FILE;
 use snapshot_backup::SnapshotBackup;
@@ -151,7 +150,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
     let config = change
         .write_settings()
         // Only the complete files can be checked in the sandbox of the service.
-        .and_then(|config| check_restart().context("In the sandbox of the service").map(|_warnings| config))
+        .and_then(|config| check_sandbox().map(|()| config))
         .map_err(|why| problem!("{why}\n{}", describe_restoration(&change, change.undo())))?;
     // Back up the snapshot only for a join, because only a join adds members of another cluster to it.
     let snapshot =

@@ -11,6 +11,7 @@ use crate::daemon::findings::{Entrance, Findings, Ports, examine, lowest_service
 use crate::model::{Problem, problem};
 use crate::newcomer::RefusalReason;
 use crate::rpc::record::Startup;
+use crate::system::restart_check::check_restart;
 use crate::system::service::WORKING_FOLDER;
 use std::path::Path;
 
@@ -43,6 +44,16 @@ pub(super) fn check_agent_would_return(facts: &InitFacts, plan: &Plan) -> Result
         check_files_stay(facts, agent)?;
     }
     if plan.action == Action::Repeat { check_members_accept(&facts.config, agent) } else { Ok(()) }
+}
+
+/// Checks that the sandbox of the running service lets an agent use the files that are now in place.
+pub(super) fn check_sandbox() -> Result<(), Problem> {
+    check_restart().map(drop).map_err(|why| {
+        problem!(
+            "In the sandbox of the service: {why}\nIf you have changed the unit or replaced its folders, first run \
+             'systemctl restart serf'."
+        )
+    })
 }
 
 /// Checks that the paths of the snapshot and the tags file have not changed. Otherwise the restarted agent would lose

@@ -99,17 +99,18 @@ impl<'a> Findings<'a> {
         self.list.push((kind, problem));
     }
 
-    pub(crate) fn add_error<T>(&mut self, kind: FindingKind, result: Result<T, impl Display>) {
+    pub(super) fn add_error<T>(&mut self, kind: FindingKind, result: Result<T, impl Display>) {
         if let Err(why) = result {
             self.add(kind, Problem::new(why));
         }
     }
 
     fn is_refused(&self, kind: FindingKind) -> bool {
-        // While a starting agent waits for its address, the boot can also bring what else is missing.
+        // While a starting agent waits for its address, the boot can also bring its files.
         let will_wait = matches!(self.entrance, Entrance::Start)
             && self.list.iter().any(|(kind, _)| *kind == FindingKind::AwaitedAddress);
-        if will_wait { Entrance::SupervisedStart.refuses(kind) } else { self.entrance.refuses(kind) }
+        let may_come = will_wait && matches!(kind, FindingKind::MissingInput | FindingKind::NoAccess);
+        self.entrance.refuses(kind) && !may_come
     }
 
     /// Returns the first finding that the entrance refuses as an error.
