@@ -171,10 +171,10 @@
 
     # A package only warns if the agent would not start again, and leaves the old one running. This task then fails, and
     # completes the upgrade in the first run after the correction.
-    - name: Restart an agent whose program has been replaced
+    - name: Restart an agent that the upgrade has left running
       ansible.builtin.shell: |
         pid=$(cat /run/serf.pid 2> /dev/null || systemctl show --value --property=MainPID serf.service)
-        readlink "/proc/$pid/exe" | grep -q '/serf.* (deleted)$' || exit 0
+        grep -qsx "$pid" /run/serf.outdated || exit 0
         echo restarting
         [ ! -e /run/serf.pid ] || exec /etc/init.d/serf restart
         serf --check-service

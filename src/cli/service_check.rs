@@ -29,6 +29,7 @@ use crate::system::restart_check::REFUSAL_STATUS;
 use crate::system::service;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::process::ExitCode;
 
 /// Start of an agent that is to be checked.
@@ -155,14 +156,22 @@ fn imitate_running_agent() -> Result<PlannedStart, Problem> {
     let granted = property("AmbientCapabilities");
     let has_all_ports =
         rights.has(&Capability::NET_BIND_SERVICE) || Capability::NET_BIND_SERVICE.is_in(&granted);
-    agent
-        .enter_surroundings()
+    let mut entered = agent.enter_surroundings();
+    // In a container, root may not look into the processes of other users.
+    let is_hidden = entered.as_ref().is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
+    if is_hidden {
+        entered = std::env::set_current_dir(property("WorkingDirectory").trim());
+    }
+    entered
         .and_then(|()| become_user(rights.uid, rights.gid, &groups))
         .context("cannot act as the running agent")?;
     let lowest_allowed = if has_all_ports { 0 } else { lowest_own_port() };
     let has_outdated_sandbox = writable_paths.split_whitespace().any(is_read_only);
-    let entrance =
-        if is_dynamic || has_outdated_sandbox { Entrance::UncertainRestart } else { Entrance::Restart };
+    let entrance = if is_dynamic || is_hidden || has_outdated_sandbox {
+        Entrance::UncertainRestart
+    } else {
+        Entrance::Restart
+    };
     Ok(PlannedStart { entrance, flags, ports: Ports { held, lowest_allowed } })
 }
 

@@ -52,7 +52,7 @@ pub(crate) enum Entrance<'a> {
     InitWithRestart,
     /// A script or `serf leader -allow-addresses`, before it stops an agent.
     Restart,
-    /// A restart by a unit of systemd that may prepare other flags, files or rights than the running agent has.
+    /// A restart by a unit of systemd that may give the agent other flags, files or rights than the check has.
     UncertainRestart,
     /// The start by an init script, which is not repeated if the agent exits.
     Start,
