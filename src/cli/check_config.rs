@@ -39,8 +39,10 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         console.print_line(message_start(Level::Warn) + &sanitize_message(warning))?;
     }
     let snapshot = config.snapshot_path.as_deref();
+    let agent = snapshot.and_then(find_snapshot_holder).map(Process);
     let ports = Ports {
-        held: snapshot.and_then(find_snapshot_holder).and_then(|id| Process(id).listen_addresses()),
+        held: agent.and_then(Process::listen_addresses),
+        starting_agent: agent,
         lowest_allowed: if is_for_service(&sources) { lowest_service_port(&config, snapshot) } else { 0 },
     };
     let findings = examine(&config, &sources, Entrance::CheckConfig, &ports);

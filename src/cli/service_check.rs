@@ -102,10 +102,9 @@ fn imitate_script(arguments: &[OsString]) -> Result<PlannedStart, Problem> {
     let [kind, id, user, capabilities, _command, flags @ ..] = arguments else {
         return Err("the script of the service passes too few arguments".into());
     };
-    let held = match &*id.to_string_lossy() {
-        "" => Some(Vec::new()),
-        id => id.parse().ok().and_then(|id| Process(id).listen_addresses()),
-    };
+    let starting_agent = id.to_string_lossy().parse().ok().map(Process);
+    let held =
+        if id.is_empty() { Some(Vec::new()) } else { starting_agent.and_then(Process::listen_addresses) };
     let entrance = match held.as_deref() {
         // An agent without listeners still waits for its address, so its end is no loss.
         Some([]) if kind == "start" => Entrance::Start,
@@ -118,7 +117,11 @@ fn imitate_script(arguments: &[OsString]) -> Result<PlannedStart, Problem> {
         become_named_user(&user.to_string_lossy())?;
     }
     let lowest_allowed = if has_all_ports { 0 } else { lowest_own_port() };
-    Ok(PlannedStart { entrance, flags: flags.to_vec(), ports: Ports { held, lowest_allowed } })
+    Ok(PlannedStart {
+        entrance,
+        flags: flags.to_vec(),
+        ports: Ports { held, starting_agent, lowest_allowed },
+    })
 }
 
 fn become_named_user(names: &str) -> Result<(), Problem> {
@@ -172,7 +175,7 @@ fn imitate_running_agent() -> Result<PlannedStart, Problem> {
     } else {
         Entrance::Restart
     };
-    Ok(PlannedStart { entrance, flags, ports: Ports { held, lowest_allowed } })
+    Ok(PlannedStart { entrance, flags, ports: Ports { held, starting_agent: Some(agent), lowest_allowed } })
 }
 
 /// Returns whether an entry of `ReadWritePaths` is mounted read-only for this process.

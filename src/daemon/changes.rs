@@ -28,7 +28,7 @@ impl Daemon {
         // The process shows which address `interface` has resulted in.
         let held =
             Process(std::process::id()).listen_addresses().or_else(|| Some(self.config.listen_addresses()));
-        let ports = Ports { held, lowest_allowed: lowest_own_port() };
+        let ports = Ports { held, starting_agent: None, lowest_allowed: lowest_own_port() };
         let findings = examine(&new, &sources, entrance, &ports);
         findings.check_is_accepted()?;
         let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning);

@@ -31,6 +31,7 @@ pub(super) fn examine_plan(facts: &InitFacts, sources: &ConfigSources, plan: &Pl
     let startup = facts.agent.as_ref().and_then(|agent| agent.info.startup());
     let ports = startup.map_or_else(Ports::default, |startup| Ports {
         held: Some(startup.addresses),
+        starting_agent: None,
         lowest_allowed: lowest_service_port(&config, startup.files.snapshot.as_deref()),
     });
     let stops_agent = facts.agent.is_some() && plan.find_unaffected_agent(facts).is_none();

@@ -5,6 +5,7 @@ use super::verdict::{FindingKind, Findings};
 use crate::agent::{AddressNeeded, check_endpoints};
 use crate::config::{AgentConfig, ConfigSources, RpcAddress};
 use crate::model::Problem;
+use crate::system::process::Process;
 use crate::system::sockets::{bind_udp, bind_with_retry, is_local_address, listen};
 use nix::net::if_::if_nametoindex;
 use std::fmt::Display;
@@ -16,6 +17,8 @@ use std::net::SocketAddr;
 pub(crate) struct Ports {
     /// Addresses that the running agent will release. The list is empty if no agent runs.
     pub(crate) held: Option<Vec<SocketAddr>>,
+    /// Process of the running agent, if that may still be starting and can open further ports during the check.
+    pub(crate) starting_agent: Option<Process>,
     /// Lowest port at which the new agent may listen.
     pub(crate) lowest_allowed: u16,
 }
@@ -98,7 +101,11 @@ impl Ports {
         if needs_udp {
             bound = bound.and_then(|()| bind_udp(addr).map(drop));
         }
-        bound.is_err_and(|why| why.kind() == ErrorKind::AddrInUse).then_some("which another program uses")
+        if !bound.is_err_and(|why| why.kind() == ErrorKind::AddrInUse) {
+            return None;
+        }
+        let held_now = self.starting_agent.and_then(Process::listen_addresses).unwrap_or_default();
+        held_now.iter().all(|own| !overlap(addr, *own)).then_some("which another program uses")
     }
 }
 
@@ -107,4 +114,20 @@ fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     a.port() != 0
         && a.port() == b.port()
         && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg_attr(target_endian = "big", ignore = "under an emulator, /proc has the byte order of the host")]
+    fn port_that_the_agent_opens_during_the_check_is_its_own() {
+        let mut ports = Ports { held: Some(Vec::new()), ..Ports::default() };
+        let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
+        let addr = listener.local_addr().unwrap();
+        assert!(ports.find_obstacle(addr, false).is_some());
+        ports.starting_agent = Some(Process(std::process::id()));
+        assert_eq!(ports.find_obstacle(addr, false), None);
+    }
 }
