@@ -4,12 +4,12 @@
 //! `cross_checks` module handles settings that depend on other settings.
 
 use super::addresses::parse_listen_address;
-use super::handlers::EventScript;
 use super::options::{Limits, OptionSpec, SettingKind, format_short_duration};
 use super::raw::{RawConfig, invalid_value_message};
 use crate::dns::Domain;
 use crate::membership::Profile;
 use crate::model::{HostPort, Label, Problem, Text, format_duration, problem};
+use crate::tasks::EventScript;
 use crate::telemetry::{Facility, Format, parse_level};
 use log::LevelFilter;
 use std::net::SocketAddr;
