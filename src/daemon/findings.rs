@@ -63,7 +63,7 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
             running.iter().any(|old| old.name == election.name && old.address != election.address);
         let kind = if is_changed { FindingKind::LossOfService } else { FindingKind::Remark };
         let place = sources.place_of_election(&election.name).unwrap_or_default();
-        findings.add(kind, problem!("{place}: {why}"));
+        findings.add(kind, problem!("{why} (in {place})"));
     }
 }
 
