@@ -102,15 +102,22 @@ fn release_of_each_member_is_listed() {
     wait_for_all(&agents);
     agents[0].ctl(&["version", "-all"]).expect_success();
     agents[2].kill();
-    let expected = format!(
-        "new1, new2: {}\nold: before 1.6.0\ntheirs: HashiCorp's Serf\nnew3: unknown (down)\n",
-        env!("CARGO_PKG_VERSION")
-    );
+    let ours = env!("CARGO_PKG_VERSION");
+    let version = agents[3].info("runtime", "version").unwrap();
+    let reports_release = version.split('.').map(|part| part.parse::<u32>().unwrap()).ge([1, 6, 0]);
+    let releases = if !reports_release {
+        format!("new1, new2: {ours}\nold: before 1.6.0")
+    } else if version == ours {
+        format!("new1, new2, old: {ours}")
+    } else {
+        format!("new1, new2: {ours}\nold: {version}")
+    };
+    let expected = format!("{releases}\ntheirs: HashiCorp's Serf\nnew3: unknown (down)\n");
     wait_until(soon(), &expected, || match agents[0].ctl(&["version", "-all"]) {
         output if output.stdout == expected && output.code() == Some(1) => Ok(()),
         output => Err(output.to_string()),
     });
-    for older in &agents[3..] {
+    for older in &agents[if reports_release { 4 } else { 3 }..] {
         assert!(older.ctl(&["version", "-all"]).expect_failure().contains("does not support 'version -all'"));
     }
 }
