@@ -89,7 +89,7 @@ fn check(start: PlannedStart, console: &mut Console<'_>) -> Result<(), CheckErro
     };
     findings.warnings().iter().for_each(|line| console.print_error_line(line));
     findings.check_is_accepted().map_err(|why| {
-        // Nobody reads the output of a boot.
+        // At boot, the output of the service is not kept.
         if matches!(entrance, Entrance::Start | Entrance::SupervisedStart) {
             copy_to_syslog(syslog, &why.to_string());
         }

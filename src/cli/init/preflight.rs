@@ -38,7 +38,7 @@ pub(super) fn examine_plan(facts: &InitFacts, sources: &ConfigSources, plan: &Pl
     examine(&config, sources, if stops_agent { Entrance::InitWithRestart } else { Entrance::Init }, &ports)
 }
 
-/// Checks that the restarted agent would keep what it has stored, and its place in the cluster.
+/// Checks that the restarted agent would keep its stored state, and its place in the cluster.
 pub(super) fn check_agent_would_return(facts: &InitFacts, plan: &Plan) -> Result<(), Problem> {
     let Some(agent) = &facts.agent else { return Ok(()) };
     if facts.own_file.is_some() {

@@ -12,7 +12,7 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// What an entrance has found out about the ports. By default nothing is known, and so no port counts as unavailable.
+/// Facts that an entrance has about the ports. By default nothing is known, and so no port counts as unavailable.
 #[derive(Default)]
 pub(crate) struct Ports {
     /// Addresses that the running agent will release. The list is empty if no agent runs.
