@@ -19,7 +19,7 @@
 //! | `sender`, `status` | what other threads send to this one, and the results that they read |
 //! | `kind` | the kinds of executions, and the table of their rules |
 //! | `invocation`, `environment` | the command, the variables and the input of a script |
-//! | `running`, `orphans` | all child processes, and the processes that scripts leave behind |
+//! | `running`, `orphans`, `late_output` | all child processes, and the processes that scripts leave behind |
 //! | `execution`, `pipes`, `output`, `guard` | one process, from its start to its outcome |
 //! | `start_error` | which failures to start a script are temporary |
 //! | `report`, `exit_code` | the log lines and the summary about the end of a script |
@@ -35,6 +35,7 @@ mod invocation;
 mod job_files;
 mod keeper;
 mod kind;
+mod late_output;
 mod orphans;
 mod output;
 mod pipes;
@@ -234,7 +235,7 @@ impl Actor for ExecutorActor {
             if !keep_running {
                 return self.stop(&mut polled);
             }
-            busy = self.running.poll(&mut self.scripts, self.sender.status(), self.clock.now());
+            busy = self.poll_executions();
             busy |= self.advance_scripts();
             self.publish_results();
             if let Some(request) = finish_request {
@@ -254,6 +255,11 @@ impl ExecutorActor {
         let deadline = limit.min(self.scripts.next_deadline()).min(self.running.deadline());
         let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
         wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
+    }
+
+    /// Polls the running scripts. Returns whether there is more to do immediately.
+    fn poll_executions(&mut self) -> bool {
+        self.running.poll(&mut self.scripts, self.sender.status(), self.poll.registry(), self.clock.now())
     }
 
     /// Takes over the drains and the jobs of earlier agents. For a job that is still running, starts a process that
@@ -452,7 +458,7 @@ impl ExecutorActor {
         let give_up = self.stop_deadline.unwrap_or(self.clock.now() + STOP_TIMEOUT);
         self.wait_for_handlers(polled, give_up, |_| true);
         self.drop_pending_work();
-        self.running.detach_or_interrupt(self.clock.now(), STOP_GRACE);
+        self.running.detach_or_interrupt(self.poll.registry(), self.clock.now(), STOP_GRACE);
         self.reap_interrupted_scripts(polled);
         // Events may have arrived while the scripts were being ended, and the queries of the interrupted scripts still
         // have to be reported as having no response.
@@ -468,7 +474,7 @@ impl ExecutorActor {
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)
         {
-            busy = self.running.poll(&mut self.scripts, self.sender.status(), self.clock.now());
+            busy = self.poll_executions();
             busy |= self.advance_scripts();
         }
     }
@@ -492,7 +498,7 @@ impl ExecutorActor {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
             }
-            busy = self.running.poll(&mut self.scripts, self.sender.status(), self.clock.now());
+            busy = self.poll_executions();
         }
     }
 }

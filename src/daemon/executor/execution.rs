@@ -14,7 +14,8 @@ use super::exit_code::{choose_hint, shows_denial};
 use super::guard::Guard;
 use super::invocation::Invocation;
 use super::job_files::JobFiles;
-use super::kind::{AtExit, IfHanging, LateOutput, OutcomeSource, Reporting, Rules};
+use super::kind::{AtExit, IfHanging, OutcomeSource, Reporting, Rules};
+use super::late_output::OpenOutput;
 use super::orphans::is_group_running;
 use super::pipes::Pipes;
 use super::report::{StopReason, log_end, log_timeout, summarize_end};
@@ -191,13 +192,9 @@ impl Execution {
         }
     }
 
-    /// Closes the pipes of a finished execution, logs or summarizes how it has ended, and returns the result.
+    /// Closes the input of a finished execution, logs or summarizes how it has ended, and returns the result.
     pub(super) fn finish(&mut self, now: Moment) -> ExecutionEnd {
         self.pipes.close_input();
-        match self.rules.late_output {
-            LateOutput::Refused => self.pipes.close_output(),
-            LateOutput::Discarded => self.discard_output(),
-        }
         let outcome = match self.rules.outcome {
             OutcomeSource::ExitStatus => self.outcome_of_process(),
             OutcomeSource::KeeperOutput => JobFiles::decode_outcome(self.pipes.tail().bytes()),
@@ -242,10 +239,12 @@ impl Execution {
         JobOutcome { output: tail.bytes().to_vec(), is_truncated: tail.is_truncated(), ..outcome }
     }
 
-    fn discard_output(&mut self) {
-        if let Err(e) = self.pipes.discard_output() {
-            log::warn!(target: "agent", "Script '{}' may end when it next prints something: {e}", self.script);
-        }
+    /// Returns the output of a finished or detached execution, if a process of the script can still write to it.
+    pub(super) fn take_open_output(&mut self, registry: &Registry) -> Option<OpenOutput> {
+        // A keeper process tolerates a closed pipe.
+        let pipe =
+            self.pipes.take_output(registry).filter(|_| self.rules.outcome == OutcomeSource::ExitStatus)?;
+        Some(OpenOutput { pipe, script: self.script.clone(), rule: self.rules.late_output })
     }
 
     /// Tells the [`Guard`] of a finished execution to exit. Returns the guard's process, which the caller has to reap.
@@ -278,7 +277,7 @@ impl Execution {
     ///
     /// Whatever its kind, a script cannot continue if it is already being ended, if it has not received all of its
     /// input, or if the agent is process 1, because then all processes end with the agent.
-    pub(super) fn try_detach(&mut self) -> bool {
+    pub(super) fn try_detach(&self) -> bool {
         let may_continue = match self.rules.at_exit {
             AtExit::Interrupt => false,
             AtExit::DetachIfUnlimited => self.process.has_no_time_limit(),
@@ -290,10 +289,6 @@ impl Execution {
             return false;
         }
         log::info!(target: "agent", "Script '{}' still runs and goes on without the agent", self.script);
-        // Only a script needs its output drained after the agent has exited. A keeper process tolerates a closed pipe.
-        if self.rules.outcome == OutcomeSource::ExitStatus {
-            self.discard_output();
-        }
         true
     }
 }

@@ -10,6 +10,7 @@ use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
 use super::job_files::{JobFiles, RECORD_REQUIRED, append_outcome, create_job_file, wait_for_keeper};
 use super::kind::Kind;
+use super::late_output::spawn_reader;
 use super::orphans::register_sigchld;
 use super::running::SIGCHLD_TOKEN;
 use crate::daemon::signals::{ignore_unused_signals, survive_signals};
@@ -218,7 +219,13 @@ fn run_script(script: &Text, time: Duration, agent: u32, mark: &[u8]) -> io::Res
     loop {
         sigchld.pending().count();
         match execution.poll(clock.now(), Children::MayHaveEnded) {
-            ExecutionProgress::Finished => return Ok(execution.finish(clock.now()).outcome),
+            ExecutionProgress::Finished => {
+                if let Some(output) = execution.take_open_output(poll.registry()) {
+                    // The keeper has no log for an error. It exits next, so process 1 reaps the reader.
+                    let _ = spawn_reader(output.pipe);
+                }
+                return Ok(execution.finish(clock.now()).outcome);
+            }
             ExecutionProgress::Waiting => {
                 wait_for_events("serf-job", &mut poll, &mut events, clock.time_until(execution.deadline()));
             }

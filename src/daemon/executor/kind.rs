@@ -68,11 +68,10 @@ impl OutputLimit {
 /// Treatment of the output that background processes write after the end of the script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LateOutput {
-    /// The pipe is closed, so that a process that writes to it receives SIGPIPE.
-    Refused,
-    /// The output is read and dropped, because the background process of a job is often the server that the job has
-    /// deployed.
+    /// The output is read and dropped.
     Discarded,
+    /// The same, but only for a limited number of executions, because the agent repeats the script by itself.
+    DiscardedUpToLimit,
 }
 
 /// Source from which the start and the outcome of the script are known.
@@ -128,7 +127,7 @@ impl Kind {
         match self {
             Kind::Handler(event) => Rules {
                 output_limit: OutputLimit::Response,
-                late_output: LateOutput::Refused,
+                late_output: LateOutput::Discarded,
                 outcome: OutcomeSource::ExitStatus,
                 is_guarded: false,
                 starts_handler: true,
@@ -148,7 +147,7 @@ impl Kind {
             },
             Kind::Keeper => Rules {
                 output_limit: OutputLimit::Bytes(MAX_KEEPER_OUTPUT),
-                late_output: LateOutput::Refused,
+                late_output: LateOutput::Discarded,
                 outcome: OutcomeSource::KeeperOutput,
                 is_guarded: false,
                 starts_handler: true,
@@ -168,7 +167,7 @@ impl Kind {
             },
             Kind::Waiter => Rules {
                 output_limit: OutputLimit::Bytes(MAX_KEEPER_OUTPUT),
-                late_output: LateOutput::Refused,
+                late_output: LateOutput::Discarded,
                 outcome: OutcomeSource::KeeperOutput,
                 is_guarded: false,
                 starts_handler: false,
@@ -178,7 +177,7 @@ impl Kind {
             },
             Kind::Check | Kind::Stop => Rules {
                 output_limit: OutputLimit::Response,
-                late_output: LateOutput::Refused,
+                late_output: LateOutput::DiscardedUpToLimit,
                 outcome: OutcomeSource::ExitStatus,
                 is_guarded: false,
                 starts_handler: false,
@@ -188,7 +187,7 @@ impl Kind {
             },
             Kind::Start => Rules {
                 output_limit: OutputLimit::Response,
-                late_output: LateOutput::Refused,
+                late_output: LateOutput::DiscardedUpToLimit,
                 outcome: OutcomeSource::ExitStatus,
                 is_guarded: true,
                 starts_handler: false,

@@ -1,14 +1,12 @@
 //! The standard streams of a child process. No function blocks.
 
 use super::output::OutputTail;
-use crate::system::shell::{Output, shell_command};
-use crate::system::thread::spawn_named;
+use crate::system::shell::Output;
 use mio::unix::pipe::{Receiver, Sender};
 use mio::{Interest, Registry, Token};
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
-use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 /// Poll token of all pipes. The thread checks all pipes after each wake-up, because there are few and checking an empty
 /// pipe is cheap.
@@ -103,7 +101,7 @@ impl Pipes {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return false,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Ok(0) | Err(_) => {
-                    self.close_output();
+                    self.output = None;
                     return false;
                 }
             }
@@ -119,18 +117,11 @@ impl Pipes {
         &self.tail
     }
 
-    pub(super) fn close_output(&mut self) {
-        self.output = None;
-    }
-
-    /// Passes the output, if it is still open, to a process that reads and drops it, even after the agent has exited.
-    /// Otherwise the script would receive SIGPIPE on its next write.
-    pub(super) fn discard_output(&mut self) -> io::Result<()> {
-        let Some(output) = self.output.take() else { return Ok(()) };
-        output.set_nonblocking(false)?;
-        let mut command = shell_command(&"exec cat > /dev/null".into());
-        command.stdin(OwnedFd::from(output)).process_group(0);
-        let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        spawn_named("serf-reaper", move || drop(child.wait())).map(drop)
+    /// Removes the output from the poll and returns it, unless it has ended.
+    pub(super) fn take_output(&mut self, registry: &Registry) -> Option<Receiver> {
+        let mut output = self.output.take()?;
+        // The poll would otherwise report the pipe for as long as any process reads it. An error only causes wake-ups.
+        let _ = registry.deregister(&mut output);
+        Some(output)
     }
 }

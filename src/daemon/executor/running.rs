@@ -3,6 +3,7 @@
 use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
 use super::kind::AtExit;
+use super::late_output::OutputReaders;
 use super::orphans::{self, SigchldSignals, register_sigchld};
 use super::pipes::PIPES;
 use super::start_error::setup_error;
@@ -30,6 +31,7 @@ pub(super) struct RunningScripts {
     hanging: Vec<Entry>,
     /// Guards of finished `start` scripts, until they have been reaped.
     guards: Vec<Child>,
+    readers: OutputReaders,
     /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
     /// because an agent without scripts does not need the file descriptors.
     sigchld: Option<SigchldSignals>,
@@ -45,6 +47,7 @@ impl RunningScripts {
             running: Vec::new(),
             hanging: Vec::new(),
             guards: Vec::new(),
+            readers: OutputReaders::new(),
             sigchld,
             adopts_orphans,
         })
@@ -85,9 +88,18 @@ impl RunningScripts {
 
     /// Polls all executions, and reports their starts and ends to `scripts` and `status`. Returns whether an execution
     /// has more work to do immediately.
-    pub(super) fn poll(&mut self, scripts: &mut Scripts, status: &ScriptStatus, now: Moment) -> bool {
+    pub(super) fn poll(
+        &mut self,
+        scripts: &mut Scripts,
+        status: &ScriptStatus,
+        registry: &Registry,
+        now: Moment,
+    ) -> bool {
         let has_sigchld = self.sigchld.as_mut().is_some_and(|signals| signals.pending().count() > 0);
         let children = if has_sigchld { Children::MayHaveEnded } else { Children::Unchanged };
+        if has_sigchld {
+            self.readers.reap();
+        }
         let mut is_busy = false;
         let has_finished = |entry: &mut Entry| {
             match entry.execution.poll(now, children) {
@@ -103,6 +115,9 @@ impl RunningScripts {
         let finished: Vec<Entry> = self.running.extract_if(.., has_finished).collect();
         for mut entry in finished {
             let end = entry.execution.finish(now);
+            if let Some(output) = entry.execution.take_open_output(registry) {
+                self.readers.discard(&entry.id, output, now);
+            }
             status.record_run(&entry.id, &entry.execution.script, !end.lacks_program());
             scripts.finish_execution(&entry.id, end, now);
             self.guards.extend(entry.execution.dismiss_guard());
@@ -141,8 +156,12 @@ impl RunningScripts {
     }
 
     /// Detaches the executions that can continue without the agent, and interrupts all others.
-    pub(super) fn detach_or_interrupt(&mut self, now: Moment, grace: Duration) {
-        self.running.retain_mut(|entry| !entry.execution.try_detach());
+    pub(super) fn detach_or_interrupt(&mut self, registry: &Registry, now: Moment, grace: Duration) {
+        for mut entry in self.running.extract_if(.., |entry| entry.execution.try_detach()) {
+            if let Some(output) = entry.execution.take_open_output(registry) {
+                self.readers.discard(&entry.id, output, now);
+            }
+        }
         for entry in &mut self.running {
             entry.execution.interrupt(now, grace);
         }
