@@ -18,7 +18,7 @@
 //! | --- | --- |
 //! | `sender`, `status` | what other threads send to this one, and the results that they read |
 //! | `kind` | the kinds of executions, and the table of their rules |
-//! | `invocation`, `environment` | the command, the variables and the input of a script |
+//! | `invocation`, `script_command`, `environment` | the command, the variables and the input of a script |
 //! | `running`, `orphans`, `late_output` | all child processes, and the processes that scripts leave behind |
 //! | `execution`, `pipes`, `output`, `guard` | one process, from its start to its outcome |
 //! | `start_error` | which failures to start a script are temporary |
@@ -41,6 +41,7 @@ mod output;
 mod pipes;
 mod report;
 mod running;
+mod script_command;
 mod sender;
 mod start_error;
 mod status;

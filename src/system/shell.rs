@@ -30,14 +30,6 @@ pub(crate) fn shell_command(script: &Text) -> Command {
     command
 }
 
-/// Returns the command that runs `script` in the shell, without showing its text in the list of processes. A script
-/// such as `pgrep -f nginx` would otherwise find its own shell. The script's programs do not inherit the variable.
-pub(crate) fn unlisted_shell_command(script: &Text) -> Command {
-    let mut command = shell_command(&r#"eval "unset _text; $_text""#.into());
-    command.env("_text", script.as_os_str());
-    command
-}
-
 /// Returns the command that runs this program, with `name` as its name in the list of processes.
 pub(crate) fn own_program(name: &str) -> Command {
     let mut command = Command::new(OWN_PROGRAM);

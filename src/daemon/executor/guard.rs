@@ -1,14 +1,15 @@
 //! The guard: a process that kills the process group of a script if the agent dies. Without it, the `start` script of a
 //! dead agent could end after the `stop` script of the next one.
 
+use super::script_command::{IfMultiline, script_command};
 use crate::model::Text;
-use crate::system::shell::{ShellProcess, shell_command, unlisted_shell_command};
+use crate::system::shell::{ShellProcess, shell_command};
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
 /// Beginning of a guarded script, which waits for [`Guard::READY`].
-const AWAIT_GUARD: &[u8] = b"read -r _ || { echo 'the agent could not start a second process'; exit 1; }; ";
+const AWAIT_GUARD: &str = "read -r _ || { echo 'the agent could not start a second process'; exit 1; }; ";
 
 /// Shell script of the guard process. If the agent dies, `read` fails at the end of the input, and the guard kills its
 /// process group.
@@ -23,7 +24,7 @@ impl Guard {
 
     /// Returns the command that runs `script` as soon as it has read [`Guard::READY`].
     pub(super) fn guarded_command(script: &Text) -> Command {
-        unlisted_shell_command(&[AWAIT_GUARD, script.as_bytes()].concat().into())
+        script_command(AWAIT_GUARD, script, IfMultiline::Evaluate)
     }
 
     /// Starts a guard in the process group of a script.

@@ -4,9 +4,9 @@ use super::environment::{AGENT_PID, LEASE_MS, PROTECTED, event_type, script_envi
 use super::guard::Guard;
 use super::job_files::JobFiles;
 use super::kind::Kind;
+use super::script_command::{IfMultiline, script_command};
 use crate::model::{JobRecord, Member, Moment, Protection, Text};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
-use crate::system::shell::{shell_command, unlisted_shell_command};
 use crate::tasks::{ElectionScript, Launch, ScriptId};
 use std::process::Command;
 use std::time::Duration;
@@ -55,8 +55,10 @@ impl Invocation {
         let mut command = match keeper {
             Some(keeper) => keeper,
             None if kind.rules().is_guarded => Guard::guarded_command(&launch.command),
-            None if matches!(kind, Kind::Check | Kind::Stop) => unlisted_shell_command(&launch.command),
-            None => shell_command(&launch.command),
+            None if matches!(kind, Kind::Check | Kind::Stop) => {
+                script_command("", &launch.command, IfMultiline::Evaluate)
+            }
+            None => script_command("", &launch.command, IfMultiline::Show),
         };
         set_environment(&mut command, launch, context);
         Invocation {

@@ -10,6 +10,7 @@
 //! without an outcome means that the keeper was killed, or that the host went down. When the job has ended, the agent
 //! adds what the keeper could not write (`archive.rs`).
 
+use super::script_command::TEXT_VARIABLE;
 use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{JobId, JobOutcome, JobRecord, JobResult, Moment, RecoveredJob, compact};
 use crate::runs::payload::JobState;
@@ -28,6 +29,9 @@ use std::process::Command;
 pub(crate) const KEEPER_FLAG: &str = "--keep-job";
 /// Argument that forbids the keeper process to start its script if the job file cannot be written.
 pub(super) const RECORD_REQUIRED: &str = "required";
+/// Environment variable with the record of the job, for its keeper. Among the arguments, `pgrep -f` would find the name
+/// of the handler.
+pub(super) const RECORD_VARIABLE: &str = "_record";
 const DRAINS: &str = "drains";
 /// Number of finished jobs whose files are kept.
 pub(super) const MAX_FINISHED_JOBS: usize = 16;
@@ -94,10 +98,10 @@ impl JobFiles {
             IfUnstored::Refuse => RECORD_REQUIRED,
         };
         command
-            .arg(serde_json::to_string(&storage.record).ok()?)
+            .env(RECORD_VARIABLE, serde_json::to_string(&storage.record).ok()?)
             .arg(need)
             .arg(time.as_millis().to_string())
-            .arg(launch.command.as_os_str());
+            .env(TEXT_VARIABLE, launch.command.as_os_str());
         Some(command)
     }
 

@@ -8,16 +8,18 @@
 
 use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
-use super::job_files::{JobFiles, RECORD_REQUIRED, append_outcome, create_job_file, wait_for_keeper};
+use super::job_files::{
+    JobFiles, RECORD_REQUIRED, RECORD_VARIABLE, append_outcome, create_job_file, wait_for_keeper,
+};
 use super::kind::Kind;
 use super::late_output::spawn_reader;
 use super::orphans::register_sigchld;
 use super::running::SIGCHLD_TOKEN;
+use super::script_command::{IfMultiline, TEXT_VARIABLE, script_command};
 use crate::daemon::signals::{ignore_unused_signals, survive_signals};
 use crate::model::{JobOutcome, JobResult, Text};
 use crate::runs::payload::JobState;
 use crate::system::clock::Clock;
-use crate::system::shell::shell_command;
 use crate::system::thread::{spawn_named, wait_for_events};
 use crate::tasks::{ExecutionEnd, IfUnstored, WRITE_RETRY_INTERVAL};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
@@ -46,13 +48,17 @@ struct KeptJob {
     script: Text,
 }
 
-/// Runs the keeper with the arguments after `--keep-job`: the file, the record, whether the record is required, the time
-/// limit in milliseconds, and the script. With only the file, waits for the outcome of another keeper.
+/// Runs the keeper with the arguments after `--keep-job`: the file, whether the record is required, and the time limit in
+/// milliseconds. The record and the script are in the environment. With only the file, waits for the outcome of another
+/// keeper.
 pub(in crate::daemon) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     ignore_unused_signals();
     let output = match arguments {
         [path] => wait_for_keeper(Path::new(path)).unwrap_or_else(|_| JobFiles::STARTED.to_vec()),
-        [path, record, need, millis, script] => {
+        [path, need, millis] => {
+            let [Some(record), Some(script)] = [RECORD_VARIABLE, TEXT_VARIABLE].map(std::env::var_os) else {
+                return ExitCode::FAILURE;
+            };
             survive_signals();
             keep_job(KeptJob {
                 path: path.into(),
@@ -201,8 +207,8 @@ fn run_script(script: &Text, time: Duration, agent: u32, mark: &[u8]) -> io::Res
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let mut sigchld = register_sigchld(poll.registry(), SIGCHLD_TOKEN)?;
-    let prefix = ppid_prefix(agent);
-    let command = shell_command(&[prefix.as_bytes(), script.as_bytes()].concat().into());
+    let mut command = script_command(&ppid_prefix(agent), script, IfMultiline::Show);
+    command.env_remove(RECORD_VARIABLE);
     let now = clock.now();
     let invocation = Invocation {
         kind: Kind::KeptJob,

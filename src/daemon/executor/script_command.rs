@@ -1,0 +1,149 @@
+//! Builds the shell command for each script of the agent. The text is not among the shell's arguments, because
+//! `pgrep -f nginx` would find its own shell, and `pkill -f` would end it.
+//!
+//! The text becomes an alias, which the shell parses like the argument of `-c`. With `eval`, bash and BusyBox would not
+//! replace themselves with the last command, and programs such as `setsid` and `timeout` would behave differently.
+
+use crate::model::Text;
+use crate::system::shell::shell_command;
+use std::process::Command;
+
+/// Environment variable with the text of a script, for its shell or its keeper. The script's programs do not inherit it.
+pub(super) const TEXT_VARIABLE: &str = "_text";
+
+/// Argument of the shell. An alias applies only from the next line on.
+const RUN_ALIAS: &str = "eval \"$_setup\"\n_serf";
+
+/// Commands that define the alias. The function takes its place in a shell that has no aliases, or that parses both
+/// lines at once.
+const DEFINE_ALIAS: &str =
+    r#"_serf=$_text; unset _setup _text; _serf() { eval "$_serf"; }; alias _serf="$_serf" 2> /dev/null"#;
+
+/// Way to run a text that is not one complete line, and that some shells would mishandle as an alias.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum IfMultiline {
+    /// The text is the argument of `sh -c`, as with HashiCorp's agent.
+    Show,
+    /// The text stays hidden, and runs through `eval`.
+    Evaluate,
+}
+
+/// Returns the command that runs `prefix` and then `script` in one shell. A prefix has to end with a semicolon.
+pub(super) fn script_command(prefix: &str, script: &Text, if_multiline: IfMultiline) -> Command {
+    let bytes = script.as_bytes();
+    if !bytes.contains(&b'\n') && !bytes.ends_with(b"\\") {
+        let mut command = shell_command(&RUN_ALIAS.into());
+        command.env("_setup", [prefix, DEFINE_ALIAS].concat()).env(TEXT_VARIABLE, script.as_os_str());
+        return command;
+    }
+    let text = Text::from([prefix.as_bytes(), bytes].concat());
+    match if_multiline {
+        IfMultiline::Show => {
+            let mut command = shell_command(&text);
+            command.env_remove(TEXT_VARIABLE);
+            command
+        }
+        IfMultiline::Evaluate => {
+            let mut command = shell_command(&r#"eval "unset _text; $_text""#.into());
+            command.env(TEXT_VARIABLE, text.as_os_str());
+            command
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::process::CommandExt;
+
+    const SCRIPTS: &[&str] = &[
+        "",
+        " ",
+        "# only a comment",
+        "echo a # it's a comment",
+        "echo a ",
+        "echo a;",
+        "echo a &",
+        "echo a\r",
+        "echo grüße €",
+        r"echo a\",
+        r"echo a\ ",
+        r"echo a\\",
+        r#"printf '%s|' 'a  b' "c\"d" e\ f '' "$@""#,
+        "echo $0 $# $? $1",
+        "echo $",
+        "echo 2",
+        "echo a 2>&1",
+        "echo $((1 + 2))",
+        "echo $(echo a $(echo b))",
+        "echo `echo a`",
+        "echo $(echo a) ${x:-$(echo b)} \"$(echo c)\" d",
+        "echo $(case a in (a) echo b;; esac)",
+        "case a in a) echo b;; esac",
+        "if false; then echo a; else echo b; fi",
+        "for i in 1 2; do echo $i; done",
+        "while read -r line; do echo $line; done",
+        "f() { echo $1; return 3; }; f a",
+        "{ echo a; echo b; } | sort -r",
+        "(exit 4)",
+        "! true",
+        "x=1",
+        "x=1 env | grep -e ^x= -e ^_text -e ^_serf -e ^_setup",
+        "false || echo a && exit 5",
+        "set -eu; false; echo a",
+        "set -e; false && true",
+        "trap 'echo end' EXIT; /bin/echo a",
+        "exec echo a",
+        "eval 'echo a'; echo b",
+        "kill $$",
+        "no-such-program",
+        "/dev/null",
+        "[[ a =~ ^(a|b)$ ]]",
+        "x=(a b); echo ${x[1]}",
+        "((1 + 1))",
+        "((echo a); echo b)",
+        "cat <<< a",
+        "cat <(echo a)",
+        "cat << END",
+        "echo a; echo 'b",
+        "echo a &&",
+        "echo a; fi",
+        "cat << END\na\nEND\necho b",
+        // The name shows whether the shell has replaced itself with the command.
+        "/bin/cat /proc/$$/comm",
+        "cd / && /bin/cat /proc/$$/comm",
+        "cd /; /bin/cat /proc/$$/comm",
+    ];
+
+    /// Runs a command with another program as `sh`, and returns its exit status and its standard output.
+    fn run_with(shell: &str, command: &Command) -> Option<String> {
+        let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        let output = Command::new(shell).arg0("sh").args(command.get_args()).envs(variables).output().ok()?;
+        Some(format!("{}: {}", output.status, output.stdout.escape_ascii()))
+    }
+
+    #[test]
+    fn hidden_script_has_the_status_and_the_output_of_a_plain_one() {
+        let mut differences = Vec::new();
+        for shell in ["sh", "dash", "bash", "busybox"] {
+            for script in SCRIPTS.iter().map(|script| Text::from(*script)) {
+                let Some(plain) = run_with(shell, &shell_command(&script)) else {
+                    let note = format!("SKIPPED: scripts with {shell}: it is not installed\n");
+                    std::io::Write::write_all(&mut std::io::stderr(), note.as_bytes()).unwrap();
+                    break;
+                };
+                let hidden = run_with(shell, &script_command("", &script, IfMultiline::Show)).unwrap();
+                if hidden != plain {
+                    differences.push(format!("{shell}: {script}: {hidden} instead of {plain}"));
+                }
+            }
+        }
+        assert!(differences.is_empty(), "{differences:#?}");
+    }
+
+    #[test]
+    fn script_runs_in_a_shell_that_expands_no_aliases() {
+        let command = script_command("shopt -u expand_aliases;", &"echo a; exit 3".into(), IfMultiline::Show);
+        assert_eq!(run_with("bash", &command).unwrap(), r"exit status: 3: a\n");
+    }
+}
