@@ -15,6 +15,7 @@ pub(crate) mod links;
 pub(crate) mod netlink;
 pub(crate) mod privileges;
 pub(crate) mod process;
+pub(crate) mod process_groups;
 pub(crate) mod restart_check;
 pub(crate) mod service;
 pub(crate) mod shell;

@@ -66,6 +66,7 @@ pub(crate) use environment::{
     EVENT as EVENT_VARIABLE, is_script_variable, is_unprotected_handler, remove_untrusted_tags,
 };
 use fastrand::Rng;
+pub(super) use guard::{KILLER_FLAG, run_killer};
 use invocation::{Invocation, LaunchContext};
 use job_files::RecordedJob;
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};

@@ -1,5 +1,6 @@
 //! Facts about another process, from `/proc`. Most of them are readable only for root and for the user of the process.
 
+use rustix::process::Pid;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -14,9 +15,37 @@ const LISTENING: &str = "0A";
 #[derive(Clone, Copy)]
 pub(crate) struct Process(pub(crate) u32);
 
+/// Fields of the file `stat` of a process.
+pub(crate) struct Stat {
+    /// Whether the process only waits to be reaped.
+    pub(crate) has_ended: bool,
+    /// `None` if the parent is outside of the container.
+    pub(crate) parent: Option<Pid>,
+    /// Time of the start, in clock ticks since the boot.
+    pub(crate) started: u64,
+}
+
+impl From<Pid> for Process {
+    fn from(id: Pid) -> Process {
+        Process(id.as_raw_nonzero().get().unsigned_abs())
+    }
+}
+
 impl Process {
     fn path(self, name: &str) -> PathBuf {
         format!("/proc/{}/{name}", self.0).into()
+    }
+
+    pub(crate) fn stat(self) -> Option<Stat> {
+        let line = fs::read(self.path("stat")).ok()?;
+        // The format is `pid (name) state parent …`. The name can contain any byte.
+        let after_name = line.rsplit(|byte| *byte == b')').next()?;
+        let fields: Vec<&str> = std::str::from_utf8(after_name).ok()?.split_whitespace().collect();
+        Some(Stat {
+            has_ended: matches!(*fields.first()?, "Z" | "X"),
+            parent: Pid::from_raw(fields.get(1)?.parse().ok()?),
+            started: fields.get(19)?.parse().ok()?,
+        })
     }
 
     /// Returns the command line without the name of the program.

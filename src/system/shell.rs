@@ -1,9 +1,10 @@
 //! Supervision of a shell command: enforces its time limit by sending SIGTERM and then SIGKILL. No function blocks.
 //!
-//! A command usually leads its own process group, so that it can be ended together with all processes that it has
-//! started. After SIGTERM, the shell process is not reaped until the group has also received SIGKILL. This keeps the
-//! group id reserved, so that SIGKILL cannot hit an unrelated process group.
+//! A command usually leads its own process group, so that it can be ended together with the processes that it has
+//! started (`process_groups.rs`). After SIGTERM, the shell process is not reaped until the group has also received
+//! SIGKILL. This keeps the group id reserved, so that SIGKILL cannot hit an unrelated process group.
 
+use super::process_groups::ProcessGroups;
 use crate::model::{Moment, Text};
 use crate::telemetry::explain_spawn_error;
 use rustix::process::{self, Pid, Signal, WaitId, WaitIdOptions};
@@ -19,6 +20,9 @@ pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// Time between SIGTERM and SIGKILL for a command that has run for too long.
 pub(crate) const TERM_GRACE: Duration = Duration::from_secs(2);
+
+/// Interval at which the processes of a command are checked after SIGTERM. No signal reports the exit of a grandchild.
+const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum time to wait until a killed command has ended. Only a process that hangs in the kernel takes longer.
 pub(crate) const REAP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,7 +49,7 @@ pub(crate) fn explain_shell_error(error: io::Error) -> io::Error {
 /// Process group in which a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProcessGroup {
-    /// The command leads a new group, and signals reach all processes that it has started.
+    /// The command leads a new group, and signals reach all its [`ProcessGroups`].
     Own,
     /// The command stays in the group of this process, and signals reach only the shell.
     Inherited,
@@ -62,7 +66,10 @@ pub(crate) enum Output {
 #[derive(Debug)]
 pub(crate) struct ShellProcess {
     child: Child,
-    group: ProcessGroup,
+    /// `None` with [`ProcessGroup::Inherited`].
+    groups: Option<ProcessGroups>,
+    /// Process of the caller in the command's group, for which SIGKILL does not wait.
+    pub(crate) guard: Option<Pid>,
     stage: ProcessStage,
 }
 
@@ -74,6 +81,7 @@ enum ProcessStage {
     /// The process has received SIGTERM.
     Ending {
         kill_at: Moment,
+        poll_at: Moment,
     },
     /// The process has received SIGKILL.
     Killed {
@@ -105,7 +113,8 @@ impl ShellProcess {
             command.process_group(0);
         }
         let child = command.spawn()?;
-        Ok(ShellProcess { child, group, stage: ProcessStage::Running { until: deadline } })
+        let groups = (group == ProcessGroup::Own).then(|| ProcessGroups::below(Pid::from_child(&child)));
+        Ok(ShellProcess { child, groups, guard: None, stage: ProcessStage::Running { until: deadline } })
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -115,19 +124,20 @@ impl ShellProcess {
     /// Returns the time at which [`ShellProcess::poll`] has to be called even if the process has not ended.
     pub(crate) fn deadline(&self) -> Moment {
         match self.stage {
-            ProcessStage::Running { until: at }
-            | ProcessStage::Ending { kill_at: at }
-            | ProcessStage::Killed { give_up_at: at } => at,
+            ProcessStage::Running { until: at } | ProcessStage::Killed { give_up_at: at } => at,
+            ProcessStage::Ending { kill_at, poll_at } => kill_at.min(poll_at),
             ProcessStage::Reaped(_) => Moment::ZERO,
         }
     }
 
-    /// Checks whether the process has ended, and sends the signals that are due. While the output is open, SIGKILL
-    /// waits for the full grace period even if the shell has exited, because other processes of the group may still be
-    /// writing.
+    /// Checks whether the process has ended, and sends the signals that are due.
     pub(crate) fn poll(&mut self, now: Moment, output: Output) -> Progress {
-        if let ProcessStage::Ending { kill_at } = self.stage {
-            if now < kill_at && (output == Output::Open || !self.has_exited()) {
+        if let ProcessStage::Ending { kill_at, .. } = self.stage {
+            // Without `/proc`, only an open pipe shows that other processes may be left.
+            if now < kill_at
+                && (!self.has_exited() || self.has_running_process().unwrap_or(output == Output::Open))
+            {
+                self.stage = ProcessStage::Ending { kill_at, poll_at: now + GROUP_POLL_INTERVAL };
                 return Progress::Running;
             }
             // Send SIGKILL even if the group seems to be empty. This is the last safe moment, because the group id can
@@ -157,8 +167,8 @@ impl ShellProcess {
         let is_running = matches!(self.stage, ProcessStage::Running { .. });
         if is_running {
             self.send_signal(Signal::TERM);
-            self.stage = ProcessStage::Ending { kill_at: now + grace };
-        } else if let ProcessStage::Ending { kill_at } = &mut self.stage {
+            self.stage = ProcessStage::Ending { kill_at: now + grace, poll_at: now };
+        } else if let ProcessStage::Ending { kill_at, .. } = &mut self.stage {
             *kill_at = (now + grace).min(*kill_at);
         }
         is_running
@@ -201,12 +211,16 @@ impl ShellProcess {
         !matches!(process::waitid(WaitId::Pid(self.pid()), options), Ok(None))
     }
 
-    fn send_signal(&self, signal: Signal) {
-        let send = match self.group {
-            ProcessGroup::Own => process::kill_process_group,
-            ProcessGroup::Inherited => process::kill_process,
-        };
-        // The error is ignored, because it only means that no process is left to signal.
-        let _ = send(self.pid(), signal);
+    /// Returns whether any process of the command runs, or `None` if that is unknown.
+    pub(crate) fn has_running_process(&mut self) -> Option<bool> {
+        self.groups.as_mut()?.has_running_process(self.guard)
+    }
+
+    fn send_signal(&mut self, signal: Signal) {
+        match &mut self.groups {
+            Some(groups) => groups.send(signal),
+            // The error is ignored, because it only means that no process is left to signal.
+            None => process::kill_process(self.pid(), signal).unwrap_or_default(),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Reads the processes of this host from `/proc`.
 
 use crate::model::{Text, split_pair};
+use crate::system::process::Process;
 use std::{fs, io, iter};
 
 /// Maximum number of ancestors that are read. Reused process ids could otherwise form a loop.
@@ -39,7 +40,5 @@ pub(super) fn read_ancestor_environments() -> impl Iterator<Item = Vec<(Text, Te
 }
 
 fn read_parent(pid: u32) -> Option<u32> {
-    // The file contains the name of the program, which need not be UTF-8.
-    let status = fs::read(format!("/proc/{pid}/status")).ok()?;
-    String::from_utf8_lossy(&status).lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
+    Some(Process::from(Process(pid).stat()?.parent?).0)
 }

@@ -7,12 +7,14 @@
 //! | the caller is gone, or the runner is killed | SIGKILL |
 //!
 //! A child that has given up the output is a daemon. Some daemons stay in the group, such as the supervisor of OpenRC.
+//! If the runner ends the program, the signals also reach the other [`ProcessGroups`] of the program.
 
 use super::processes::has_writer;
 use super::protocol::Ending;
+use crate::system::process_groups::ProcessGroups;
 use crate::system::shell::{SHELL, TERM_GRACE};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
@@ -97,29 +99,31 @@ pub(super) fn supervise(
     signals: &mut Signals,
 ) -> io::Result<Ending> {
     let group = Pid::from_child(&program);
-    // Sending a signal fails only if no process is left.
-    let send = |signal| kill_process_group(group, signal).unwrap_or_default();
+    let mut groups = ProcessGroups::below(group);
     let mut kill_at = None;
     let mut is_end_requested = false;
     loop {
         let is_signalled = signals.pending().filter(|signal| *signal != SIGCHLD).count() > 0;
         let has_exited = !matches!(program.try_wait(), Ok(None));
         // The id of the group cannot be reused while one of its processes exists.
-        if has_exited && test_kill_process_group(group).is_err() {
+        if has_exited && groups.have_ended() {
             break;
         }
         let caller = read_caller_state(socket);
         is_end_requested |= is_signalled || caller != CallerState::Waiting;
         if caller == CallerState::Gone || kill_at.is_some_and(|time| Instant::now() >= time) {
-            if is_end_requested || has_writer(outputs) {
-                send(Signal::KILL);
+            if is_end_requested {
+                groups.send(Signal::KILL);
+            } else if has_writer(outputs) {
+                // Sending a signal fails only if no process is left.
+                let _ = kill_process_group(group, Signal::KILL);
             }
             break;
         }
         if kill_at.is_none() && (is_end_requested || has_exited) {
             kill_at = Some(Instant::now() + TERM_GRACE);
             if is_end_requested {
-                send(Signal::TERM);
+                groups.send(Signal::TERM);
             }
         }
         // A half-closed socket stays readable, so the socket is polled only until the termination of the group begins.

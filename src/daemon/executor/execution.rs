@@ -16,7 +16,6 @@ use super::invocation::Invocation;
 use super::job_files::JobFiles;
 use super::kind::{AtExit, IfHanging, OutcomeSource, Reporting, Rules};
 use super::late_output::OpenOutput;
-use super::orphans::is_group_running;
 use super::pipes::Pipes;
 use super::report::{StopReason, log_end, log_timeout, summarize_end};
 use super::start_error::{setup_error, spawn_error};
@@ -92,10 +91,11 @@ impl Execution {
             pipes.set_input(input);
             pipes.watch_input(registry).map_err(setup_error)?;
         }
-        let process = ShellProcess::spawn(&mut command, ProcessGroup::Own, deadline).map_err(spawn_error)?;
+        let mut process =
+            ShellProcess::spawn(&mut command, ProcessGroup::Own, deadline).map_err(spawn_error)?;
         let mut guard = None;
         if rules.is_guarded {
-            guard = Guard::spawn(&process).ok();
+            guard = Guard::spawn(&mut process).ok();
             match guard {
                 Some(_) => pipes.set_input(Guard::READY.to_vec()),
                 None => pipes.close_input(),
@@ -185,7 +185,7 @@ impl Execution {
         }
     }
 
-    /// Begins to end the script and its process group: sends SIGTERM now, and schedules SIGKILL after `grace`.
+    /// Begins to end the script and its process groups: sends SIGTERM now, and schedules SIGKILL after `grace`.
     pub(super) fn interrupt(&mut self, now: Moment, grace: Duration) {
         if self.process.terminate(now, grace) {
             self.stop_reason = Some(StopReason::Interrupt);
@@ -260,7 +260,7 @@ impl Execution {
     /// Returns whether a process of the script still exists after SIGKILL. This happens when the process is blocked in
     /// the kernel, for example on an unresponsive disk.
     pub(super) fn is_hanging(&mut self) -> bool {
-        !self.process.try_reap() || is_group_running(self.process.pid())
+        !self.process.try_reap() || self.process.has_running_process() == Some(true)
     }
 
     pub(super) fn at_exit(&self) -> AtExit {

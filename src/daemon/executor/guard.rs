@@ -1,19 +1,21 @@
-//! The guard: a process that kills the process group of a script if the agent dies. Without it, the `start` script of a
+//! The guard: a process that kills the processes of a script if the agent dies. Without it, the `start` script of a
 //! dead agent could end after the `stop` script of the next one.
 
 use super::script_command::{IfMultiline, script_command};
 use crate::model::Text;
-use crate::system::shell::{ShellProcess, shell_command};
+use crate::system::process_groups::ProcessGroups;
+use crate::system::shell::{OWN_PROGRAM, ShellProcess};
+use rustix::process::{Pid, Signal, getpgrp, setpgid};
+use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitCode, Stdio};
 
 /// Beginning of a guarded script, which waits for [`Guard::READY`].
 const AWAIT_GUARD: &str = "read -r _ || { echo 'the agent could not start a second process'; exit 1; }; ";
 
-/// Shell script of the guard process. If the agent dies, `read` fails at the end of the input, and the guard kills its
-/// process group.
-const GUARD: &str = "trap '' TERM; read -r _ || kill -KILL 0";
+/// First argument of the program when a guard runs it. It is internal, and may change with each release.
+pub(in crate::daemon) const KILLER_FLAG: &str = "--kill-script";
 
 #[derive(Debug)]
 pub(super) struct Guard(Child);
@@ -28,10 +30,17 @@ impl Guard {
     }
 
     /// Starts a guard in the process group of a script.
-    pub(super) fn spawn(script: &ShellProcess) -> io::Result<Guard> {
-        let mut command = shell_command(&GUARD.into());
+    ///
+    /// If the agent dies, `read` fails at the end of the input. The guard then runs this program, which it holds open as
+    /// its standard output, because an upgrade can replace the file. If that fails, the guard kills only its own group.
+    pub(super) fn spawn(script: &mut ShellProcess) -> io::Result<Guard> {
+        let text = format!("trap '' TERM; read -r _ || {{ /proc/self/fd/1 {KILLER_FLAG}; kill -KILL 0; }}");
+        let mut command = script_command("", &text.into(), IfMultiline::Evaluate);
         command.process_group(script.pid().as_raw_nonzero().get());
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Guard)
+        command.stdout(File::open(OWN_PROGRAM).map_or(Stdio::null(), Stdio::from));
+        let guard = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        script.guard = Some(Pid::from_child(&guard));
+        Ok(Guard(guard))
     }
 
     /// Makes the guard end without killing anything. Returns its process, which the caller has to reap.
@@ -42,4 +51,15 @@ impl Guard {
         }
         self.0
     }
+}
+
+/// Kills the script in whose process group a guard has started this process.
+pub(in crate::daemon) fn run_killer() -> ExitCode {
+    let mut groups = ProcessGroups::below(getpgrp());
+    // This process leaves the group, because it would otherwise die of its first signal.
+    if setpgid(None, None).is_err() {
+        return ExitCode::FAILURE;
+    }
+    groups.send(Signal::KILL);
+    ExitCode::SUCCESS
 }

@@ -3,18 +3,16 @@
 //!
 //! Only the thread `serf-handlers` starts processes, so it can distinguish its scripts from such orphans.
 
-use crate::model::decode_utf8_lossy;
 use crate::system::shell::ShellProcess;
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
-use rustix::io::Errno;
-use rustix::process::{self, Pid, WaitOptions};
+use rustix::process::{self, WaitOptions};
 use signal_hook::consts::SIGCHLD;
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
+use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::{fs, io};
 
 pub(super) type SigchldSignals = SignalDelivery<UnixStream, SignalOnly>;
 
@@ -39,23 +37,6 @@ fn is_subreaper() -> bool {
 #[cfg(not(target_os = "linux"))]
 fn is_subreaper() -> bool {
     false
-}
-
-/// Returns whether a process of this group is running. Zombies do not count, because in some containers process 1
-/// never reaps them.
-pub(super) fn is_group_running(group: Pid) -> bool {
-    if process::test_kill_process_group(group) == Err(Errno::SRCH) {
-        return false;
-    }
-    let Ok(processes) = fs::read_dir("/proc") else { return false };
-    let group = group.as_raw_nonzero().to_string();
-    processes.flatten().any(|process| {
-        let stat = fs::read(process.path().join("stat")).unwrap_or_default();
-        // The format is `pid (name) state parent group …`. The name can contain any character.
-        let stat = decode_utf8_lossy(&stat);
-        let mut fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
-        !matches!(fields.next(), Some("Z" | "X")) && fields.nth(1) == Some(&group)
-    })
 }
 
 /// Reaps all child processes that have ended. If a child is one of the scripts in `scripts`, records its exit status.

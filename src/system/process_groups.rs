@@ -1,0 +1,135 @@
+//! The process groups of a script. Programs such as `timeout` move to a group of their own, where a signal to the
+//! script's group would miss them.
+//!
+//! A group belongs to the script if it is in the same session, and if the parent of its leader is in one of the script's
+//! groups. Daemons therefore never belong to it. Without `/proc`, only the script's first group is known.
+
+use super::process::Process;
+use nix::unistd::{getpgid, getsid};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use std::fs;
+
+#[derive(Debug)]
+pub(crate) struct ProcessGroups(Vec<Group>);
+
+#[derive(Debug)]
+struct Group {
+    id: Pid,
+    /// Start time of the leader, which tells the group from a later one with the same id. It is unknown for the first
+    /// group, so that a script that ends by itself costs no access to `/proc`.
+    leader_started: Option<u64>,
+}
+
+/// Process in the session of this process, but in another group.
+struct Neighbour {
+    id: Pid,
+    group: Pid,
+}
+
+impl ProcessGroups {
+    /// Returns the groups of the script whose first process has led the group `id`.
+    pub(crate) fn below(id: Pid) -> ProcessGroups {
+        ProcessGroups(vec![Group { id, leader_started: None }])
+    }
+
+    /// Sends a signal to all groups. Parents come first, so that a shell cannot go on to its next command.
+    pub(crate) fn send(&mut self, signal: Signal) {
+        self.update();
+        for group in &self.0 {
+            // An error only means that no process is left that may receive the signal.
+            let _ = kill_process_group(group.id, signal);
+        }
+    }
+
+    /// Returns whether a process other than `ignored` runs in the groups, or `None` if that is unknown. Zombies do not
+    /// count, because in some containers process 1 never reaps them.
+    pub(crate) fn has_running_process(&mut self, ignored: Option<Pid>) -> Option<bool> {
+        let members = self.update()?;
+        let is_running = |id: Pid| Process::from(id).stat().is_some_and(|stat| !stat.has_ended);
+        Some(members.into_iter().any(|id| Some(id) != ignored && is_running(id)))
+    }
+
+    /// Forgets the groups that have ended, and returns whether none is left. It does not look for new groups.
+    pub(crate) fn have_ended(&mut self) -> bool {
+        self.0.retain(|group| test_kill_process_group(group.id) != Err(Errno::SRCH) && !group.is_replaced());
+        self.0.is_empty()
+    }
+
+    /// Adds the new groups of the script, and returns the processes of all its groups.
+    fn update(&mut self) -> Option<Vec<Pid>> {
+        if self.have_ended() {
+            return Some(Vec::new());
+        }
+        let neighbours = list_neighbours()?;
+        let mut others = Vec::new();
+        for leader in neighbours.iter().filter(|it| it.id == it.group && !self.contains(it.group)) {
+            if let Some(stat) = Process::from(leader.id).stat()
+                && let Some(parent_group) = stat.parent.and_then(read_group)
+            {
+                others.push((parent_group, Group { id: leader.id, leader_started: Some(stat.started) }));
+            }
+        }
+        while let Some(at) = others.iter().position(|(parent_group, _)| self.contains(*parent_group)) {
+            self.0.push(others.swap_remove(at).1);
+        }
+        Some(neighbours.iter().filter(|it| self.contains(it.group)).map(|it| it.id).collect())
+    }
+
+    fn contains(&self, id: Pid) -> bool {
+        self.0.iter().any(|group| group.id == id)
+    }
+}
+
+impl Group {
+    /// Returns whether another process has received the id of the leader, which means that the group has ended.
+    fn is_replaced(&self) -> bool {
+        let Some(started) = self.leader_started else { return false };
+        Process::from(self.id).stat().is_some_and(|stat| stat.started != started)
+    }
+}
+
+/// Returns the group of a process. This uses nix, because rustix does not expect the id 0, which the kernel returns for
+/// a group outside of the container.
+fn read_group(id: Pid) -> Option<Pid> {
+    Pid::from_raw(getpgid(Some(to_nix(id))).ok()?.as_raw())
+}
+
+fn to_nix(id: Pid) -> nix::unistd::Pid {
+    nix::unistd::Pid::from_raw(id.as_raw_nonzero().get())
+}
+
+/// Lists the processes that can belong to a script. It opens no file for them, because the `stop` script of an election
+/// may be waiting on a host with thousands of processes.
+fn list_neighbours() -> Option<Vec<Neighbour>> {
+    let own_id = rustix::process::getpid();
+    // The `/proc` of another PID namespace has other ids.
+    if fs::read_link("/proc/self").ok()?.to_str()?.parse() != Ok(std::process::id()) {
+        return None;
+    }
+    let own_session = getsid(None).ok()?;
+    let own_group = read_group(own_id);
+    let entries = fs::read_dir("/proc").ok()?.flatten();
+    let neighbours = entries
+        .filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
+        .filter(|id| getsid(Some(to_nix(*id))) == Ok(own_session))
+        .filter_map(|id| Some(Neighbour { id, group: read_group(id)? }));
+    Some(neighbours.filter(|it| Some(it.group) != own_group).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::process::{CommandExt, ExitStatusExt};
+    use std::process::Command;
+
+    #[test]
+    fn later_group_with_the_same_id_gets_no_signal() {
+        let mut child = Command::new("sleep").arg("60").process_group(0).spawn().unwrap();
+        let id = Pid::from_child(&child);
+        let started = Process::from(id).stat().unwrap().started;
+        ProcessGroups(vec![Group { id, leader_started: Some(started - 1) }]).send(Signal::KILL);
+        ProcessGroups(vec![Group { id, leader_started: Some(started) }]).send(Signal::TERM);
+        assert_eq!(child.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
+    }
+}
