@@ -412,6 +412,12 @@ impl Scripts {
         failed.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Returns the elections whose last `start` script since the last reload has failed.
+    pub fn failed_starts(&self) -> Vec<Text> {
+        let failed = self.elections.iter().filter(|(_, election)| election.reports_failed_start);
+        failed.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Returns the state and the last output of each check, as text.
     pub fn check_descriptions(&self) -> BTreeMap<Text, Text> {
         self.checks

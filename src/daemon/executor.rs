@@ -396,6 +396,7 @@ impl ExecutorActor {
         let results = ScriptResults { tags, drains, has_elections: self.has_elections };
         let diagnosis = Diagnosis {
             checks: self.scripts.check_descriptions(),
+            failed_starts: self.scripts.failed_starts(),
             failed_stops: self.scripts.failed_stops(),
         };
         if self.sender.status().publish_results(&self.config, results, diagnosis) {

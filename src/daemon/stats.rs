@@ -152,6 +152,8 @@ impl StatsSource {
         }
         out.end_group_unless_empty("broken_handlers");
         let diagnosis = self.checks.diagnosis();
+        diagnosis.failed_starts.iter().for_each(|election| out.add_formatted(election, true));
+        out.end_group_unless_empty("failed_starts");
         diagnosis.failed_stops.iter().for_each(|election| out.add_formatted(election, true));
         out.end_group_unless_empty("failed_stops");
         let drains = self.checks.results().unwrap_or_default().drains;

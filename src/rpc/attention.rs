@@ -267,6 +267,11 @@ impl Concerns {
                 "Correct the file, and reload the agent. For the place, run: sudo serf agent -check-config";
             self.add(ConcernKind::IgnoredSettings, message, advice);
         }
+        for name in agent.failed_starts() {
+            let message =
+                format!("The script 'start' of {name} has failed, so this host may be unable to take over");
+            self.add(ConcernKind::FailedStart, message, advice);
+        }
         for name in agent.failed_stops() {
             let message = format!("The script 'stop' of {name} has failed, so this host may act as a leader");
             let advice = "Undo 'start' by hand, correct the error that the agent has logged, and reload the agent. If \

@@ -102,6 +102,9 @@ pub(super) struct ElectionSchedule {
     /// Whether the `start` script failed on its last execution with this configuration. If so, this member's priority
     /// is treated as 0. Otherwise it would repeatedly displace a working leader and then fail again.
     has_start_failed: bool,
+    /// Whether the operator has to be told that the `start` script has failed. Unlike the lowered priority, this ends
+    /// with any reload.
+    pub(super) reports_failed_start: bool,
     /// Latest result of the votes.
     election_result: ElectionResult,
     /// Latest term that is completely over, which includes running the `stop` script.
@@ -139,6 +142,7 @@ impl ElectionSchedule {
             has_warned_of_start: false,
             failure: None,
             has_start_failed: false,
+            reports_failed_start: false,
             finished_term: 0,
             retest_from: Moment::ZERO,
             condition: Condition::excluded(Role::Witness, Reason::Excluded),
@@ -165,6 +169,7 @@ impl ElectionSchedule {
 
     pub(super) fn handle_reload(&mut self) {
         self.effect = self.effect.after_reload();
+        self.reports_failed_start = false;
     }
 
     /// Returns whether the `stop` script has failed in a way that the operator has to know.
@@ -442,6 +447,7 @@ impl ElectionSchedule {
     }
 
     fn finish_start(&mut self, has_succeeded: bool, now: Moment) {
+        self.reports_failed_start = !has_succeeded;
         if !has_succeeded {
             return self.end_failed_term(Reason::StartFailed, now);
         }

@@ -52,6 +52,8 @@ pub(crate) struct ScriptResults {
 pub(crate) struct Diagnosis {
     /// State and last output of each check, as text.
     pub(crate) checks: BTreeMap<Text, Text>,
+    /// Elections whose `start` script has failed.
+    pub(crate) failed_starts: Vec<Text>,
     /// Elections whose `stop` script has failed.
     pub(crate) failed_stops: Vec<Text>,
 }

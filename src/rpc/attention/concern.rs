@@ -28,6 +28,7 @@ concern_kinds! {
     FailedMember = "failed-member",
     TooFewMembers = "too-few-members",
     CriticalCheck = "critical-check",
+    FailedStart = "failed-start",
     Election = "election",
     NoSpareVoter = "no-spare-voter",
     WarningCheck = "warning-check",
@@ -60,7 +61,7 @@ impl ConcernKind {
     fn is_about_agent(self) -> bool {
         use ConcernKind::*;
         match self {
-            NoAgent | Isolated | ContestedName | FailedStop | FailedReload | StartObstacle
+            NoAgent | Isolated | ContestedName | FailedStop | FailedStart | FailedReload | StartObstacle
             | IgnoredSettings | BrokenHandler | UnwrittenFile | DroppedEvents | NoKey => true,
             Leader | FailedMember | TooFewMembers | CriticalCheck | Election | NoSpareVoter
             | WarningCheck | Drain | Maintenance | Unreached => false,

@@ -104,6 +104,10 @@ fn statistics_of_the_agent_add_its_own_concerns() {
         ("broken_handlers.user:,query:a=x", "The handler for user,query:a could not find or start a program"),
         ("broken_handlers.*:=x", "The handler for * could not find or start a program"),
         ("broken_handlers.user:,#2=x", "The handler for user (2) could not find or start a program"),
+        (
+            "failed_starts.x=true",
+            "The script 'start' of x has failed, so this host may be unable to take over",
+        ),
         ("failed_stops.x=true", "The script 'stop' of x has failed, so this host may act as a leader"),
         ("unwritten.tags=true", "This agent cannot store the tags"),
         ("native.last_drop=9m", "An event handler missed events 9 minutes ago"),

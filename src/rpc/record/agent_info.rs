@@ -308,6 +308,11 @@ impl AgentInfo {
         self.group("leader_warnings")
     }
 
+    /// Returns the elections whose `start` script has failed. Not reported up to 1.6.0.
+    pub(crate) fn failed_starts(&self) -> impl Iterator<Item = &Text> {
+        self.group("failed_starts").map(|(name, _)| name)
+    }
+
     /// Returns the elections whose `stop` script has failed. Not reported up to 1.5.0.
     pub(crate) fn failed_stops(&self) -> impl Iterator<Item = &Text> {
         self.group("failed_stops").map(|(name, _)| name)

@@ -1,4 +1,4 @@
-//! Tests of a `stop` that fails, or that has to wait for another program.
+//! Tests of a `start` or `stop` that fails, and of a `stop` that has to wait for another program.
 
 use super::*;
 use crate::election::AddressObstacle;
@@ -53,6 +53,25 @@ fn stop_that_fails_after_start_is_reported_until_a_script_succeeds_or_the_agent_
     end_term(&mut bench, 1);
     bench.scripts.handle_input(ScriptInput::Reloaded, bench.now);
     assert!(!is_reported(&bench));
+}
+
+#[test]
+fn failed_start_is_reported_until_it_succeeds_or_the_agent_reloads() {
+    let repairs: [fn(&mut Bench); 2] = [
+        |bench| drop(begin_term(bench, 0)),
+        |bench| bench.scripts.handle_input(ScriptInput::Reloaded, bench.now),
+    ];
+    for repair in repairs {
+        let mut bench = Bench::leader();
+        end_term(&mut bench, 0);
+        assert_eq!(begin_term(&mut bench, 1), "stop");
+        bench.exit(0);
+        bench.now += S(3600);
+        bench.tick();
+        assert_eq!(bench.scripts.failed_starts(), ["vip"]);
+        repair(&mut bench);
+        assert!(bench.scripts.failed_starts().is_empty());
+    }
 }
 
 /// Lets two seconds pass on a host whose inspections of the address have this result. Returns the number of scripts
