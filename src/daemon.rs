@@ -28,6 +28,7 @@ mod changes;
 mod dns;
 mod dump;
 mod executor;
+mod failed_stops;
 pub(crate) mod findings;
 mod floating;
 mod gauges;

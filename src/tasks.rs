@@ -103,6 +103,8 @@ pub struct Scripts {
     jobs: ScriptJobs,
     checks: BTreeMap<Text, CheckSchedule>,
     elections: BTreeMap<Text, ElectionSchedule>,
+    /// Those of [`Scripts::stuck_elections`] that have ended, or that come from the previous agent and have not begun.
+    stuck_without_schedule: BTreeSet<Text>,
     arp_budget: ArpBudget,
     maintenance: BTreeSet<Text>,
     /// State of the checks that was last reported to the member.
@@ -122,6 +124,7 @@ impl Scripts {
             jobs: ScriptJobs::new(handler_timeout, host),
             checks: BTreeMap::new(),
             elections: BTreeMap::new(),
+            stuck_without_schedule: BTreeSet::new(),
             arp_budget: ArpBudget::default(),
             maintenance: BTreeSet::new(),
             reported_checks: BTreeMap::new(),
@@ -134,6 +137,11 @@ impl Scripts {
     /// then has to call [`Scripts::finish_execution`], at once or when the handler ends.
     pub fn recover(&mut self, drains: DrainMap, jobs: Vec<RecoveredJob>) {
         self.jobs.recover(drains, jobs, &mut self.actions);
+    }
+
+    /// Takes over the [`Scripts::stuck_elections`] of the previous agent. Call this before any election is configured.
+    pub fn recover_stuck_elections(&mut self, names: Vec<Text>) {
+        self.stuck_without_schedule.extend(names);
     }
 
     /// Applies a configuration. Checks and elections keep their state if their names stay the same.
@@ -158,7 +166,11 @@ impl Scripts {
             self.checks.entry(new.name.clone()).or_insert_with(|| CheckSchedule::new(new.clone()));
         }
         for new in elections {
-            self.elections.entry(new.name.clone()).or_insert_with(|| ElectionSchedule::new(new.clone()));
+            let election =
+                self.elections.entry(new.name.clone()).or_insert_with(|| ElectionSchedule::new(new.clone()));
+            if self.stuck_without_schedule.remove(&new.name) {
+                election.mark_stuck();
+            }
         }
     }
 
@@ -212,7 +224,10 @@ impl Scripts {
             ScriptInput::Job(JobEvent::Logged(id)) => self.jobs.archive_logged_job(id, &mut self.actions),
             ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
-            ScriptInput::Reloaded => self.elections.values_mut().for_each(ElectionSchedule::handle_reload),
+            ScriptInput::Reloaded => {
+                self.stuck_without_schedule.clear();
+                self.elections.values_mut().for_each(ElectionSchedule::handle_reload);
+            }
         }
     }
 
@@ -335,6 +350,9 @@ impl Scripts {
             };
             let in_maintenance = self.maintenance.contains(name);
             actions.extend(election.tick(election_result, check, in_maintenance, &self.arp_budget, now));
+            if election.has_ended() && election.is_stuck() {
+                self.stuck_without_schedule.insert(name.clone());
+            }
             !election.has_ended()
         });
         let mut questions: Vec<_> = self
@@ -409,7 +427,14 @@ impl Scripts {
     /// Returns the elections whose `stop` script has failed in a way that the operator has to know.
     pub fn failed_stops(&self) -> Vec<Text> {
         let failed = self.elections.iter().filter(|(_, election)| election.has_failed_stop());
-        failed.map(|(name, _)| name.clone()).collect()
+        failed.map(|(name, _)| name).chain(&self.stuck_without_schedule).cloned().collect()
+    }
+
+    /// Returns the elections whose `stop` script has failed to undo a `start`. The owner stores them for the next agent,
+    /// which would otherwise assume that its first `stop` fails because it has nothing to undo.
+    pub fn stuck_elections(&self) -> Vec<Text> {
+        let stuck = self.elections.iter().filter(|(_, election)| election.is_stuck());
+        stuck.map(|(name, _)| name).chain(&self.stuck_without_schedule).cloned().collect()
     }
 
     /// Returns the elections whose last `start` script since the last reload has failed.

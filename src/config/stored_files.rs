@@ -21,9 +21,16 @@ impl BesideSnapshot {
     pub(crate) const HISTORY: BesideSnapshot = BesideSnapshot { suffix: ".history" };
     /// Empty file that exists while the record for `serf jobs` lacks entries, because it could not be written.
     pub(crate) const HISTORY_MARK: BesideSnapshot = BesideSnapshot { suffix: ".history-outdated" };
+    /// Elections whose `stop` script has failed since the host has booted.
+    pub(crate) const FAILED_STOPS: BesideSnapshot = BesideSnapshot { suffix: ".failed-stops" };
 
-    const ALL: &[BesideSnapshot] =
-        &[BesideSnapshot::LOCK, BesideSnapshot::JOBS, BesideSnapshot::HISTORY, BesideSnapshot::HISTORY_MARK];
+    const ALL: &[BesideSnapshot] = &[
+        BesideSnapshot::LOCK,
+        BesideSnapshot::JOBS,
+        BesideSnapshot::HISTORY,
+        BesideSnapshot::HISTORY_MARK,
+        BesideSnapshot::FAILED_STOPS,
+    ];
 
     pub(crate) fn path(self, snapshot: &Path) -> PathBuf {
         append_to_file_name(snapshot, self.suffix)

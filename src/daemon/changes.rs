@@ -108,13 +108,13 @@ impl Daemon {
         }
     }
 
-    /// Returns the time of the next attempt to write the tags or the drains.
+    /// Returns the time of the next attempt to write the tags, the drains or the failed stops.
     pub(super) fn next_write(&self) -> Moment {
-        // No drains can be written before the first results of the scripts. The main thread is woken when these results
-        // arrive.
+        // Only the tags can be written before the first results of the scripts. The main thread is woken when these
+        // results arrive.
         let results = self.services.executor.sender.status().results();
-        let drains = results.map_or(Moment::NEVER, |_| self.drain_file.retry.next_deadline());
-        drains.min(self.tags_retry.next_deadline())
+        let due = self.drain_file.retry.next_deadline().min(self.services.failed_stops.retry.next_deadline());
+        results.map_or(Moment::NEVER, |_| due).min(self.tags_retry.next_deadline())
     }
 
     /// Makes a last attempt to write the files whose writes have failed.
@@ -122,12 +122,15 @@ impl Daemon {
         self.tags_retry.make_due_now();
         self.retry_tags_file();
         self.drain_file.retry.make_due_now();
+        self.services.failed_stops.retry.make_due_now();
         self.announce_result_tags();
     }
 
-    /// Stores the drains, and announces the results of health checks and the roles in elections if they have changed.
+    /// Stores the drains and the failed stops, and announces the results of health checks and the roles in elections if
+    /// they have changed.
     pub(super) fn announce_result_tags(&mut self) {
         let Some(mut results) = self.services.executor.sender.status().results() else { return };
+        self.services.failed_stops.store(results.stuck_elections, self.handle.clock().now());
         let write = self.store_drains(results.drains);
         self.drain_file.add_stored_drains(&mut results.tags);
         if self.tags.update_results(results.tags)

@@ -52,7 +52,8 @@ use super::floating::{FloatingAddresses, IsMemberAddress};
 use crate::channel::Receiver;
 use crate::election::SharedElections;
 use crate::model::{
-    EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, RecoveredJob, WaitingEvent,
+    EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, RecoveredJob, Text,
+    WaitingEvent,
 };
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
@@ -125,6 +126,8 @@ pub(crate) struct ExecutorSettings {
     pub(crate) boot: Option<u64>,
     /// Folder in which jobs and drains are stored for the next agent process. `None` without a snapshot.
     pub(crate) job_files: Option<JobFiles>,
+    /// Elections whose `stop` script has failed under the previous agent.
+    pub(crate) stuck_elections: Vec<Text>,
     /// Store for the user events that wait for handlers. `None` without a snapshot.
     pub(crate) event_store: Option<EventStore>,
     /// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
@@ -182,6 +185,7 @@ pub(crate) fn spawn(
     };
     // The member has to know the recovered jobs and the checks before it receives the first request of `serf run`.
     actor.recover_jobs();
+    actor.scripts.recover_stuck_elections(std::mem::take(&mut actor.settings.stuck_elections));
     actor.update_config();
     actor.advance_scripts();
     let waker = sender.events.clone();
@@ -393,7 +397,8 @@ impl ExecutorActor {
     fn publish_results(&self) {
         let tags = self.scripts.tags();
         let drains = self.scripts.drains().clone();
-        let results = ScriptResults { tags, drains, has_elections: self.has_elections };
+        let stuck_elections = self.scripts.stuck_elections();
+        let results = ScriptResults { tags, drains, stuck_elections, has_elections: self.has_elections };
         let diagnosis = Diagnosis {
             checks: self.scripts.check_descriptions(),
             failed_starts: self.scripts.failed_starts(),

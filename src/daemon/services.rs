@@ -2,6 +2,7 @@
 
 use super::dns;
 use super::executor::{self, EventStore, ExecutorSender, ExecutorSettings, JobFiles, ScriptStatus};
+use super::failed_stops::FailedStopsFile;
 use super::history::HistoryFile;
 use super::http::HttpState;
 use super::messages::ToMain;
@@ -36,6 +37,7 @@ pub(super) struct Services {
     pub(super) executor: Service<ExecutorSender>,
     /// File with the history for `serf jobs`. `None` without a snapshot.
     history: Option<HistoryFile>,
+    pub(super) failed_stops: FailedStopsFile,
     config_health: Arc<Lock<ConfigHealth>>,
 }
 
@@ -95,9 +97,10 @@ impl Services {
         if let Some(file) = &history {
             handle.restore_history(file.read());
         }
-        let executor = start_executor(config, member, scripts, main.clone())?;
+        let failed_stops = FailedStopsFile::open(config, read_boot_id());
+        let executor = start_executor(config, member, scripts, &failed_stops, main.clone())?;
         let optional = [metrics, http_thread, dns];
-        Ok(Services { optional, http, readiness, rpc, executor, history, config_health })
+        Ok(Services { optional, http, readiness, rpc, executor, history, failed_stops, config_health })
     }
 
     /// Returns a callback that passes each event to the status page, the event handlers and the RPC event streams.
@@ -190,6 +193,7 @@ fn start_executor(
     config: &AgentConfig,
     member: &PreparedMember,
     status: ScriptStatus,
+    failed_stops: &FailedStopsFile,
     main: Mailbox<ToMain>,
 ) -> io::Result<Service<ExecutorSender>> {
     let handle = member.handle();
@@ -212,6 +216,7 @@ fn start_executor(
         on_job_update: Box::new(move |update| for_jobs.update_jobs(update)),
         boot: read_boot_id(),
         job_files: JobFiles::beside_snapshot(config),
+        stuck_elections: failed_stops.elections().to_vec(),
         event_store: member.waiting_events().map(|stored| EventStore { stored, on_progress }),
         timeout: config.handler_timeout,
         response_limit: config.query_response_size_limit,

@@ -174,7 +174,17 @@ impl ElectionSchedule {
 
     /// Returns whether the `stop` script has failed in a way that the operator has to know.
     pub(super) fn has_failed_stop(&self) -> bool {
+        self.effect.needs_attention()
+    }
+
+    /// Returns whether the `stop` script has failed to undo a `start`.
+    pub(super) fn is_stuck(&self) -> bool {
         self.effect == StartEffect::Stuck
+    }
+
+    /// Records that a `stop` script had failed before this schedule began, so that any failure of the next one counts.
+    pub(super) fn mark_stuck(&mut self) {
+        self.effect = StartEffect::Stuck;
     }
 
     /// Returns the rules that apply now. A `stop` script from before a reload keeps its times.

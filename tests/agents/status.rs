@@ -155,6 +155,63 @@ fn failed_stop_is_a_concern_until_the_agent_reloads() {
     });
 }
 
+#[test]
+fn stop_that_fails_at_a_shutdown_is_a_concern_of_the_next_agents() {
+    let net = Network::claim();
+    for remedy in ["script", "reload", "boot"] {
+        let scratch = Scratch::new("status-restart");
+        let at = scratch.path().display();
+        let marker = scratch.path().join("snapshot.failed-stops");
+        // With three voters, the agent does not lead again.
+        let start = |voters: u8| {
+            let election =
+                format!(r#"{{"voters": {voters}, "start": "true", "stop": "test -e {at}/repaired"}}"#);
+            let config = format!(r#"{{"snapshot_path": "{at}/snapshot", "leader": {{"db": {election}}}}}"#);
+            net.agent("n1", 1).settings(&scratch, &config).start()
+        };
+        let stop = |mut agent: Agent, signal| {
+            agent.send_signal(signal);
+            agent.wait_exit(soon());
+        };
+        let concern = "The script 'stop' of db has failed";
+        let mut agent = start(1);
+        wait_for_status(&agent, ALL_CLEAR);
+        for signal in ["INT", "TERM"] {
+            stop(agent, signal);
+            agent = start(3);
+            agent.wait_logged(1, "the script 'stop' has failed");
+            wait_for_status(&agent, concern);
+        }
+        if remedy == "reload" {
+            agent.send_signal("HUP");
+        } else {
+            stop(agent, "INT");
+            match remedy {
+                "script" => fs::write(scratch.path().join("repaired"), "").unwrap(),
+                _ => fs::write(&marker, r#"{"boot": 1, "elections": ["db"]}"#).unwrap(),
+            }
+            agent = start(3);
+        }
+        wait_until(soon(), remedy, || match agent.ctl(&["status"]).stdout {
+            report
+                if report.contains("db has no leader") && !report.contains(concern) && !marker.exists() =>
+            {
+                Ok(())
+            }
+            report => Err(report),
+        });
+    }
+}
+
+#[test]
+fn failed_start_is_a_concern() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-start");
+    let config = r#"{"leader": {"db": {"voters": 1, "start": "false", "stop": "true"}}}"#;
+    let agent = net.agent("n1", 1).settings(&scratch, config).start();
+    wait_for_status(&agent, "The script 'start' of db has failed");
+}
+
 /// The previous agent may have been the leader, so such a failure must not pass for a `stop` with nothing to undo.
 #[test]
 fn first_stop_is_a_concern_if_it_lacks_a_permission_or_times_out() {

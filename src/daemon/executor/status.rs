@@ -42,6 +42,8 @@ pub(crate) struct ScriptResults {
     pub(crate) tags: BTreeMap<Text, ResultTag>,
     /// Checks whose tags `serf run` has drained.
     pub(crate) drains: DrainMap,
+    /// Elections whose `stop` script has failed to undo a `start`.
+    pub(crate) stuck_elections: Vec<Text>,
     /// Whether this member still takes part in any election. After an election is removed from the configuration, it
     /// still counts until its `stop` script has ended and its votes have been released.
     pub(crate) has_elections: bool,

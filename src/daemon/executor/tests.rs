@@ -42,6 +42,7 @@ impl Bench {
         let (sender, responses) = mpsc::channel();
         let scripts = ScriptConfig { handlers: parse(&dir, scripts), ..ScriptConfig::default() };
         let settings = ExecutorSettings {
+            stuck_elections: Vec::new(),
             timeout,
             response_limit: 1024,
             status: ScriptStatus::default(),

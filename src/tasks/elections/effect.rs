@@ -35,8 +35,10 @@ pub(super) enum StartEffect {
     /// task, and leaves it running when it ends.
     Foreign,
     Present,
-    /// The `stop` script has failed, so this host may act as the leader beside another one.
+    /// The `stop` script has failed after a `start`, so this host may act as the leader beside another one.
     Stuck,
+    /// The `stop` script is broken, and no earlier `start` is known.
+    Unknown,
 }
 
 impl StartEffect {
@@ -46,12 +48,17 @@ impl StartEffect {
         match (outcome, self) {
             (StopOutcome::Succeeded, _) => StartEffect::Absent,
             (StopOutcome::Failed, StartEffect::Absent | StartEffect::Foreign) => StartEffect::Absent,
-            (StopOutcome::Failed | StopOutcome::Broken, _) => StartEffect::Stuck,
+            (_, StartEffect::Present | StartEffect::Stuck) => StartEffect::Stuck,
+            (_, StartEffect::Absent | StartEffect::Foreign | StartEffect::Unknown) => StartEffect::Unknown,
         }
+    }
+
+    pub(super) fn needs_attention(self) -> bool {
+        matches!(self, StartEffect::Stuck | StartEffect::Unknown)
     }
 
     /// Returns the state after a reload, with which the operator confirms that a failed `stop` has been dealt with.
     pub(super) fn after_reload(self) -> StartEffect {
-        if self == StartEffect::Stuck { StartEffect::Absent } else { self }
+        if self.needs_attention() { StartEffect::Absent } else { self }
     }
 }

@@ -31,6 +31,10 @@ fn stop_with_nothing_to_undo_is_reported_only_if_its_program_is_missing() {
         assert_eq!(bench.tick(), "stop");
         bench.exit(status);
         assert_eq!(is_reported(&bench), expected, "{status}");
+        assert!(
+            bench.scripts.stuck_elections().is_empty(),
+            "a restart with a corrected script ends the concern"
+        );
     }
 }
 

@@ -1,0 +1,68 @@
+//! The file `SNAPSHOT.failed-stops`, from which the next agent learns that this host may still act as a leader. It exists
+//! only after a `stop` script has failed, and is valid until the next boot.
+
+use crate::config::{AgentConfig, BesideSnapshot};
+use crate::model::{Moment, Text, problem};
+use crate::system::{atomic_file, links};
+use crate::tasks::WriteRetry;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::{Path, PathBuf};
+
+#[derive(Serialize, Deserialize)]
+struct Content {
+    /// Boot id of the host, if the system has one.
+    boot: Option<u64>,
+    elections: Vec<Text>,
+}
+
+pub(super) struct FailedStopsFile {
+    /// `None` without a snapshot.
+    path: Option<PathBuf>,
+    content: Content,
+    pub(super) retry: WriteRetry,
+}
+
+impl FailedStopsFile {
+    /// Reads the file, and removes it if it is from an earlier boot.
+    pub(super) fn open(config: &AgentConfig, boot: Option<u64>) -> FailedStopsFile {
+        let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"));
+        let path = snapshot.map(|snapshot| BesideSnapshot::FAILED_STOPS.path(snapshot));
+        let mut elections = Vec::new();
+        if let Some(path) = path.as_ref().filter(|path| path.exists()) {
+            match links::read(path).and_then(|text| Ok(serde_json::from_slice::<Content>(&text)?)) {
+                Ok(stored) if stored.boot == boot => elections = stored.elections,
+                // If the file cannot be removed, the next agent ignores it too.
+                Ok(_) => links::remove_file(path).unwrap_or_default(),
+                Err(why) => {
+                    log::warn!(target: "agent", "Ignoring the failed stops in {}: {why}", path.display())
+                }
+            }
+        }
+        FailedStopsFile { path, content: Content { boot, elections }, retry: WriteRetry::new("failed stops") }
+    }
+
+    pub(super) fn elections(&self) -> &[Text] {
+        &self.content.elections
+    }
+
+    /// Writes the file if the elections have changed, or if a failed write is due again.
+    pub(super) fn store(&mut self, elections: Vec<Text>, now: Moment) {
+        let Some(path) = &self.path else { return };
+        if elections != self.content.elections || self.retry.is_due(now) {
+            self.content.elections = elections;
+            let result = write(path, &self.content).map_err(|why| problem!("{}: {why}", path.display()));
+            self.retry.record(&result, now);
+        }
+    }
+}
+
+fn write(path: &Path, content: &Content) -> io::Result<()> {
+    if !content.elections.is_empty() {
+        atomic_file::replace(path, &serde_json::to_vec(content)?)
+    } else if path.exists() {
+        links::remove_file(path)
+    } else {
+        Ok(())
+    }
+}
