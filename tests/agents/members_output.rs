@@ -433,6 +433,13 @@ fn an_isolated_agent_changes_no_file() {
     servers[0].signal(Signal::Continue);
     servers[0].kill();
     servers[1..].iter_mut().for_each(|server| server.signal(Signal::Continue));
+    // A single call has to succeed as soon as a member is back, although the agent's health score is still bad.
+    let output = format!("-output={}", directory.file("once", "outdated\n"));
+    wait_until(soon(), "a server is back", || match balancer.info("serf", "failed")?.as_str() {
+        "3" => Err("all have failed".into()),
+        _ => Ok(()),
+    });
+    balancer.ctl(&["members", "-status=alive", "-format=names", &output]).expect_success();
     wait_until(soon(), "the file follows again", || kept.check_names("n3 n4"));
 }
 

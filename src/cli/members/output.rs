@@ -32,8 +32,11 @@ use std::time::{Duration, Instant};
 const RECHECK_DELAY: Duration = Duration::from_secs(4);
 /// Maximum time between two reads of the list, in case an event was lost.
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// Delay between attempts to connect to an agent that has stopped.
+/// Delay between attempts to connect to an agent that has stopped, or to get a list that can be trusted.
 const RETRY: Duration = Duration::from_secs(1);
+/// Maximum time for which a call without `-watch` waits for a list that can be trusted. After an outage, the last event
+/// arrives before the agent's health score has recovered, and no handler would repeat the call.
+const TRUST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time during which a list without other members is ignored, because the agent may not have joined its cluster yet. It
 /// counts from the connection with `-watch`, and otherwise from the start of an agent that has seeds.
 const ALONE_GRACE_PERIOD: Duration = Duration::from_secs(30);
@@ -62,7 +65,29 @@ enum Update {
     Same,
     New,
     /// The file was deliberately left unchanged, although the agent's member list differs from it. Contains the reason.
-    Kept(String),
+    Kept(Distrust),
+}
+
+/// Reason why the agent's member list must not overwrite the file.
+#[derive(Clone, Copy)]
+enum Distrust {
+    NoCounts,
+    MissesResponses,
+    Isolated { failed: u64 },
+    Joining,
+}
+
+impl Distrust {
+    fn describe(self, file: &Path) -> String {
+        let why = match self {
+            Distrust::NoCounts => "does not report how many members it reaches",
+            Distrust::MissesResponses => "misses the responses from other members, and may be isolated",
+            Distrust::Isolated { failed: 0 | 1 } => "is isolated: it reaches none of the others",
+            Distrust::Isolated { failed } => &format!("is isolated: it reaches none of {failed} others"),
+            Distrust::Joining => "has not found any other member yet",
+        };
+        format!("'{}' stays as it is: the agent {why}", file.display())
+    }
 }
 
 impl<'a> Output<'a> {
@@ -100,9 +125,13 @@ impl<'a> Output<'a> {
         }
         .map_err(|e| Failure::with_context("Error waiting for an interrupt", e))?;
         if !watches {
-            let update = self.write_if_changed(&mut connect(self.flags)?, None, console)?;
+            let update = self.write_when_trusted(console)?;
             self.command.as_mut().map(RunCommand::run_if_pending).transpose()?;
-            return if let Update::Kept(why) = update { Err(Failure::Message(why)) } else { Ok(()) };
+            return if let Update::Kept(why) = update {
+                Err(Failure::Message(why.describe(self.path)))
+            } else {
+                Ok(())
+            };
         }
         self.wait_for_agent(console);
         let mut has_worked = false;
@@ -113,6 +142,19 @@ impl<'a> Output<'a> {
             }
             self.error_warning.print_failure(why, console);
             sleep(RETRY);
+        }
+    }
+
+    /// Writes the file once, and waits up to [`TRUST_TIMEOUT`] for a list that can be trusted.
+    fn write_when_trusted(&mut self, console: &mut Console<'_>) -> Result<Update, Failure> {
+        let mut client = connect(self.flags)?;
+        let started = Instant::now();
+        loop {
+            match self.write_if_changed(&mut client, None, console)? {
+                // An agent that is alone needs no retry, because the next member causes an event.
+                Update::Kept(Distrust::MissesResponses) if started.elapsed() < TRUST_TIMEOUT => sleep(RETRY),
+                update => return Ok(update),
+            }
         }
     }
 
@@ -145,7 +187,9 @@ impl<'a> Output<'a> {
                 Update::Kept(_) => RETRY,
             };
             match update {
-                Update::Kept(why) => self.kept_warning.print_if_changed(why.into_bytes(), console),
+                Update::Kept(why) => {
+                    self.kept_warning.print_if_changed(why.describe(self.path).into_bytes(), console)
+                }
                 Update::Same | Update::New => self.kept_warning.clear(),
             }
             match &mut self.command {
@@ -196,7 +240,7 @@ impl<'a> Output<'a> {
         if before.is_some() {
             let info = client.agent_info().map_err(|e| Failure::from_request("Error querying agent", e))?;
             if let Some(why) = reason_to_distrust_list(&info, is_empty, connected) {
-                return Ok(Update::Kept(format!("'{}' stays as it is: {why}", self.path.display())));
+                return Ok(Update::Kept(why));
             }
         }
         if let Some(command) = &mut self.command {
@@ -273,19 +317,22 @@ fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Resu
 ///
 /// An agent that reaches no other member is probably isolated or has just started, while the members in the file are
 /// healthy. If the agent has lost only one member, its list is trusted unless it is empty.
-fn reason_to_distrust_list(info: &AgentInfo, is_empty: bool, connected: Option<Duration>) -> Option<String> {
+fn reason_to_distrust_list(
+    info: &AgentInfo,
+    is_empty: bool,
+    connected: Option<Duration>,
+) -> Option<Distrust> {
     let Some(members) = info.members else {
-        return Some("the agent does not report how many members it reaches".into());
+        return Some(Distrust::NoCounts);
     };
     let is_isolated = info.contact == Some(Contact::Isolated);
     if members.running() > 1 {
         // After an outage, the members come back one by one. The health score recovers more slowly than that.
         return (is_isolated || info.reports_bad_health() && members.failed > 0)
-            .then(|| "the agent misses the responses from other members, and may be isolated".into());
+            .then_some(Distrust::MissesResponses);
     }
     if is_isolated || info.contact == Some(Contact::LostOnlyPeer) && is_empty {
-        let others = if members.failed > 1 { members.failed.to_string() } else { "the".into() };
-        return Some(format!("the agent is isolated: it reaches none of {others} others"));
+        return Some(Distrust::Isolated { failed: members.failed });
     }
     // An agent that does not report whether it has seeds, or has joined, may still be looking for its cluster.
     let may_be_joining = info.has_joined.map_or(members.all == 1, |has_joined| !has_joined)
@@ -293,7 +340,7 @@ fn reason_to_distrust_list(info: &AgentInfo, is_empty: bool, connected: Option<D
     // If the agent reports neither its connection time nor its uptime, the grace period could never end. In that case,
     // only an empty list counts as incomplete.
     let is_early = connected.or(info.uptime).is_some_and(|time| time < ALONE_GRACE_PERIOD);
-    (may_be_joining && (is_early || is_empty)).then(|| "the agent has not found any other member yet".into())
+    (may_be_joining && (is_early || is_empty)).then_some(Distrust::Joining)
 }
 
 #[cfg(test)]
