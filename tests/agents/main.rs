@@ -44,6 +44,7 @@ mod child_processes;
 mod containers;
 mod dns;
 mod drills;
+mod habits;
 mod handlers;
 mod health_checks;
 mod host_limits;
