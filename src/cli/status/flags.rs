@@ -49,7 +49,8 @@ pub(super) const RUN: Flag<Text> = option(
     "--run",
     "With -watch, pass each new report to this shell command on standard input, instead of printing it. At the \
      start, the command runs only if there is a concern. If it fails or takes more than a minute, it is repeated \
-     with the latest report, at intervals of up to 1 minute.",
+     with the latest report, at intervals of up to 1 minute. 'pkill -f' in this text also ends the watch itself, so \
+     put it into a file.",
 )
 .with_placeholder("command")
 .into_flag();
