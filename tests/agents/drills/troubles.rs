@@ -199,7 +199,10 @@ pub(super) const TROUBLES: &[Trouble] = &[
             site.run(host, "touch /run/start-is-slow");
             web::provoke_start(site, host);
         },
-        repair: |site, host| drop(site.run(host, "rm /run/start-is-slow")),
+        repair: |site, host| {
+            site.run(host, "rm /run/start-is-slow");
+            site.signal(host, "HUP");
+        },
     },
     Trouble {
         name: "maintenance",
