@@ -70,7 +70,7 @@ fn failed_start_is_reported_until_it_succeeds_or_the_agent_reloads() {
         end_term(&mut bench, 0);
         assert_eq!(begin_term(&mut bench, 1), "stop");
         bench.exit(0);
-        bench.now += S(3600);
+        bench.now += S(40);
         bench.tick();
         assert_eq!(bench.scripts.failed_starts(), ["vip"]);
         repair(&mut bench);
