@@ -38,7 +38,6 @@ use judgement::{Membership, find_opening_flags, find_opening_settings, has_key_o
 use retirement::Departure;
 use std::env;
 use std::io::{self, IsTerminal};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -46,10 +45,17 @@ use std::time::Instant;
 
 const NO_SERVICE: &str = "The service 'serf' is not set up on this host, so no agent has been started.";
 
+/// Environment variable that makes the process of [`run_detached`] begin a session of its own.
+const DETACHED_VARIABLE: &str = "_serf_detached";
+
 pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     // A detached process could not read the answer of a user who tries a handler at a terminal.
     if env::var_os(EVENT_VARIABLE).is_some() && !io::stdin().is_terminal() {
         return run_detached();
+    }
+    if env::var_os(DETACHED_VARIABLE).is_some() {
+        // The call fails only for the leader of a group, which the child of `run_detached` is not.
+        let _ = rustix::process::setsid();
     }
     if has_key_variable() {
         return Err(unchanged(Problem::new(InitRefusal::KeyInEnvironment)));
@@ -112,7 +118,7 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
 }
 
 /// Runs the reset in a process that outlives this one. The reset stops the agent, which then ends its scripts: by their
-/// process group, and under systemd also by the unit of `serf as-root`.
+/// process groups, and under systemd also by the unit of `serf as-root`.
 fn run_detached() -> Result<(), Failure> {
     let own_program = env::current_exe().context("Error finding this program in /proc").map_err(unchanged)?;
     let mut command = Command::new(&own_program);
@@ -120,7 +126,8 @@ fn run_detached() -> Result<(), Failure> {
         command = Command::new("systemd-run");
         command.args(["--scope", "--quiet"]).arg(own_program);
     }
-    let status = command.args(["init", "-reset"]).env_remove(EVENT_VARIABLE).process_group(0).status();
+    let status =
+        command.args(["init", "-reset"]).env_remove(EVENT_VARIABLE).env(DETACHED_VARIABLE, "1").status();
     let status = status.context("Error starting a process for the reset").map_err(unchanged)?;
     if status.success() { Ok(()) } else { Err(Failure::Status(1)) }
 }
