@@ -184,7 +184,7 @@ fn write_job_file(
 /// The keeper cannot forward signals instead: it cannot catch SIGKILL, and cannot tell whether the agent has received
 /// the same signal.
 fn ppid_prefix(agent: u32) -> String {
-    // The commands are on one line, so that the shell's error messages have the line numbers of the script.
+    // The commands are on one line, so that they do not shift the line numbers in the shell's error messages.
     format!(
         "command eval PPID={agent} 2>/dev/null || kill() {{ \
              serf_has_agent=; \

@@ -11,13 +11,14 @@ use std::process::Command;
 /// Environment variable with the text of a script, for its shell or its keeper. The script's programs do not inherit it.
 pub(super) const TEXT_VARIABLE: &str = "_text";
 
-/// Argument of the shell. An alias applies only from the next line on.
-const RUN_ALIAS: &str = "eval \"$_setup\"\n_serf";
+/// Argument of the shell. An alias applies only from the next line on. The names are no words that `pgrep -f` could
+/// search for.
+const RUN_ALIAS: &str = "eval \"$_0_\"\n_1_";
 
 /// Commands that define the alias. The function takes its place in a shell that has no aliases, or that parses both
-/// lines at once.
+/// lines at once. Without the space after the text, bash 5.2 crashes on a final `x=(a b)`.
 const DEFINE_ALIAS: &str =
-    r#"_serf=$_text; unset _setup _text; _serf() { eval "$_serf"; }; alias _serf="$_serf" 2> /dev/null"#;
+    r#"_1_=$_text; unset _0_ _text; _1_() { eval "$_1_"; }; alias _1_="$_1_ " 2> /dev/null"#;
 
 /// Way to run a text that is not one complete line, and that some shells would mishandle as an alias.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +34,7 @@ pub(super) fn script_command(prefix: &str, script: &Text, if_multiline: IfMultil
     let bytes = script.as_bytes();
     if !bytes.contains(&b'\n') && !bytes.ends_with(b"\\") {
         let mut command = shell_command(&RUN_ALIAS.into());
-        command.env("_setup", [prefix, DEFINE_ALIAS].concat()).env(TEXT_VARIABLE, script.as_os_str());
+        command.env("_0_", [prefix, DEFINE_ALIAS].concat()).env(TEXT_VARIABLE, script.as_os_str());
         return command;
     }
     let text = Text::from([prefix.as_bytes(), bytes].concat());
@@ -88,7 +89,7 @@ mod tests {
         "(exit 4)",
         "! true",
         "x=1",
-        "x=1 env | grep -e ^x= -e ^_text -e ^_serf -e ^_setup",
+        "x=1 env | grep -e ^x= -e ^_text -e ^_1_ -e ^_0_",
         "false || echo a && exit 5",
         "set -eu; false; echo a",
         "set -e; false && true",
@@ -100,6 +101,7 @@ mod tests {
         "/dev/null",
         "[[ a =~ ^(a|b)$ ]]",
         "x=(a b); echo ${x[1]}",
+        "echo a; x=(a b)",
         "((1 + 1))",
         "((echo a); echo b)",
         "cat <<< a",
