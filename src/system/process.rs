@@ -48,6 +48,11 @@ impl Process {
         })
     }
 
+    /// Returns whether the program of the process has this name.
+    pub(crate) fn has_name(self, name: &str) -> bool {
+        fs::read(self.path("comm")).is_ok_and(|line| line.trim_ascii_end() == name.as_bytes())
+    }
+
     /// Returns the command line without the name of the program.
     pub(crate) fn arguments(self) -> Option<Vec<OsString>> {
         let line = fs::read(self.path("cmdline")).ok()?;

@@ -7,7 +7,7 @@
 use super::process::Process;
 use nix::unistd::{getpgid, getsid};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use std::fs;
 
 #[derive(Debug)]
@@ -19,6 +19,13 @@ struct Group {
     /// Start time of the leader, which tells the group from a later one with the same id. It is unknown for the first
     /// group, so that a script that ends by itself costs no access to `/proc`.
     leader_started: Option<u64>,
+}
+
+/// Part of a group to which a signal is sent.
+enum Receiver {
+    Group,
+    Leader,
+    Nobody,
 }
 
 /// Process in the session of this process, but in another group.
@@ -36,9 +43,17 @@ impl ProcessGroups {
     /// Sends a signal to all groups. Parents come first, so that a shell cannot go on to its next command.
     pub(crate) fn send(&mut self, signal: Signal) {
         self.update();
-        for group in &self.0 {
+        // The processes are inspected first, because the first signal can end any of them.
+        let choose =
+            |group: &Group| if signal == Signal::TERM { group.term_receiver() } else { Receiver::Group };
+        let receivers: Vec<Receiver> = self.0.iter().map(choose).collect();
+        for (group, receiver) in self.0.iter().zip(receivers) {
             // An error only means that no process is left that may receive the signal.
-            let _ = kill_process_group(group.id, signal);
+            let _ = match receiver {
+                Receiver::Group => kill_process_group(group.id, signal),
+                Receiver::Leader => kill_process(group.id, signal),
+                Receiver::Nobody => Ok(()),
+            };
         }
     }
 
@@ -82,6 +97,21 @@ impl ProcessGroups {
 }
 
 impl Group {
+    /// Returns who has to receive SIGTERM. `timeout` and `-run` forward it to the group that they have created, and a
+    /// second SIGTERM would abort the cleanup of a bash script.
+    fn term_receiver(&self) -> Receiver {
+        let leader = Process::from(self.id);
+        // This process has created the first group itself.
+        let Some(stat) = self.leader_started.and_then(|_| leader.stat()) else { return Receiver::Group };
+        if stat.parent.map(Process::from).is_some_and(|it| it.has_name("serf") || it.has_name("serf-ctl")) {
+            Receiver::Nobody
+        } else if leader.has_name("timeout") && !stat.has_ended {
+            Receiver::Leader
+        } else {
+            Receiver::Group
+        }
+    }
+
     /// Returns whether another process has received the id of the leader, which means that the group has ended.
     fn is_replaced(&self) -> bool {
         let Some(started) = self.leader_started else { return false };
