@@ -25,6 +25,7 @@ pub(super) use listeners::check_listeners;
 pub(crate) use placement::check_places;
 use placement::{LinkLocalPlaces, Placement, Routing, place_addresses};
 use routes::Routes;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -44,6 +45,8 @@ pub(super) struct FloatingAddresses {
     sweeper: Sweeper,
     link_local: LinkLocalPlaces,
     routes: Routes,
+    /// Interfaces that were last found for the addresses of each election.
+    last_interfaces: BTreeMap<Text, Vec<u32>>,
     error_limit: RateLimit<usize>,
     clock: Clock,
     #[cfg(target_os = "linux")]
@@ -58,6 +61,7 @@ impl FloatingAddresses {
             sweeper: Sweeper::default(),
             link_local: LinkLocalPlaces::default(),
             routes: Routes::default(),
+            last_interfaces: BTreeMap::new(),
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
             #[cfg(target_os = "linux")]
@@ -171,8 +175,15 @@ impl FloatingAddresses {
         };
         let placements = match place_addresses(config, &all, netlink) {
             Ok(placements) => placements,
-            Err(obstacle) => return Ok(AddressResult::Unfit(obstacle)),
+            Err(obstacle) => {
+                // systemd-networkd removes the addresses of an interface that has lost its link.
+                let mut last = self.last_interfaces.get(election).into_iter().flatten();
+                let is_down = obstacle == AddressObstacle::NoNetwork
+                    && last.any(|interface| matches!(netlink.has_link(*interface), Ok(false)));
+                return Ok(AddressResult::Unfit(if is_down { AddressObstacle::NoLink } else { obstacle }));
+            }
         };
+        self.last_interfaces.insert(election.clone(), placements.iter().map(|it| it.interface).collect());
         for Placement { interface, .. } in &placements {
             if !netlink.has_link(*interface)? {
                 return Ok(AddressResult::Unfit(AddressObstacle::NoLink));

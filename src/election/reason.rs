@@ -91,7 +91,7 @@ impl Display for AddressObstacle {
             AddressObstacle::NoSockets => "the agent cannot use netlink and packet sockets",
             AddressObstacle::NoInterface => "the interface of the address does not exist",
             AddressObstacle::NoNetwork => {
-                "no interface is in the network of the address; check \"address\", or set \"interface\""
+                "no interface is in the network of the address; check the link and \"address\", or set \"interface\""
             }
             AddressObstacle::NoLink => "the interface of the address has no link",
             AddressObstacle::NoIpv6 => "the sysctl disable_ipv6 is set for the interface of the address",

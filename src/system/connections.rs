@@ -1,6 +1,7 @@
 //! Closes TCP connections of other programs on this host, as `ss -K` does (sock_diag(7)).
 
 use super::netlink::{Netlink, read_at};
+use rustix::io::Errno;
 use std::io;
 use std::net::IpAddr;
 
@@ -20,9 +21,13 @@ type SocketId = [u8; 48];
 
 /// Closes the connections that have one of these addresses at both ends. Returns the number of closed sockets.
 ///
-/// This needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY.
+/// This needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY. A kernel that cannot list connections, as on
+/// OpenWrt, causes no error, because there usually are none.
 pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize> {
-    let mut netlink = Netlink::open_protocol(NETLINK_SOCK_DIAG)?;
+    let mut netlink = match Netlink::open_protocol(NETLINK_SOCK_DIAG) {
+        Err(why) if is_unsupported(&why) => return Ok(0),
+        opened => opened?,
+    };
     let mut closed = 0;
     // An IPv6 socket can also have IPv4 addresses.
     for family in [AF_INET, AF_INET6] {
@@ -32,9 +37,12 @@ pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize>
                 .all(|at| read_address(id, at, family).is_some_and(|ip| addresses.contains(&ip)))
         };
         let mut found = Vec::new();
-        netlink.dump(SOCK_DIAG_BY_FAMILY, &build_request(family, &[0; 48]), &mut |body| {
+        let listed = netlink.dump(SOCK_DIAG_BY_FAMILY, &build_request(family, &[0; 48]), &mut |body| {
             found.extend(read_at(body, 4).filter(is_local));
-        })?;
+        });
+        if !listed.as_ref().is_err_and(is_unsupported) {
+            listed?;
+        }
         for id in found {
             match netlink.get(SOCK_DESTROY, &build_request(family, &id), &mut |_| ()) {
                 Ok(()) => closed += 1,
@@ -50,6 +58,11 @@ pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize>
         }
     }
     Ok(closed)
+}
+
+/// Returns whether the kernel lacks sock_diag, or its part for TCP.
+fn is_unsupported(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::PROTONOSUPPORT | Errno::NOENT))
 }
 
 fn build_request(family: u8, id: &SocketId) -> Vec<u8> {

@@ -11,7 +11,7 @@ use super::floating::{
     Segments, Tenure,
 };
 use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
-use crate::model::{CheckState, Moment, Role, Text, VoterState, format_duration};
+use crate::model::{CheckState, JobResult, Moment, Role, Text, VoterState, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 pub use config::{ElectionConfig, IfCheckFails};
 use effect::{StartEffect, StopOutcome};
@@ -448,7 +448,13 @@ impl ElectionSchedule {
         }
         let has_failed = end.check_state().is_some_and(|state| state != CheckState::Passing);
         if has_failed {
-            log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {}", script.as_str(), end.summary);
+            let limit = match end.outcome.result {
+                JobResult::Timeout => {
+                    format!("; the election's \"timeout\" is {}", format_duration(self.rules().timeout))
+                }
+                _ => String::new(),
+            };
+            log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {}{limit}", script.as_str(), end.summary);
         }
         match script {
             ElectionScript::Start => self.finish_start(!has_failed, now),

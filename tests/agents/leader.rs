@@ -161,7 +161,7 @@ fn task_moves_if_a_script_fails_or_hangs() {
     let n1 = net.agent("n1", 1).flag(format!("-config-file={hanging}")).start();
     let witness = net.agent("n2", 2).tag("job", "witness").join(net.gossip(1)).start();
     wait_until(soon(), "the script is ended", || {
-        n1.logged("the script 'start' has failed: it takes too long")
+        n1.logged("the script 'start' has failed: it takes too long; the election's \"timeout\" is")
     });
     let n3 = net.agent("n3", 3).flag(format!("-config-file={good}")).join(net.gossip(1)).start();
     wait_until(soon(), "the next member leads", || check_leader(&directory, &[&n3], "n3"));
