@@ -36,6 +36,7 @@ mod check_config;
 mod completion;
 mod connection;
 mod console;
+mod date;
 mod event;
 mod force_leave;
 mod format;

@@ -32,6 +32,7 @@
 //! | `ballots` | how a message is built and sent |
 //! | `vote_request` | what a vote request means |
 //! | `reason` | why this member is not the leader |
+//! | `history`, `change` | when and why the leader has changed, for operators |
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
@@ -41,9 +42,11 @@
 mod address_health;
 mod agreement;
 mod ballots;
+mod change;
 mod contest;
 mod exchange;
 mod group;
+mod history;
 mod holds;
 mod older_agents;
 mod pair;
@@ -54,20 +57,22 @@ mod vote_request;
 mod voter;
 
 use crate::membership::{Effects, Members, Row, StreamRequest};
-use crate::model::{Lock, Moment, Role};
+use crate::model::{Lock, Moment, Role, Text};
 use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
 use crate::wire::message::{Ack, Ping};
 use address_health::inquiries;
 use agreement::{SETTINGS_INTERVAL, own_settings};
 use ballots::{build_ballot, send_ballot};
+pub use change::{Cause, Change};
 use contest::{Election, Release};
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, DEFAULT_SPARE_TIME, ElectionResult,
-    ElectionStatus, Holder, LeaderHardware, MAX_STOP_TIME, MisplacedAddress, Observation, Readiness,
-    TermLimit, Voters, VotingRules,
+    ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, CandidacyDetails, DEFAULT_SPARE_TIME,
+    ElectionResult, ElectionStatus, Holder, LeaderHardware, MAX_STOP_TIME, MisplacedAddress, Observation,
+    Readiness, TermLimit, Voters, VotingRules,
 };
 pub(crate) use exchange::{MAX_ADDRESSES, MIN_ADDRESS_LIFETIME};
 use fastrand::Rng;
+pub use history::LeaderHistory;
 use older_agents::Pings;
 pub use reason::{AddressObstacle, Reason};
 use std::cell::Cell;
@@ -183,6 +188,17 @@ impl Elections {
         self.elections.iter().map(|election| election.status(self.lease, now)).collect()
     }
 
+    pub fn history(&self, election: &Text, now: Moment) -> Option<LeaderHistory> {
+        Some(self.elections.iter().find(|it| it.candidacy.name == *election)?.history.to_copy(now))
+    }
+
+    /// Returns the latest change of any leader, with the name of its election.
+    pub fn latest_change(&self) -> Option<(&Text, &Change)> {
+        let changes =
+            self.elections.iter().filter_map(|it| Some((&it.candidacy.name, it.history.latest_change()?)));
+        changes.max_by_key(|(_, change)| change.at)
+    }
+
     // ---- received messages ----
 
     /// Handles a vote request, response or release. Call [`Elections::tick`] afterwards.
@@ -198,7 +214,10 @@ impl Elections {
             |row: &&Row| row.name != *members.local_name() && members.is_plausible_sender(&row.name, from);
         let Some(sender) = members.row(&ballot.from).filter(is_sender) else { return };
         self.next_step = Moment::ZERO;
-        let election = self.elections.iter_mut().find(|known| known.candidacy.name == ballot.election);
+        let mut election = self.elections.iter_mut().find(|known| known.candidacy.name == ballot.election);
+        if let Some(election) = &mut election {
+            election.history.record_ballot(&ballot, now);
+        }
         match ballot.kind {
             BallotKind::Request { sent, hold_ms, confirmed_ms } => {
                 let request = VoteRequest::decode(sent, hold_ms, confirmed_ms);
@@ -362,6 +381,10 @@ impl Elections {
             let is_kept = !election.is_removed
                 || election.stage != ContestStage::Standby
                 || election.release.as_ref().is_some_and(is_releasing);
+            election.update_history(&ctx);
+            if !is_kept {
+                election.history.settle(&election.candidacy.name, &ctx);
+            }
             has_changed |= election.update_result(self.lease, now) || !is_kept;
             is_kept
         });
@@ -519,6 +542,9 @@ fn begin_release(election: &mut Election, now: Moment) {
     // The successor in a pair would take the address without asking for it, although another program has it here.
     let successor =
         best.filter(|_| !pair::must_withhold_vote(&election.candidacy)).map(|(peer, _)| peer.name.clone());
+    if ends_term {
+        election.history.proposed_successor.clone_from(&successor);
+    }
     election.release = Some(Release { successor, ends_term, since: now, next: now });
 }
 

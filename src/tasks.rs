@@ -46,7 +46,7 @@ use checks::CheckSchedule;
 pub use drains::DrainMap;
 use drop_log::DropReason;
 pub use elections::{ElectionConfig, IfCheckFails};
-use elections::{ElectionSchedule, RequiredCheck};
+use elections::{ElectionSchedule, HostState, RequiredCheck};
 pub use event_names::EventSummary;
 pub use execution::{
     Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Launch, ScriptId, StartError, StartErrorKind,
@@ -107,6 +107,8 @@ pub struct Scripts {
     stuck_without_schedule: BTreeSet<Text>,
     arp_budget: ArpBudget,
     maintenance: BTreeSet<Text>,
+    /// See [`ScriptConfig::is_stopping`].
+    is_stopping: bool,
     /// State of the checks that was last reported to the member.
     reported_checks: BTreeMap<Text, CheckFacts>,
     /// State of the elections that was last reported to the member. `None` before the first report.
@@ -127,6 +129,7 @@ impl Scripts {
             stuck_without_schedule: BTreeSet::new(),
             arp_budget: ArpBudget::default(),
             maintenance: BTreeSet::new(),
+            is_stopping: false,
             reported_checks: BTreeMap::new(),
             reported_voter_states: None,
             actions: vec![Action::Report(JobUpdate::Host(host))],
@@ -155,6 +158,7 @@ impl Scripts {
             self.actions.push(Action::Report(JobUpdate::Stopping));
         }
         self.maintenance = config.maintenance.clone();
+        self.is_stopping = config.is_stopping;
         let elections = if config.is_stopping { &[] } else { config.elections.as_slice() };
         for (name, check) in &mut self.checks {
             check.configure(config.checks.iter().find(|new| new.name == *name));
@@ -339,17 +343,20 @@ impl Scripts {
                 election_results.iter().find(|election_result| election_result.name == *name);
             let check = match election.required_check() {
                 None => RequiredCheck::NotConfigured,
-                Some(check) if self.maintenance.contains(check) || self.jobs.is_drained(check) => {
-                    RequiredCheck::OutOfService
-                }
+                Some(check) if self.maintenance.contains(check) => RequiredCheck::InMaintenance,
+                Some(check) if self.jobs.is_drained(check) => RequiredCheck::Drained,
                 Some(check) => match self.checks.get(check).and_then(CheckSchedule::state) {
                     None => RequiredCheck::NoResultYet,
                     Some(CheckState::Passing) => RequiredCheck::Passing,
-                    Some(CheckState::Warning | CheckState::Critical) => RequiredCheck::Failing,
+                    Some(state) => RequiredCheck::Failing(state),
                 },
             };
-            let in_maintenance = self.maintenance.contains(name);
-            actions.extend(election.tick(election_result, check, in_maintenance, &self.arp_budget, now));
+            let host = HostState {
+                check,
+                in_maintenance: self.maintenance.contains(name),
+                is_stopping: self.is_stopping,
+            };
+            actions.extend(election.tick(election_result, host, &self.arp_budget, now));
             if election.has_ended() && election.is_stuck() {
                 self.stuck_without_schedule.insert(name.clone());
             }

@@ -1,5 +1,7 @@
 //! `serf leader`: prints the leaders of elections, or checks whether this host is the leader.
 
+mod history;
+
 use super::connection::{RPC_ADDR, RPC_AUTH, agent_query_error, connect};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
@@ -24,8 +26,24 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     about: "Prints the name of the leader of an election, for example the member with a floating address. The \
             exit status is 1 if there is no leader. Without a name, lists all elections with their leaders. \
             'serf help addresses' and 'serf help elections' explain how to set up an election.",
-    options: &[IS_SELF.spec, WAIT.spec, ALLOW_ADDRESSES.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
+    options: &[
+        HISTORY.spec,
+        IS_SELF.spec,
+        WAIT.spec,
+        ALLOW_ADDRESSES.spec,
+        FORMAT.spec,
+        RPC_ADDR.spec,
+        RPC_AUTH.spec,
+    ],
 };
+
+const HISTORY: Flag<bool> = option(
+    SettingKind::Switch,
+    "--history",
+    "Print when and why the leader has changed, as this host has seen it. Each voter keeps the last 16 changes until \
+     its agent restarts.",
+)
+.into_flag();
 
 const IS_SELF: Flag<bool> = option(
     SettingKind::Switch,
@@ -53,6 +71,7 @@ const ALLOW_ADDRESSES: Flag<bool> = option(
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let is_self = flags.is_enabled(&IS_SELF);
+    let wants_history = flags.is_enabled(&HISTORY);
     let wait = flags.duration_value(&WAIT).unwrap_or_default();
     let election = match (flags.rest.as_slice(), flags.is_enabled(&ALLOW_ADDRESSES)) {
         ([], true) if flags.num_given() == 1 => {
@@ -60,7 +79,11 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             return console.print_line(format!("The service may now hold floating addresses ({path})"));
         }
         (_, true) => return Err(Failure::Misuse("-allow-addresses takes no other arguments".into())),
-        ([], _) if !is_self && !flags.is_given(&WAIT.spec) => {
+        _ if wants_history && (is_self || flags.is_given(&WAIT.spec)) => {
+            return Err(Failure::Misuse("-history cannot be combined with -self or -wait".into()));
+        }
+        ([election], _) if wants_history => return show_history(&mut connect(flags)?, election, console),
+        ([], _) if !is_self && !wants_history && !flags.is_given(&WAIT.spec) => {
             return list_elections(&mut connect(flags)?, console);
         }
         ([election], _) => election,
@@ -107,18 +130,39 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             None => {}
         }
         if waited >= wait {
-            let has_role =
-                |member: &MemberInfo| member.tags.get(election).and_then(ResultTag::parse_role).is_some();
             let after =
                 if wait.is_zero() { String::new() } else { format!(" after {}", format_duration(wait)) };
-            return Err(Failure::Message(if takes_part || members.iter().any(has_role) {
+            return Err(Failure::Message(if takes_part || members.iter().any(|it| has_role(it, election)) {
                 format!("The election '{election}' has no leader{after}")
             } else {
-                format!("There is no election '{election}'; 'serf leader' lists the elections")
+                describe_unknown(election)
             }));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn has_role(member: &MemberInfo, election: &Text) -> bool {
+    member.tags.get(election).and_then(ResultTag::parse_role).is_some()
+}
+
+fn describe_unknown(election: &Text) -> String {
+    format!("There is no election '{election}'; 'serf leader' lists the elections")
+}
+
+/// Prints the history if the agent is a voter, and otherwise names the voters.
+fn show_history(client: &mut Client, election: &Text, console: &mut Console<'_>) -> Result<(), Failure> {
+    if client.agent_info().map_err(agent_query_error)?.election(election).is_some() {
+        return history::print_history(client, election, console);
+    }
+    let members = members_with_tag(client, election).map_err(agent_query_error)?;
+    let voters = members.iter().filter(|it| has_role(it, election) && it.status != Status::Left.as_str());
+    let names: Vec<String> = voters.map(|member| member.name.to_string()).collect();
+    Err(Failure::Message(if names.is_empty() {
+        describe_unknown(election)
+    } else {
+        format!("Only the voters of '{election}' keep its history. Run this command on: {}", names.join(", "))
+    }))
 }
 
 pub(super) fn members_with_tag(client: &mut Client, election: &Text) -> Result<Vec<MemberInfo>, ClientError> {

@@ -2,6 +2,7 @@
 
 mod changes;
 mod flags;
+mod leaders;
 mod report;
 mod watch;
 
@@ -12,7 +13,7 @@ use crate::config::Flags;
 use crate::model::TagSelector;
 use crate::rpc::attention::Expectation;
 pub(super) use flags::COMMAND;
-use flags::{EXPECT, FOR, RUN, WATCH};
+use flags::{EXPECT, FOR, LEADERS, RUN, WATCH};
 use report::Report;
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
@@ -30,7 +31,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if flags.is_enabled(&WATCH) {
         return watch::run(flags, expectation, console);
     }
-    if let Some(flag) = [&FOR.spec, &RUN.spec].into_iter().find(|flag| flags.is_given(flag)) {
+    if let Some(flag) = [&FOR.spec, &LEADERS.spec, &RUN.spec].into_iter().find(|flag| flags.is_given(flag)) {
         return Err(Failure::Misuse(format!("-{} needs -watch.", flag.name())));
     }
     let report = Report::fetch(&mut connect(flags)?, &expectation);

@@ -35,6 +35,17 @@ pub(super) struct AgentExecutor {
 }
 
 impl AgentExecutor {
+    fn leader_history(&self, election: &Text) -> RpcReply {
+        let now = self.handle.now();
+        let history = self.handle.elections().lock().history(election, now);
+        match history {
+            Some(history) => {
+                RpcReply::from_body::<LeaderHistoryCall>(&LeaderHistoryReply::new(&history, now))
+            }
+            None => RpcReply::from_error("this agent takes no part in the election"),
+        }
+    }
+
     fn force_leave(&self, node: &Text, prune: bool) {
         log::info!(target: "agent", "Force leaving node: {node}");
         // An invalid name cannot belong to any member, so it is ignored like any other unknown name.
@@ -107,6 +118,7 @@ impl RequestExecutor for AgentExecutor {
             AgentRequest::Stats { may_command } => {
                 Some(self.stats_source.collect_stats(&self.handle, may_command).into())
             }
+            AgentRequest::LeaderHistory(election) => Some(self.leader_history(&election)),
             AgentRequest::Ready => {
                 let reply = match self.readiness.check() {
                     Ok(warning) => ReadyReply {

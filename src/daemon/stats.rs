@@ -288,6 +288,12 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
         out.add_text(row.name.as_bytes(), age(row.state_since));
     }
     out.end_group_unless_empty("suspected_leaders");
+    if let Some((election, change)) = handle.elections().lock().latest_change() {
+        out.add_text("age", age(change.at));
+        out.add_text("election", election);
+        out.add_formatted("message", &change.kind);
+        out.end_group("leader_change");
+    }
 }
 
 /// Returns Go's name for a processor architecture, as HashiCorp's Serf reports it.
@@ -334,6 +340,7 @@ mod tests {
             },
             is_witness: false,
             is_ending: false,
+            details: Default::default(),
             address_digest: 0,
             address_expires: None,
             term_limit: TermLimit::Lease,

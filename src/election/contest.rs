@@ -7,9 +7,10 @@ use super::exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, Holder, Readiness, TermLimit, TestedReach, Voters,
 };
 use super::group::{Electorate, Peer, STEADY_TIME};
+use super::history::History;
 use super::holds::{Holds, configured_hold_time};
 use super::older_agents::{self, CLAIM_DELAY};
-use super::pair::Pair;
+use super::pair::{Pair, Rival};
 use super::reach::{Reach, ReachTest};
 use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
@@ -113,8 +114,11 @@ pub(super) struct Election {
     vacant_since: Option<Moment>,
     /// Time at which this member noticed a second leader to which it may have to give way.
     rival_since: Option<Moment>,
+    /// See [`ElectionResult::former_rivals`].
+    former_rivals: u32,
     /// Role and reason that were logged last, so that only changes are logged.
     logged: Option<(Role, Option<Reason>)>,
+    pub(super) history: History,
     /// Result of the last step.
     pub(super) result: ElectionResult,
 }
@@ -153,7 +157,9 @@ impl Election {
             ready_since: None,
             vacant_since: None,
             rival_since: None,
+            former_rivals: 0,
             logged: None,
+            history: History::default(),
         }
     }
 
@@ -173,6 +179,7 @@ impl Election {
             resignation: if let ContestStage::Resigning(reason) = self.stage { Some(reason) } else { None },
             held_until: self.holds.until,
             reunions: self.group.reunions,
+            former_rivals: self.former_rivals,
             has_other_leader: self.stage == ContestStage::Standby && self.leader(now).is_some(),
             role: self.role_and_reason(now).0,
             grants_votes: self.can_vote && !self.withholds_vote,
@@ -188,6 +195,7 @@ impl Election {
         };
         let has_changed = summary(&new) != summary(&self.result)
             || new.is_unreachable != self.result.is_unreachable
+            || new.former_rivals != self.result.former_rivals
             || new.arp_plan != self.result.arp_plan;
         self.result = new;
         has_changed
@@ -343,6 +351,12 @@ impl Election {
         self.reach.update(&self.group, self.majority_size(), ctx);
         if self.is_pair() {
             self.pair.update(&self.candidacy, &self.group, ctx);
+            if let Some(rival) = self.pair.take_former_rival(self.stage, &self.candidacy, &self.group, ctx) {
+                self.former_rivals = self.former_rivals.wrapping_add(1);
+                if let Rival::Named(name) = rival {
+                    self.history.record_former_rival(name, &self.candidacy, ctx);
+                }
+            }
         } else {
             // A reload can turn any election into a pair, and back.
             self.pair = Pair::default();

@@ -1,7 +1,8 @@
 //! The two messages that `Elections` and `Scripts` exchange, and the status for operators.
 
+use super::change::Cause;
 use super::reason::Reason;
-use crate::model::{HardwareAddress, Moment, NodeName, Role, Text};
+use crate::model::{HardwareAddress, Moment, Network, NodeName, Role, Text};
 use crate::wire::arp_summary::ArpSummary;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -214,6 +215,17 @@ pub struct Candidacy {
     /// Time at which a script of a rollout last ended on this host. The script may have cut the host off from the
     /// voters, so connectivity has to be tested again.
     pub retest_from: Moment,
+    pub details: CandidacyDetails,
+}
+
+/// Facts that only the history of an election reads.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CandidacyDetails {
+    pub addresses: Vec<Network>,
+    /// Name of the election's check.
+    pub check: Option<Text>,
+    /// Cause behind [`Reason::Excluded`] or [`Reason::CheckNotPassing`].
+    pub exclusion: Option<Cause>,
 }
 
 /// Result of the test whether this member reaches a majority of the voters.
@@ -242,6 +254,8 @@ pub struct ElectionResult {
     pub held_until: Moment,
     /// Number of times that a voter has responded again after an interruption, as when a partition heals.
     pub reunions: u32,
+    /// Number of times that a second leader of a pair has given way to this member.
+    pub former_rivals: u32,
     /// Whether another member is known to be the leader. Only an election with an address is notified of a change.
     pub has_other_leader: bool,
     /// Role to publish in the tag of the election.

@@ -10,10 +10,10 @@
 //! ARP, and the lower hardware address stays. The second way is slower on purpose, because both leaders would give way
 //! if the two orders were applied together.
 
-use super::exchange::{Candidacy, Holder, Readiness, Voters};
+use super::exchange::{ArpEvidence, Candidacy, Holder, Readiness, Voters};
 use super::group::Electorate;
 use super::reason::{AddressObstacle, Reason};
-use super::step::StepContext;
+use super::step::{ContestStage, StepContext};
 use super::vote_request::RequestPurpose;
 use crate::model::{Moment, NodeName};
 use crate::wire::ballot::Precedence;
@@ -45,10 +45,20 @@ struct Request {
     arrived: Moment,
 }
 
+/// Second leader that this leader has noticed.
+#[derive(Debug)]
+pub(super) enum Rival {
+    /// The other host has claimed to be the leader.
+    Named(NodeName),
+    /// The other host has answered ARP requests, or may have been in the middle of its `start` script.
+    Suspected,
+}
+
 /// State of this member in a pair.
 #[derive(Debug, Default)]
 pub(super) struct Pair {
     request: Option<Request>,
+    rival: Option<Rival>,
     /// Time at which the leader has released its votes, and chosen this member as its successor.
     handed_over: Option<Moment>,
     /// Time since which nothing on this host has kept it from leading.
@@ -63,12 +73,18 @@ impl Pair {
         if purpose != RequestPurpose::TestConnectivity {
             self.request = Some(Request { from: from.clone(), purpose, arrived: now });
         }
+        if let RequestPurpose::Lead { .. } = purpose {
+            self.rival = Some(Rival::Named(from.clone()));
+        }
     }
 
     /// Handles the release of another member's votes. Repetitions have no effect.
     pub(super) fn handle_release(&mut self, precedence: Precedence, group: &mut Electorate, now: Moment) {
         if self.request.take().is_some() {
             self.handed_over = (precedence == Precedence::First).then_some(now);
+            if precedence == Precedence::First {
+                self.rival.get_or_insert(Rival::Suspected);
+            }
             // The sender may have been a second leader, and may have announced the address until now.
             group.record_reunion();
         }
@@ -139,6 +155,27 @@ impl Pair {
             group.record_reunion();
         }
         None
+    }
+
+    /// Returns a second leader once, when it has given way. Call this in each step, with the stage at its beginning.
+    pub(super) fn take_former_rival(
+        &mut self,
+        stage: ContestStage,
+        candidacy: &Candidacy,
+        group: &Electorate,
+        ctx: &StepContext<'_>,
+    ) -> Option<Rival> {
+        if stage != ContestStage::Leader {
+            self.rival = None;
+            return None;
+        }
+        let ArpEvidence { holder, other_seen, .. } = candidacy.arp_evidence;
+        if matches!(holder, Holder::Other(_)) && other_seen.is_some() && !has_recent_response(group, ctx) {
+            self.rival.get_or_insert(Rival::Suspected);
+            return None;
+        }
+        // The rival sends requests until its `stop` script has ended.
+        self.rival.take_if(|_| self.request.is_none())
     }
 
     /// Returns whether the search for the other host is due. Votes need both hosts in each other's list of members,

@@ -1,5 +1,6 @@
 //! Tests of one member's elections. `tests/simulation/leader.rs` tests whole clusters.
 
+mod history;
 mod pair;
 
 use super::*;
@@ -43,6 +44,7 @@ impl Candidate {
             rules,
             is_witness: false,
             is_ending: false,
+            details: Default::default(),
             address_digest: 0,
             address_expires: None,
             term_limit: TermLimit::Lease,

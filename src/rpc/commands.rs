@@ -92,6 +92,8 @@ commands! {
     "stats" Stats(StatsCall) -> Stats, Usual;
     /// Returns whether the agent is ready. Needs no auth key.
     "ready" Ready(ReadyCall) -> ReadyReply, Usual;
+    /// Returns the latest changes of the leader of an election.
+    "leader-history" LeaderHistory(LeaderHistoryCall) -> LeaderHistoryReply, Usual;
     /// Returns the network coordinate of a member.
     "get-coordinate" GetCoordinate(CoordinateCall) -> CoordinateReply, Usual;
     /// Marks a failed member as left, or removes it from the list of members.
@@ -157,7 +159,7 @@ macro_rules! public_commands {
             pub(super) fn to_public_command(self) -> RpcCommand {
                 match self {
                     $( Command::$name => RpcCommand::$name, )*
-                    Command::Ready => RpcCommand::Stats,
+                    Command::Ready | Command::LeaderHistory => RpcCommand::Stats,
                     Command::Retire => RpcCommand::Leave,
                     Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey => RpcCommand::Query,
                     Command::Jobs | Command::Versions => RpcCommand::Query,
@@ -255,8 +257,8 @@ mod tests {
         );
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
-            "members members-filtered stats ready get-coordinate join install-key use-key remove-key list-keys \
-             rotate-key run rollout rollout-with-pause jobs versions"
+            "members members-filtered stats ready leader-history get-coordinate join install-key use-key \
+             remove-key list-keys rotate-key run rollout rollout-with-pause jobs versions"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),

@@ -8,6 +8,7 @@
 //! | `agent_info` | a typed view of the reply to `stats`, for the commands of this program |
 //! | `messages` | user events and queries |
 //! | `runs`, `jobs` | the commands `run`, `jobs` and `versions` |
+//! | `leader` | the history of an election |
 //! | `keys` | encryption keys of the cluster |
 //! | `coordinates` | network coordinates |
 
@@ -15,6 +16,7 @@ mod agent_info;
 mod coordinates;
 mod jobs;
 mod keys;
+mod leader;
 mod members;
 mod messages;
 mod rotation;
@@ -26,6 +28,7 @@ pub(crate) use agent_info::{AgentInfo, BrokenHandler, Confirmation, ReportedLead
 pub use coordinates::*;
 pub(crate) use jobs::{JobsCall, JobsReply, VersionsCall};
 pub use keys::*;
+pub(crate) use leader::{LeaderHistoryCall, LeaderHistoryReply};
 pub use members::*;
 pub use messages::*;
 pub(crate) use rotation::{RotateKeyCall, RotateKeyReply};

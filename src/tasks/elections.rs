@@ -10,7 +10,9 @@ use super::floating::{
     AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, ArpResult, ArpTask,
     Segments, Tenure,
 };
-use crate::election::{Candidacy, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
+use crate::election::{
+    Candidacy, CandidacyDetails, Cause, ElectionResult, Readiness, Reason, TermLimit, VotingRules,
+};
 use crate::model::{CheckState, JobResult, Moment, Role, Text, VoterState, format_duration};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 pub use config::{ElectionConfig, IfCheckFails};
@@ -35,9 +37,18 @@ pub(super) enum RequiredCheck {
     NotConfigured,
     NoResultYet,
     Passing,
-    Failing,
-    /// The check is in maintenance or drained, which excludes the member whatever the result is.
-    OutOfService,
+    Failing(CheckState),
+    InMaintenance,
+    Drained,
+}
+
+/// Facts from outside an election that decide whether this member may lead.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HostState {
+    pub(super) check: RequiredCheck,
+    /// Whether the tag of the election is `maintenance`.
+    pub(super) in_maintenance: bool,
+    pub(super) is_stopping: bool,
 }
 
 /// Role and readiness based on the configuration, the health check and recent failures. The role applies only in the
@@ -112,6 +123,8 @@ pub(super) struct ElectionSchedule {
     /// See [`Candidacy::retest_from`].
     pub(super) retest_from: Moment,
     condition: Condition,
+    /// See [`CandidacyDetails::exclusion`].
+    exclusion: Option<Cause>,
 }
 
 impl ElectionSchedule {
@@ -145,6 +158,7 @@ impl ElectionSchedule {
             reports_failed_start: false,
             finished_term: 0,
             retest_from: Moment::ZERO,
+            exclusion: None,
             condition: Condition::excluded(Role::Witness, Reason::Excluded),
         }
     }
@@ -223,20 +237,24 @@ impl ElectionSchedule {
     pub(super) fn tick(
         &mut self,
         election_result: Option<&ElectionResult>,
-        check: RequiredCheck,
-        in_maintenance: bool,
+        host: HostState,
         budget: &ArpBudget,
         now: Moment,
     ) -> Option<Action> {
         if let Some(result) = election_result {
+            // The scripts of the other leader may have changed something that both hosts share, such as a route.
+            if result.former_rivals != self.election_result.former_rivals {
+                self.due = now;
+            }
             self.election_result = result.clone();
         }
         self.failure.take_if(|(at, _)| now >= *at + FAILURE_PENALTY_TIME);
         self.warn_if_overdue(now);
+        self.exclusion = self.find_exclusion(host);
         // A step without an action, such as an empty script, can lead to the next phase at once.
         loop {
             let before = self.phase;
-            self.condition = self.current_condition(check, in_maintenance, now);
+            self.condition = self.current_condition(host, now);
             self.advance_phase(now);
             let task = self.next_disconnection().or_else(|| self.next_address_task(budget, now));
             let action = task.map(Action::Address).or_else(|| self.next_execution(now));
@@ -563,6 +581,11 @@ impl ElectionSchedule {
             role,
             finished_term: self.finished_term,
             retest_from: self.retest_from,
+            details: CandidacyDetails {
+                addresses: address.as_ref().map(|it| it.addresses.clone()).unwrap_or_default(),
+                check: self.config.check.clone(),
+                exclusion: self.exclusion.clone(),
+            },
             arp_evidence: self.questions.as_ref().map(Segments::arp_evidence).unwrap_or_default(),
             observations: self.questions.as_ref().map(Segments::observations).unwrap_or_default(),
         }

@@ -92,6 +92,7 @@ fn other_users_may_send_only_the_commands_that_read() {
             "get-coordinate",
             "handshake",
             "jobs",
+            "leader-history",
             "members-filtered",
             "members",
             "ready",

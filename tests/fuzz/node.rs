@@ -248,6 +248,7 @@ impl Environment {
             rules,
             is_witness: false,
             is_ending: false,
+            details: Default::default(),
             address_digest: 0,
             address_expires: (script.below(2) == 0).then_some(Moment::ZERO),
             term_limit: [TermLimit::Lease, TermLimit::Address][script.below(2)],

@@ -3,11 +3,11 @@
 //! As in the report of `serf run`, text from other hosts is always escaped, so that a member cannot forge a line.
 
 use crate::cli::console::{Console, Failure};
+use crate::cli::date::Date;
 use crate::cli::format::escape_unsafe_chars;
 use crate::cli::run::{format_result_group, format_success_count};
 use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, decode_utf8_lossy};
 use crate::runs::{RunState, RunSummary, TargetState, TargetSummary};
-use crate::telemetry::format_rfc3339;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::time::UNIX_EPOCH;
@@ -109,7 +109,7 @@ struct Document<'a> {
 #[derive(Serialize)]
 struct RunObject<'a> {
     id: String,
-    time: String,
+    time: Date,
     handler: &'a Text,
     payload: Option<&'a Text>,
     payload_truncated: bool,
@@ -167,9 +167,7 @@ impl Listing {
     }
 
     fn format_heading(&self, label: &RunLabel) -> String {
-        let time = format_time(label).replace('T', " ");
-        let seconds = time.split('.').next().unwrap_or_default();
-        let mut line = format!("{:08x}  {seconds} UTC  {}", label.id.0, escape(&label.handler));
+        let mut line = format!("{:08x}  {}  {}", label.id.0, start_date(label), escape(&label.handler));
         let payload = label.payload.to_lossy();
         let cut = payload.char_indices().nth(MAX_LISTED_PAYLOAD).filter(|_| self.detail != Detail::Output);
         let cut = cut.map(|(at, _)| at).or(label.is_payload_cut.then_some(payload.len()));
@@ -254,7 +252,7 @@ impl Listing {
             });
             runs.push(RunObject {
                 id: format!("{:08x}", label.id.0),
-                time: format_time(label),
+                time: start_date(label),
                 handler: &label.handler,
                 payload: (self.detail != Detail::Results).then_some(&label.payload),
                 payload_truncated: label.is_payload_cut,
@@ -299,8 +297,8 @@ fn result_name(target: &TargetSummary) -> &'static str {
     }
 }
 
-fn format_time(label: &RunLabel) -> String {
-    format_rfc3339(UNIX_EPOCH.checked_add(label.date).unwrap_or(UNIX_EPOCH))
+fn start_date(label: &RunLabel) -> Date {
+    Date::new(UNIX_EPOCH.checked_add(label.date).unwrap_or(UNIX_EPOCH))
 }
 
 fn escape(text: &Text) -> String {

@@ -69,13 +69,18 @@ impl ChangeFilter {
             has_lasted || new.any(|recurrence| recurrence.is_flapping() && !recurrence.is_reported)
         };
         if is_due {
-            for recurrence in self.recurrences.values_mut() {
-                recurrence.is_reported |= recurrence.is_flapping() && recurrence.away_since.is_none();
-            }
-            self.reported = current;
-            self.changes.clear();
+            self.record_report(concerns);
         }
         is_due
+    }
+
+    /// Records that the reader has received the concerns of the last update, and so expects to be told of their end.
+    pub(super) fn record_report(&mut self, concerns: &[Concern]) {
+        for recurrence in self.recurrences.values_mut() {
+            recurrence.is_reported |= recurrence.is_flapping() && recurrence.away_since.is_none();
+        }
+        self.reported = collect_keys(concerns);
+        self.changes.clear();
     }
 
     fn count_beginnings(&mut self, current: &BTreeSet<ConcernKey>, now: Moment) {

@@ -17,6 +17,7 @@ pub(in crate::cli) const COMMAND: CommandSpec = CommandSpec {
         EXPECT.spec,
         FOR.spec,
         FORMAT.spec,
+        LEADERS.spec,
         RUN.spec,
         TAG.spec,
         WATCH.spec,
@@ -42,6 +43,13 @@ pub(super) const FOR: Flag<Duration> = option(
      concern about one host is also reported when it begins for the third time without having been away for so long.",
 )
 .default(DefaultValue::Duration(DEFAULT_FOR))
+.into_flag();
+
+pub(super) const LEADERS: Flag<bool> = option(
+    SettingKind::Switch,
+    "--leaders",
+    "With -watch, also report when an election has another leader, at most once in the time of -for.",
+)
 .into_flag();
 
 pub(super) const RUN: Flag<Text> = option(

@@ -1,6 +1,7 @@
 //! The report of `serf status`, as text and as JSON.
 
 use crate::cli::console::{Console, Failure};
+use crate::cli::date::Date;
 use crate::cli::format::OutputReader;
 use crate::model::compact::{self, CollectMap};
 use crate::model::{ResultTag, Status, TagKind, Text};
@@ -9,11 +10,14 @@ use crate::rpc::record::{AgentInfo, MemberInfo};
 use crate::rpc::{Client, ClientError};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Maximum number of checks, and of elections, in the text.
 const MAX_LISTED: usize = 2;
 /// Maximum number of left members in the text.
 const MAX_LISTED_LEFT: usize = 5;
+/// Maximum age of the change of a leader in a report.
+const MAX_CHANGE_AGE: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -40,6 +44,17 @@ struct Overview {
     checks: BTreeMap<Text, CheckCount>,
     /// Leader of each election, unless it has none or several.
     elections: BTreeMap<Text, Option<Text>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_change: Option<RecentChange>,
+}
+
+#[derive(Serialize)]
+struct RecentChange {
+    election: Text,
+    #[serde(skip)]
+    age: Duration,
+    time: Date,
+    message: Text,
 }
 
 #[derive(Serialize)]
@@ -79,6 +94,18 @@ impl Report {
     /// Returns the length of the agent's list of members.
     pub(super) fn num_listed(&self) -> usize {
         self.overview.as_ref().map_or(0, |overview| overview.members + overview.left.len())
+    }
+
+    /// Returns the elections that have exactly one leader, each with that leader.
+    pub(super) fn leaders(&self) -> impl Iterator<Item = (&Text, &Text)> {
+        let elections = self.overview.iter().flat_map(|overview| &overview.elections);
+        elections.filter_map(|(name, leader)| Some((name, leader.as_ref()?)))
+    }
+
+    /// Returns the age of the latest change of a leader, once that election has a leader again.
+    pub(super) fn age_of_completed_change(&self) -> Option<Duration> {
+        let change = self.overview.as_ref()?.leader_change.as_ref()?;
+        self.leaders().any(|(election, _)| *election == change.election).then_some(change.age)
     }
 
     pub(super) fn print(&self, console: &mut Console<'_>) -> Result<(), Failure> {
@@ -122,6 +149,14 @@ impl Overview {
             encrypted: agent.is_encrypted == Some(true),
             keys: agent.keyring_size,
             checks: cluster.tags.names(TagKind::Check).map(|tag| (tag.clone(), count(tag))).collect_map(),
+            leader_change: agent.leader_change().filter(|it| it.age < MAX_CHANGE_AGE).map(|it| {
+                RecentChange {
+                    election: it.election.clone(),
+                    age: it.age,
+                    time: Date::from_age(it.age),
+                    message: it.message.clone(),
+                }
+            }),
             elections: leaders
                 .map(|(name, mut it)| (name, it.names.pop().filter(|_| it.count == 1)))
                 .collect_map(),
@@ -154,6 +189,9 @@ impl Overview {
             None => format!("{name} has no single leader"),
         });
         lines.extend(list_items("Elections:", elections.collect(), MAX_LISTED));
+        if let Some(RecentChange { election, time, message, .. }) = &self.leader_change {
+            lines.push(format!("Changed:   {election} at {time}, {message}"));
+        }
         if let Some(keys @ 2..) = self.keys {
             lines.push(format!(
                 "Keys:      {keys} are installed, as during a key change. See: serf help security"
@@ -192,9 +230,20 @@ mod tests {
     }
 
     #[test]
+    fn change_of_a_leader_is_shown_for_a_day() {
+        for (age, is_shown) in [("23h59m", true), ("24h1m", false)] {
+            let entries =
+                format!("leader_change.age={age} leader_change.election=vip leader_change.message=moved");
+            let report = Report::new(&[], &AgentInfo::from_entries(&entries), &Expectation::default());
+            assert_eq!(report.lines()[1].ends_with(" UTC, moved"), is_shown);
+            assert_eq!(report.attention, []);
+        }
+    }
+
+    #[test]
     fn refusal_after_an_absence_of_the_agent_is_a_new_concern() {
         let keys = |why| Report::without_agent("a".into(), &why).attention.remove(0).keys;
-        assert_eq!(keys(ClientError::Closed), keys(ClientError::TimedOut(std::time::Duration::ZERO)));
+        assert_eq!(keys(ClientError::Closed), keys(ClientError::TimedOut(Duration::ZERO)));
         assert_ne!(keys(ClientError::Closed), keys(ClientError::Server("Authentication required".into())));
     }
 

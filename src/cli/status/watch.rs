@@ -3,7 +3,8 @@
 //! The agent is polled, because many concerns cause no event.
 
 use super::changes::ChangeFilter;
-use super::flags::{DEFAULT_FOR, FOR, RUN};
+use super::flags::{DEFAULT_FOR, FOR, LEADERS, RUN};
+use super::leaders::LeaderFilter;
 use super::report::Report;
 use crate::cli::connection::client_config;
 use crate::cli::console::{Console, Failure, LastWarning};
@@ -47,10 +48,18 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
     if command.is_none() {
         report.print(console)?;
     }
+    let mut leaders = flags.is_enabled(&LEADERS).then(|| LeaderFilter::new(min_duration));
     let clock = Clock::start();
     let mut warning = LastWarning::default();
     loop {
-        let is_new = filter.update(&report.attention, clock.now());
+        let mut is_new = filter.update(&report.attention, clock.now());
+        if let (Some(leaders), Some(age)) = (&mut leaders, report.age_of_completed_change()) {
+            leaders.record_change(age, clock.now());
+        }
+        if leaders.as_mut().is_some_and(|leaders| leaders.update(report.leaders(), clock.now())) {
+            filter.record_report(&report.attention);
+            is_new = true;
+        }
         if let Some(command) = &mut command {
             if is_new {
                 command.mark_pending(format_input(&report, console));

@@ -1,10 +1,12 @@
 //! Derives the role of this member in one election, and describes it for operators.
 
 use super::Election;
+use crate::election::change::Cause;
 use crate::election::exchange::{ElectionStatus, Readiness};
+use crate::election::history::Sighting;
 use crate::election::reach::{Reach, connectivity_test_interval};
 use crate::election::reason::Reason;
-use crate::election::step::ContestStage;
+use crate::election::step::{ContestStage, StepContext};
 use crate::model::{Moment, Role};
 use std::time::Duration;
 
@@ -63,6 +65,34 @@ impl Election {
             warnings: self.warnings.clone(),
             has_intruder: self.address_health.intruder().is_some(),
         }
+    }
+
+    /// Passes the state after a step to the history.
+    pub(in crate::election) fn update_history(&mut self, ctx: &StepContext<'_>) {
+        let leads = self.is_active(ctx.now);
+        let exclusion = &self.candidacy.details.exclusion;
+        let reason = match (self.stage, self.candidacy.readiness) {
+            (ContestStage::Resigning(reason), _) => reason,
+            _ if ctx.now >= self.term_end() => Reason::NoQuorum,
+            (_, Readiness::Excluded(reason)) => reason,
+            _ => Reason::Excluded,
+        };
+        let cause = match (reason, exclusion) {
+            (Reason::Excluded | Reason::CheckNotPassing, Some(cause)) => cause.clone(),
+            // An election without an address or a script is removed at once, so no candidacy has brought the cause.
+            (Reason::Excluded, None) if self.is_removed => Cause::Withdrawn,
+            _ => Cause::Other(reason),
+        };
+        let has_won =
+            self.stage == ContestStage::Leader && !matches!(self.candidacy.readiness, Readiness::Excluded(_));
+        let other = self.leader.as_ref().filter(|(_, until)| !has_won && !ctx.has_passed(*until));
+        let sighting = Sighting {
+            leader: if leads { Some(ctx.members.local_name()) } else { other.map(|(name, _)| name) }.cloned(),
+            is_taking_over: has_won && !leads,
+            own_end: (ctx.now.min(self.term_end()), cause),
+            is_isolated: !self.is_pair() && self.reach.result == Reach::Minority,
+        };
+        self.history.update(sighting, &self.candidacy, ctx);
     }
 
     /// Logs the role and its reason if they have changed.

@@ -42,3 +42,23 @@ fn missing_host_is_searched_for_once_per_second() {
     me.run(S(10));
     assert_eq!(me.searches, 10);
 }
+
+#[test]
+fn second_leader_counts_once_when_it_has_given_way() {
+    let former_rivals = |me: &Candidate| me.elections.election_results()[0].former_rivals;
+    let mut me = host_of_pair();
+    me.run(S(5));
+    me.connected.clear();
+    me.run(S(5));
+    me.connected.push("z");
+    me.run(S(5));
+    assert_eq!(former_rivals(&me), 0, "the other host has only returned");
+    me.follow("z", 1);
+    assert_eq!(former_rivals(&me), 0, "the other host still leads");
+    for _ in 0..3 {
+        me.receive("z", 1, BallotKind::Release(Precedence::First));
+        me.run(S(1));
+    }
+    assert_eq!(former_rivals(&me), 1);
+    assert_eq!(me.story(), ["me took over from z: it gave way when two leaders met"]);
+}

@@ -242,6 +242,13 @@ impl From<Stats> for AgentInfo {
     }
 }
 
+/// Result of [`AgentInfo::leader_change`].
+pub(crate) struct LeaderChange<'a> {
+    pub(crate) age: Duration,
+    pub(crate) election: &'a Text,
+    pub(crate) message: &'a Text,
+}
+
 impl AgentInfo {
     /// Returns whether the agent reports that it misses most acks.
     pub(crate) fn reports_bad_health(&self) -> bool {
@@ -306,6 +313,13 @@ impl AgentInfo {
     /// Returns the elections that have warnings, each with their text for people.
     pub(crate) fn election_warnings(&self) -> impl Iterator<Item = (&Text, &Text)> {
         self.group("leader_warnings")
+    }
+
+    /// Returns the latest change of a leader. Not reported up to 1.6.0.
+    pub(crate) fn leader_change(&self) -> Option<LeaderChange<'_>> {
+        let text = |key: &str| find_entry(&self.stats, "leader_change", key.as_bytes());
+        let age = parse_duration(&text("age")?.to_lossy()).ok()?;
+        Some(LeaderChange { age, election: text("election")?, message: text("message")? })
     }
 
     /// Returns the elections whose `start` script has failed. Not reported up to 1.6.0.

@@ -33,6 +33,8 @@ pub enum AgentRequest {
     },
     /// Return whether the agent is ready.
     Ready,
+    /// Return the history of the election with this name.
+    LeaderHistory(Text),
     /// Return the coordinate of the member with this name.
     Coordinate(Text),
     ForceLeave(ForceLeaveCall),

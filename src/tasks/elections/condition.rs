@@ -1,18 +1,31 @@
 //! Decides whether this member may lead, and in which order among the candidates.
 
-use super::{Condition, ElectionSchedule, IfCheckFails, RETRY_DELAY, RequiredCheck, TermPhase};
-use crate::election::{Readiness, Reason};
+use super::{Condition, ElectionSchedule, HostState, IfCheckFails, RETRY_DELAY, RequiredCheck, TermPhase};
+use crate::election::{Cause, Readiness, Reason};
 use crate::model::{Moment, Role};
 
 impl ElectionSchedule {
-    pub(super) fn current_condition(
-        &self,
-        check: RequiredCheck,
-        in_maintenance: bool,
-        now: Moment,
-    ) -> Condition {
-        let is_excluded_by_check = check == RequiredCheck::OutOfService
-            || check == RequiredCheck::Failing && self.config.if_check_fails == IfCheckFails::Withdraw;
+    /// Returns the cause for the history, if an operator or the check keeps this member from leading.
+    pub(super) fn find_exclusion(&self, host: HostState) -> Option<Cause> {
+        let check = || self.config.check.clone().unwrap_or_default();
+        match host.check {
+            _ if host.is_stopping => Some(Cause::Shutdown),
+            _ if host.in_maintenance => Some(Cause::Maintenance),
+            _ if self.config.is_witness || self.is_removed => Some(Cause::Reconfigured),
+            RequiredCheck::InMaintenance => Some(Cause::Maintenance),
+            RequiredCheck::Drained => Some(Cause::Drained(check())),
+            RequiredCheck::Failing(state) => Some(Cause::Check(check(), state)),
+            RequiredCheck::NotConfigured | RequiredCheck::NoResultYet | RequiredCheck::Passing => None,
+        }
+    }
+
+    pub(super) fn current_condition(&self, host: HostState, now: Moment) -> Condition {
+        let HostState { check, in_maintenance, .. } = host;
+        let is_excluded_by_check = match check {
+            RequiredCheck::InMaintenance | RequiredCheck::Drained => true,
+            RequiredCheck::Failing(_) => self.config.if_check_fails == IfCheckFails::Withdraw,
+            RequiredCheck::NotConfigured | RequiredCheck::NoResultYet | RequiredCheck::Passing => false,
+        };
         match (check, self.address.obstacle, self.failure) {
             _ if in_maintenance => Condition::excluded(Role::Maintenance, Reason::Excluded),
             _ if self.config.is_witness || self.is_removed => {
@@ -29,7 +42,7 @@ impl ElectionSchedule {
                 Condition::excluded(Role::Standby, Reason::WaitsForCheck)
             }
             (.., Some((at, reason))) if now < at + RETRY_DELAY => Condition::excluded(Role::Failed, reason),
-            (RequiredCheck::Failing, ..) => {
+            (RequiredCheck::Failing(_), ..) => {
                 Condition { role: Role::Failed, readiness: Readiness::LastResort }
             }
             (.., Some(_)) => Condition { role: Role::Failed, readiness: Readiness::Penalized },

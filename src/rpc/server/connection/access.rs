@@ -25,6 +25,7 @@ impl Command {
                 | MembersFiltered
                 | Stats
                 | Ready
+                | LeaderHistory
                 | GetCoordinate
                 | Jobs
                 | Versions

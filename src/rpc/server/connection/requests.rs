@@ -190,6 +190,9 @@ impl Connection {
                 Ok(AgentRequest::Stats { may_command: self.user.as_ref().map(|_| self.may_command()) })
             }
             Command::Ready => Ok(AgentRequest::Ready),
+            Command::LeaderHistory => {
+                Ok(AgentRequest::LeaderHistory(decode::<LeaderHistoryCall>(body)?.election))
+            }
             Command::GetCoordinate => Ok(AgentRequest::Coordinate(decode::<CoordinateCall>(body)?.node)),
             Command::ForceLeave => Ok(AgentRequest::ForceLeave(decode(body)?)),
             Command::Join => Ok(AgentRequest::Join(decode(body)?)),

@@ -1,0 +1,27 @@
+//! Times of past events in the output of commands.
+
+use crate::telemetry::format_rfc3339;
+use serde::Serialize;
+use std::fmt::{self, Display};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Time that is displayed as `2027-01-04 03:11:07 UTC`, and serialized in the format of RFC 3339.
+#[derive(Serialize)]
+pub(super) struct Date(String);
+
+impl Date {
+    pub(super) fn new(time: SystemTime) -> Date {
+        Date(format_rfc3339(time))
+    }
+
+    /// Returns the time that lies `age` in the past. It is right even if the host's date has been corrected since.
+    pub(super) fn from_age(age: Duration) -> Date {
+        Date::new(SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH))
+    }
+}
+
+impl Display for Date {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} UTC", self.0.split('.').next().unwrap_or_default().replace('T', " "))
+    }
+}

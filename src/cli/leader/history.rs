@@ -1,0 +1,43 @@
+//! `-history`: prints when and why the leader of an election has changed.
+
+use crate::cli::connection::agent_query_error;
+use crate::cli::console::{Console, Failure};
+use crate::cli::date::Date;
+use crate::model::Text;
+use crate::rpc::record::LeaderHistoryCall;
+use crate::rpc::{Client, Refusal};
+use serde_json::json;
+use std::time::Duration;
+
+pub(super) fn print_history(
+    client: &mut Client,
+    election: &Text,
+    console: &mut Console<'_>,
+) -> Result<(), Failure> {
+    let history = client.call(&LeaderHistoryCall { election: election.clone() }).map_err(|why| match why
+        .refusal()
+    {
+        Some(Refusal::UnsupportedCommand) => Failure::Message(
+            "This agent keeps no history. Upgrade it to release 1.7.0 or later, and restart it.".into(),
+        ),
+        _ => agent_query_error(why),
+    })?;
+    let date = |age| Date::from_age(Duration::from_nanos(age));
+    let mut changes = Vec::new();
+    for change in &history.changes {
+        let time = date(change.age);
+        console.print_line(console.reader.escape(format!("{time}  {}", change.message)))?;
+        changes.push(json!({
+            "time": time,
+            "leader": Some(&change.leader).filter(|name| !name.is_empty()),
+            "former": Some(&change.former).filter(|name| !name.is_empty()),
+            "reason": Some(&change.reason).filter(|reason| !reason.is_empty()),
+            "message": change.message,
+        }));
+    }
+    let since = date(history.age);
+    console.print_line(format!(
+        "This agent has been watching since {since}. For earlier changes, see the logs."
+    ))?;
+    console.print_json(&json!({ "election": election, "since": since, "changes": changes }))
+}

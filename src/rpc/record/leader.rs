@@ -1,0 +1,58 @@
+//! Records for the history of an election.
+
+use crate::election::{Change, LeaderHistory};
+use crate::model::{Moment, Text};
+use crate::rpc::codec::{Item, record};
+
+record! {
+    /// Request of `leader-history`.
+    pub(crate) LeaderHistoryCall {
+        /// Name of an election in which the agent takes part.
+        "Election" election: Text,
+    }
+}
+
+record! {
+    /// Body of the reply to `leader-history`.
+    pub(crate) LeaderHistoryReply {
+        /// Time for which the agent has taken part in the election, in nanoseconds.
+        "Age" age: u64,
+        /// Changes, the oldest first.
+        "Changes" changes: Vec<LeaderChangeRecord>,
+    }
+}
+
+record! {
+    /// Change of a leader.
+    pub(crate) LeaderChangeRecord {
+        /// Time since the change, in nanoseconds.
+        "Age" age: u64,
+        /// Former leader, or empty if none is known.
+        "Former" former: Text,
+        /// Leader after the change, or empty if none is known.
+        "Leader" leader: Text,
+        /// Sentence for people, which includes the reason.
+        "Message" message: String,
+        /// Reason for people, or empty for the first leader.
+        "Reason" reason: String,
+    }
+}
+
+impl Item for LeaderChangeRecord {}
+
+impl LeaderHistoryReply {
+    pub(crate) fn new(history: &LeaderHistory, now: Moment) -> LeaderHistoryReply {
+        let age = |at: Moment| u64::try_from(now.since(at).as_nanos()).unwrap_or(u64::MAX);
+        let to_record = |Change { at, kind }: &Change| LeaderChangeRecord {
+            age: age(*at),
+            former: kind.departure().map(|it| Text::from(&it.former)).unwrap_or_default(),
+            leader: kind.leader().map(Text::from).unwrap_or_default(),
+            message: kind.to_string(),
+            reason: kind.departure().map(ToString::to_string).unwrap_or_default(),
+        };
+        LeaderHistoryReply {
+            age: age(history.since),
+            changes: history.changes.iter().map(to_record).collect(),
+        }
+    }
+}
