@@ -58,6 +58,8 @@ fn everyday_searches_print_their_section() {
         ("floating addresses", "A floating address"),
         ("pair", "A pair"),
         ("alerts", "Send alerts: notify people by web hook, chat or mail"),
+        ("address move", "Why did the address move?"),
+        ("provider", "In a cloud: call the API of the provider"),
         ("Firewall", "Open the firewall"),
         ("recipes haproxy", "haproxy"),
         ("patch", "Patch and reboot: upgrade the packages of all hosts"),
