@@ -9,9 +9,11 @@
 //! | `web` | a real web server with a check and scripts, beside agents without root |
 //! | `client` | the clients, and the outages that they see |
 //! | `concerns` | what `serf status` and the metrics report |
+//! | `story` | what the history and the logs tell about each move |
 //! | `expected` | the reader of the table |
 //! | `keepalived` | the switch from keepalived, by the steps in the manual |
 //! | `release/alerts` | the messages that the recipe for alerts sends about some of the troubles |
+//! | `release/slow_scripts` | the recipes for the API of a provider, and for a service only on the leader |
 //!
 //! The drills use only the program `serf`, so `SERF_TEST_BIN_DIR` can name the folder of an earlier release.
 
@@ -22,6 +24,7 @@ mod expected;
 mod keepalived;
 mod setups;
 mod site;
+mod story;
 mod troubles;
 mod web;
 
@@ -126,6 +129,7 @@ fn concern_that_is_missing_or_stays_is_noticed() {
 
 mod release {
     mod alerts;
+    mod slow_scripts;
 
     use super::{Drill, check};
     use std::sync::Mutex;

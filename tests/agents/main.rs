@@ -51,6 +51,7 @@ mod host_limits;
 mod host_services;
 mod http;
 mod leader;
+mod leader_history;
 mod maintenance;
 mod members_output;
 mod metrics;

@@ -62,7 +62,7 @@ fn leader_hands_over_before_the_command_returns_and_the_last_candidate_refuses()
     let repeated = n1.ctl(&["maintenance", "on"]);
     assert_eq!(repeated.expect_success(), "api, web: out of service\nvip: out of service; n2 leads\n");
     let status = n1.ctl(&["status"]).stdout;
-    let lines: Vec<&str> = status.lines().filter(|line| line.contains("maintenance")).collect();
+    let lines: Vec<&str> = status.lines().filter(|line| line.contains("in maintenance")).collect();
     assert_eq!(lines, ["  n1 is in maintenance. To end that, run there: sudo serf maintenance off"]);
 
     wait_for_role(&n2, "maintenance", 1);

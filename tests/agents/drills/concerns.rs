@@ -99,7 +99,7 @@ fn compare_metrics(site: &Site, host: u8) -> Result<(), String> {
     }
 }
 
-fn repeat_until_ok(limit: Duration, check: impl Fn() -> Result<(), String>) -> Result<(), String> {
+pub(super) fn repeat_until_ok(limit: Duration, check: impl Fn() -> Result<(), String>) -> Result<(), String> {
     let start = Instant::now();
     loop {
         match check() {

@@ -4,6 +4,7 @@ use super::client::{Client, Traffic};
 use super::concerns::{Concerns, MAX_NOTICE_TIME};
 use super::setups::{Exposure, SETUPS, Setup};
 use super::site::{CLIENT, Lan, Site};
+use super::story::{Reasons, SHUTDOWN, check_move};
 use super::troubles::{Kind, TROUBLES, Trouble};
 use super::web;
 use crate::harness::netns::AddressHolders;
@@ -59,6 +60,8 @@ pub(super) struct Record {
     pub(super) recovery: Result<Duration, String>,
     /// Result of the assertions about `serf status`.
     pub(super) status: Result<(), String>,
+    /// Result of the assertions about the history and the logs.
+    pub(super) story: Result<(), String>,
     pub(super) logs: PathBuf,
 }
 
@@ -137,22 +140,35 @@ impl Drill {
             signs => before.await_new(&site, victim, signs, MAX_NOTICE_TIME),
         };
 
+        let mut story = Ok(());
+        let mut last_holder = leader;
+        let mut check_story = |reasons: Reasons| {
+            if let Some(holder) = observer.holder().filter(|holder| *holder != last_holder && story.is_ok()) {
+                story = check_move(&site, last_holder, holder, &reasons);
+                last_holder = holder;
+            }
+        };
+
         let start = Instant::now();
         site.log(&format!("n{leader} leads; n{victim} gets the trouble '{}'", trouble.name));
         (trouble.cause)(&site, victim);
         let mut is_lasting = !observer.await_reactions();
         let mut status = check_status();
+        check_story(Reasons::for_trouble(trouble));
         if trouble.kind == Kind::HiddenInNetwork {
             // An operator restarts the agent of the first leader, and then the agent of its successor.
             is_lasting |= !observer.restart(leader);
+            check_story(Reasons::for_repair(trouble).or(SHUTDOWN));
             if let Some(successor) = observer.holder().filter(|host| *host != leader) {
                 is_lasting |= !observer.restart(successor);
+                check_story(Reasons::for_repair(trouble).or(SHUTDOWN));
             }
             status = status.and_then(|()| check_status());
         }
         site.log("the trouble is repaired");
         (trouble.repair)(&site, victim);
         let recovery = observer.await_recovery();
+        check_story(Reasons::for_repair(trouble));
         let status = status.and_then(|()| before.await_same(&site, MAX_RECOVERY_TIME));
 
         let outages = observer.client.outages_since(start);
@@ -171,6 +187,7 @@ impl Drill {
             time_with_two_holders,
             recovery,
             status,
+            story,
             logs: site.logs().into(),
         })
     }

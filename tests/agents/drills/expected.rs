@@ -77,9 +77,10 @@ pub(super) fn compare(drill: &Drill, record: &Record) -> Result<(), String> {
         Ok(_) if record.outage == Outage::Short && record.longest_outage > limit => {
             format!("an outage has lasted {:.1?}, but its reason allows {limit:?}", record.longest_outage)
         }
-        Ok(_) if allowed.contains(&record.outage) => match &record.status {
-            Ok(()) => return Ok(()),
-            Err(why) => format!("serf status is wrong: {why}"),
+        Ok(_) if allowed.contains(&record.outage) => match (&record.status, &record.story) {
+            (Ok(()), Ok(())) => return Ok(()),
+            (Err(why), _) => format!("serf status is wrong: {why}"),
+            (_, Err(why)) => format!("the history is wrong: {why}"),
         },
         Ok(_) => format!("the outage is {:?}, but the table allows {allowed:?}", record.outage),
     };
@@ -113,6 +114,7 @@ fn short_outage_must_not_outlast_its_reason() {
             time_with_two_holders: Duration::ZERO,
             recovery: Ok(Duration::ZERO),
             status: Ok(()),
+            story: Ok(()),
             logs: Default::default(),
         };
         compare(&drill, &record)
