@@ -74,7 +74,7 @@ impl ChangeFilter {
         is_due
     }
 
-    /// Records that the reader has received the concerns of the last update, and so expects to be told of their end.
+    /// Records that a report has listed these concerns, so that their end causes another report.
     pub(super) fn record_report(&mut self, concerns: &[Concern]) {
         for recurrence in self.recurrences.values_mut() {
             recurrence.is_reported |= recurrence.is_flapping() && recurrence.away_since.is_none();
