@@ -119,6 +119,12 @@ impl Targets {
         self.targets.get(name).is_some_and(|target| target.is_out == Some(true))
     }
 
+    /// Returns whether a waiting target leads an election.
+    pub(super) fn is_leader(&self, name: &NodeName) -> bool {
+        let voter_states = self.targets.get(name).and_then(|target| target.voter_states_before.as_ref());
+        voter_states.into_iter().flatten().any(|voter_state| voter_state.role.claims_leadership())
+    }
+
     pub(super) fn get(&self, name: &NodeName) -> Option<&Target> {
         self.targets.get(name)
     }

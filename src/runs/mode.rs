@@ -26,6 +26,9 @@ enum Rank {
     /// away.
     OutOfService,
     LocalOutOfService,
+    /// The target is out of service, but leads an election, as with `last_resort`. No other member may be able to
+    /// replace it until the script has repaired one.
+    LeaderOutOfService,
     Ordinary,
     /// The target is the member that coordinates the run. It goes last, because the results of other targets would be
     /// lost if its script restarted the agent.
@@ -65,6 +68,7 @@ impl Mode {
             None => Rank::Ordinary,
             Some(_) if name == local && group.is_out_of_service(name) => Rank::LocalOutOfService,
             Some(_) if name == local => Rank::Local,
+            Some(_) if group.is_out_of_service(name) && group.is_leader(name) => Rank::LeaderOutOfService,
             Some(_) if group.is_out_of_service(name) => Rank::OutOfService,
             Some(_) => Rank::Ordinary,
         };

@@ -256,6 +256,24 @@ fn leader_does_not_wait_if_all_other_voters_are_witnesses() {
     assert!(trial.finish(index).has_succeeded());
 }
 
+#[test]
+fn leader_of_last_resort_is_repaired_after_the_other_candidate() {
+    for caller in [CALLER, LEADER, 1] {
+        let mut trial = voters(deploy, |at, host| {
+            make_last_a_witness(at, host);
+            host.election.iter_mut().for_each(|it| it.if_check_fails = IfCheckFails::LeadAsLastResort);
+        });
+        for at in [1, LEADER] {
+            trial.world.hosts[at].is_service_down = true;
+            trial.run_for(S(20));
+        }
+        assert!(trial.world.hosts[LEADER].has_effect);
+        let index = trial.start_run(caller, draining(&trial, &[LEADER, 1]));
+        let run = trial.finish(index);
+        assert!(run.has_succeeded(), "caller {caller}: {:?}", run.results);
+    }
+}
+
 /// Returns a cluster without elections, whose checks pass.
 fn servers(successes: u32) -> Trial {
     let mut trial = Trial::new(4, 0, |_, host| set_successes(host, successes), deploy);
