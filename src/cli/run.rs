@@ -40,6 +40,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
         CHECK.spec,
         DRAIN.spec,
         PAUSE.spec,
+        MAX_FAILURES.spec,
         REBOOT.spec,
         EXPECT.spec,
         DRY_RUN.spec,
@@ -97,7 +98,7 @@ const BATCH: Flag<Text> = option(
     SettingKind::Text,
     "--batch",
     "Run the handler on this many members at a time, for example '2' or '25%', normally by name and \
-     on this host last. After a failure, no further batch starts.",
+     on this host last. After a failure, no further batch starts, unless -max-failures allows it.",
 )
 .with_placeholder("size")
 .into_flag();
@@ -132,6 +133,15 @@ const PAUSE: Flag<Duration> = option(
     "Wait this long between two batches, for example '2m'. The rollout goes on only if the finished members have \
      stayed alive, and their -check has kept passing.",
 )
+.into_flag();
+
+const MAX_FAILURES: Flag<i64> = option(
+    SettingKind::Number,
+    "--max-failures",
+    "Go on with the next batch while at most this many members have the result 'failed'. Results such as 'timeout' \
+     and 'lost' still stop the rollout, and the exit status is still 1.",
+)
+.default(DefaultValue::Number(0))
 .into_flag();
 
 const EXPECT: Flag<i64> = option(
@@ -255,6 +265,8 @@ fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
     if drain.is_some_and(|time| time.is_zero()) || expect.is_some_and(|count| count < 1) {
         return Err(Failure::Misuse("-drain and -expect have to be greater than 0.".into()));
     }
+    let max_failures = u64::try_from(flags.number_value(&MAX_FAILURES).unwrap_or(0))
+        .map_err(|_| Failure::Misuse("-max-failures cannot be negative.".into()))?;
     let nanos =
         |time: Option<Duration>| time.map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
     let (name, payload) = read_name_and_payload("A handler", &flags.rest, std::io::stdin())?;
@@ -267,6 +279,7 @@ fn parse_run_call(flags: &Flags) -> Result<RunCall, Failure> {
         filter_nodes: flags.text_values(&NODE),
         filter_status: text(&STATUS)?,
         filter_tags,
+        max_failures,
         name: name.clone(),
         pause: nanos(flags.duration_value(&PAUSE)),
         payload,

@@ -129,6 +129,8 @@ commands! {
     "rollout" Rollout(RolloutCall) -> RunReply, Usual;
     /// The same as `run`. Older agents, which would ignore `Pause`, refuse this command name.
     "rollout-with-pause" PausingRollout(PausingRolloutCall) -> RunReply, Usual;
+    /// The same as `run`. Older agents, which would ignore `MaxFailures`, refuse this command name.
+    "rollout-with-failures" TolerantRollout(TolerantRolloutCall) -> RunReply, Usual;
     /// Asks members for their records of runs, and streams the responses like those to a query.
     "jobs" Jobs(JobsCall) -> JobsReply, Usual;
     /// The same as `jobs`, but the responses contain only the releases of the members, and no runs.
@@ -161,7 +163,8 @@ macro_rules! public_commands {
                     $( Command::$name => RpcCommand::$name, )*
                     Command::Ready | Command::LeaderHistory => RpcCommand::Stats,
                     Command::Retire => RpcCommand::Leave,
-                    Command::Run | Command::Rollout | Command::PausingRollout | Command::RotateKey => RpcCommand::Query,
+                    Command::Run | Command::Rollout | Command::PausingRollout | Command::TolerantRollout
+                    | Command::RotateKey => RpcCommand::Query,
                     Command::Jobs | Command::Versions => RpcCommand::Query,
                 }
             }
@@ -258,7 +261,7 @@ mod tests {
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
             "members members-filtered stats ready leader-history get-coordinate join install-key use-key \
-             remove-key list-keys rotate-key run rollout rollout-with-pause jobs versions"
+             remove-key list-keys rotate-key run rollout rollout-with-pause rollout-with-failures jobs versions"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),

@@ -1,11 +1,11 @@
 //! Status checks of all targets of a rollout. Before each batch, the caller sends a round of status queries
 //! (*questions*). Each target has to confirm that it is reserved for this rollout, can run the script, and votes in its
-//! elections. A target that has already run the script also has to be healthy.
+//! elections. A target whose script has succeeded also has to be healthy.
 
 use super::claims::describe_conflict;
 use super::params::RunParams;
 use super::payload::Answer;
-use super::target::{Target, TargetStage};
+use super::target::{Target, TargetStage, TurnEnd};
 use super::turn::CANNOT_DRAIN;
 use super::voters::{ElectionTags, find_missing_successor};
 use super::waits::Wait;
@@ -61,6 +61,7 @@ pub(super) struct Targets {
     /// Start of the current round. Only responses to queries that were sent at this time or later count for the round.
     round_from: Moment,
     elections: ElectionTags,
+    num_tolerated_failures: usize,
 }
 
 impl Targets {
@@ -108,7 +109,14 @@ impl Targets {
     pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage) {
         if let Some(target) = self.targets.get_mut(name) {
             target.set_stage(stage);
+            if matches!(stage, TargetStage::Finished { end: TurnEnd::ToleratedFailure, .. }) {
+                self.num_tolerated_failures += 1;
+            }
         }
+    }
+
+    pub(super) fn num_tolerated_failures(&self) -> usize {
+        self.num_tolerated_failures
     }
 
     pub(super) fn has_finished(&self, name: &NodeName) -> bool {
@@ -220,7 +228,16 @@ impl Targets {
                 return Some(Objection::Result(JobResult::Failed.with_message(why)));
             }
             TargetStage::Finished { at, .. } if answer.sent < at => return None,
-            TargetStage::Finished { .. } if params.check.is_some() => {
+            TargetStage::Finished { end: TurnEnd::ToleratedFailure, at, .. } => {
+                if params.check.is_some() && answer.check.is_none() {
+                    return Some(Objection::Stop(problem!("'{name}' has no check '{check}'")));
+                }
+                // A role from the tags can be older than the end of the script.
+                if target.may_be_voter() && target.voted.is_some_and(|voted| voted <= at) {
+                    return None;
+                }
+            }
+            TargetStage::Finished { end: TurnEnd::Success, .. } if params.check.is_some() => {
                 let has_lapsed = is_latest && target.record_check_failures(&answer);
                 // Only a failure that the target itself reports stops the rollout. Tags can be outdated, and a check
                 // has no result just after a restart, so in those cases the round waits.
@@ -297,6 +314,7 @@ impl Targets {
 /// Returns the reason to stop the rollout for a target that is alive, but has not confirmed a round of status queries
 /// in time.
 fn explain_missing_confirmation(name: &NodeName, target: &Target, params: &RunParams) -> Objection {
+    let has_succeeded = matches!(target.stage, TargetStage::Finished { end: TurnEnd::Success, .. });
     match &target.wait {
         Some(Wait::Vote(election)) => {
             Objection::Stop(problem!("'{name}' does not vote in election '{election}'"))
@@ -304,7 +322,7 @@ fn explain_missing_confirmation(name: &NodeName, target: &Target, params: &RunPa
         _ if target.stage == TargetStage::Waiting => {
             Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
         }
-        _ if params.check.is_some() => Objection::Stop(describe_failing_check(name, params)),
+        _ if has_succeeded && params.check.is_some() => Objection::Stop(describe_failing_check(name, params)),
         _ => Objection::Stop(problem!("'{name}' does not respond after its turn")),
     }
 }

@@ -76,8 +76,10 @@ impl Mode {
         let first = waiting.iter().map(rank).min();
         let mut batch: Vec<NodeName> =
             waiting.iter().filter(|name| Some(rank(name)) == first).take(size).cloned().collect();
+        // A script that has failed may have broken the standby member, and would then break the leader too.
+        let needs_successors = params.needs_successors() || group.num_tolerated_failures() > 0;
         if rollout_size.is_some()
-            && params.needs_successors()
+            && needs_successors
             && let Some(leader) = group.remove_irreplaceable_leaders(&mut batch, members)
             && batch.is_empty()
         {

@@ -45,6 +45,8 @@ pub struct RunParams {
     pub drain: Duration,
     /// Minimum number of targets that have to be alive at the start.
     pub expect: usize,
+    /// Maximum number of targets that may fail in their turns without stopping the rollout.
+    pub max_failures: usize,
     /// Whether the run only asks the targets, and reports the batches that it would start.
     pub is_dry: bool,
     /// Rollout of this agent's previous process, which has ended during this member's turn. It continues from there.

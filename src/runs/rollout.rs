@@ -7,7 +7,7 @@ use super::group::{HeldLeader, Objection, Recipients, Targets};
 use super::mode::Mode;
 use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
 use super::payload::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
-use super::target::TargetStage;
+use super::target::{TargetStage, TurnEnd};
 use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
 use super::waits::{Wait, WaitReports, describe_pause, describe_waits};
 use crate::membership::Members;
@@ -133,9 +133,9 @@ impl Rollout {
         };
         for name in std::mem::take(&mut rollout.params.finished) {
             // These targets succeeded in an earlier process, so use the earliest possible time.
-            rollout
-                .group
-                .set_stage(&name, TargetStage::Finished { at: Moment::ZERO, returns_by: Moment::ZERO });
+            let stage =
+                TargetStage::Finished { end: TurnEnd::Success, at: Moment::ZERO, returns_by: Moment::ZERO };
+            rollout.group.set_stage(&name, stage);
             rollout.waiting.remove(&name);
         }
         rollout.check_size(size_limit, members)?;
@@ -217,7 +217,7 @@ impl Rollout {
             self.end_batch(ctx);
         }
         match self.phase {
-            RolloutPhase::Pausing(_) | RolloutPhase::Holding(..) if self.has_failure() => {
+            RolloutPhase::Pausing(_) | RolloutPhase::Holding(..) if self.has_to_stop() => {
                 self.skip_remaining_targets(ctx)
             }
             RolloutPhase::Pausing(until) if ctx.now >= until => {
@@ -278,6 +278,13 @@ impl Rollout {
 
     fn has_failure(&self) -> bool {
         self.error.is_some() || self.results.keys().any(|result| *result != JobResult::Ok)
+    }
+
+    /// Returns whether the run has a failure that `-max-failures` does not allow.
+    fn has_to_stop(&self) -> bool {
+        let failures = self.results.iter().filter(|(result, _)| **result != JobResult::Ok);
+        self.error.is_some()
+            || failures.map(|(_, count)| count).sum::<usize>() > self.group.num_tolerated_failures()
     }
 
     fn handle_objection(&mut self, name: &NodeName, objection: Objection, ctx: &mut RunContext) {
@@ -473,9 +480,16 @@ impl Rollout {
             turn.abandon(until, ctx.now);
         }
         let Some(outcome) = turn.result() else { return };
-        if outcome.result == JobResult::Ok {
+        let end = match outcome.result {
+            JobResult::Ok => Some(TurnEnd::Success),
+            JobResult::Failed if self.group.num_tolerated_failures() < self.params.max_failures => {
+                Some(TurnEnd::ToleratedFailure)
+            }
+            _ => None,
+        };
+        if let Some(end) = end {
             let returns_by = if turn.keeps_jobs_across_restart() { ctx.now + RESTART_TIME } else { ctx.now };
-            self.group.set_stage(name, TargetStage::Finished { at: ctx.now, returns_by });
+            self.group.set_stage(name, TargetStage::Finished { end, at: ctx.now, returns_by });
         }
         self.check_extension = self.check_extension.max(turn.extra_time_for_check());
         self.turns.remove(name);

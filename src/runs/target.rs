@@ -21,14 +21,22 @@ const SHORT_LIFE: Duration = Duration::from_secs(30);
 pub(super) enum TargetStage {
     #[default]
     Waiting,
-    /// The target is in the current batch, or its result is a failure.
+    /// The target is in the current batch, or its result stops the rollout.
     Other,
-    /// The target has succeeded.
+    /// The target has had its turn, and the rollout goes on.
     Finished {
+        end: TurnEnd,
         at: Moment,
         /// Time until which the target may be down, because its script may have restarted the agent.
         returns_by: Moment,
     },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TurnEnd {
+    Success,
+    /// A failure that `-max-failures` allows. The target has to stay alive and to vote, but its check need not pass.
+    ToleratedFailure,
 }
 
 #[derive(Debug, Default)]

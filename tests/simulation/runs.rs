@@ -2,6 +2,7 @@
 //!
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
+mod failures;
 mod laws;
 mod listing;
 mod situations;
@@ -37,12 +38,13 @@ fn random_options(rng: &mut Rng) -> RunParams {
     let check = (rng.u8(..3) > 0).then(|| CHECK.into());
     let drain = if check.is_some() && rng.u8(..3) > 0 { S(rng.u64(1..5)) } else { Duration::ZERO };
     let batch = (rng.u8(..4) > 0).then(|| BatchSize::Members(pick(rng, &[1, 1, 2, 3])));
-    RunParams { batch, check, drain, reboot: rng.u8(..3) == 0, ..RunParams::default() }
+    let max_failures = if batch.is_some() { pick(rng, &[0, 1, 2]) } else { 0 };
+    RunParams { batch, check, drain, max_failures, reboot: rng.u8(..3) == 0, ..RunParams::default() }
 }
 
 fn with_options(trial: &Trial, options: &RunParams) -> RunParams {
-    let RunParams { batch, check, drain, reboot, .. } = options.clone();
-    RunParams { batch, check, drain, reboot, ..trial.params() }
+    let RunParams { batch, check, drain, max_failures, reboot, .. } = options.clone();
+    RunParams { batch, check, drain, max_failures, reboot, ..trial.params() }
 }
 
 /// Returns a script that succeeds, with no, a small or a large output.
@@ -196,6 +198,7 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
         let release = trial.world.hosts[caller].release;
         if release != Release::Current {
             params.drain = Duration::ZERO;
+            params.max_failures = 0;
         }
         if trial.world.is_running(caller) && !release.is_plain() {
             trial.start_run(caller, params);
@@ -232,6 +235,7 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
 fn laws_hold_under_all_faults() {
     let results = ["ok", "skipped", "timeout", "failed", "lost", "down"];
     let events = [
+        "batches after a failure",
         "drains",
         "listed results of callers",
         "successes that only the target has recorded",

@@ -89,14 +89,16 @@ impl Report {
         let goes_on = self.stop_reason.is_none() && finished.len() == self.results.len();
         let filter_nodes =
             finished.iter().chain([local]).chain(self.waiting.iter().filter(|_| goes_on)).cloned().collect();
+        let has_next_batch = goes_on && !self.waiting.is_empty();
         let call = RunCall {
             filter_nodes,
             filter_tags: BTreeMap::new(),
             filter_status: Text::default(),
             expect: 0,
-            // Omit the pause if no other target is waiting, because the script may have installed a release that does
-            // not support `-pause`.
-            pause: if goes_on && !self.waiting.is_empty() { call.pause } else { 0 },
+            // Omit the options that only a next batch needs, because the script may have installed a release that does
+            // not support them.
+            pause: if has_next_batch { call.pause } else { 0 },
+            max_failures: if has_next_batch { call.max_failures } else { 0 },
             finished,
             resume: Some(id),
             ..call.clone()
@@ -153,6 +155,10 @@ impl Report {
         let running = self.running.keys().collect::<Vec<_>>();
         let all = done + running.len() + self.waiting.len();
         let mut line = format!("{done} of {all} done");
+        let is_failure = |it: &&JobOutcome| !matches!(it.result, JobResult::Ok | JobResult::Skipped);
+        if let failures @ 1.. = self.results.values().filter(is_failure).count() {
+            line += &format!(", {failures} failed");
+        }
         if !self.wait.is_empty() {
             line.extend(["; ", &escape_unsafe_chars(&self.wait.to_lossy())]);
         }
@@ -265,4 +271,24 @@ fn escape_except_tabs(text: &str) -> String {
         return escape_unsafe_chars(text);
     }
     text.split('\t').map(escape_unsafe_chars).collect::<Vec<_>>().join("\t")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_is_counted_and_ends_the_rollout_at_a_restart_of_the_caller() {
+        let call = RunCall { max_failures: 2, ..RunCall::default() };
+        for (result, progress, resumed) in [
+            (JobResult::Ok, "1 of 3 done; running: local", &["first", "local", "last"][..]),
+            (JobResult::Failed, "1 of 3 done, 1 failed; running: local", &["local"]),
+        ] {
+            let mut report = Report::new(&["last".into()], &call);
+            report.results.insert("first".into(), result.with_message(""));
+            report.running.insert("local".into(), JobOutput::default());
+            assert_eq!(report.progress_line(), progress);
+            assert_eq!(report.resuming_call(4, &"local".into(), &call).unwrap().filter_nodes, resumed);
+        }
+    }
 }

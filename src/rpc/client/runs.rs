@@ -3,7 +3,9 @@
 use super::calls::Client;
 use super::error::{ClientError, Refusal};
 use crate::model::Text;
-use crate::rpc::record::{PausingRolloutCall, RolloutCall, RunCall, RunRecord, RunReply};
+use crate::rpc::record::{
+    PausingRolloutCall, RolloutCall, RunCall, RunRecord, RunReply, TolerantRolloutCall,
+};
 use std::time::Duration;
 
 /// Iterator over the records of a run. The last item is the record `done`, or an error.
@@ -41,7 +43,9 @@ impl Client {
     pub fn run(mut self, call: &RunCall) -> Result<Run, ClientError> {
         self.stop_all_streams()?;
         let is_plain = call.drain == 0 && call.expect == 0 && call.resume.is_none() && !call.dry_run;
-        let (reply, feature) = if call.pause != 0 {
+        let (reply, feature) = if call.max_failures != 0 {
+            (self.call(&TolerantRolloutCall(call.clone())), "-max-failures")
+        } else if call.pause != 0 {
             (self.call(&PausingRolloutCall(call.clone())), "-pause")
         } else if is_plain {
             (self.call(call), "'run'")

@@ -28,6 +28,8 @@ record! {
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
         /// With `Resume`: names of the targets that have already succeeded.
         "Finished" finished: Vec<Text>,
+        /// Maximum number of targets with the result `failed` after which a rollout still goes on.
+        "MaxFailures" max_failures: u64,
         /// Name that selects the event handlers to run.
         "Name" name: Text,
         /// Time between two batches in nanoseconds, in which the finished targets have to stay healthy.
@@ -45,45 +47,45 @@ record! {
     }
 }
 
-/// Request of `rollout`. Release 1.1.0 would ignore the later fields of `run`, and so turn a dry run into a real one.
-/// It refuses this command.
-pub(crate) struct RolloutCall(pub(crate) RunCall);
+/// Defines a request that has the fields of `run`, but another command name. An agent ignores unknown fields, and
+/// refuses unknown commands.
+macro_rules! renamed_run_call {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        pub(crate) struct $name(pub(crate) RunCall);
 
-impl Field for RolloutCall {
-    const NAMES: &[&str] = RunCall::NAMES;
+        impl Field for $name {
+            const NAMES: &[&str] = RunCall::NAMES;
 
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        RunCall::read(r).map(RolloutCall)
-    }
+            fn read(r: &mut Reader) -> Result<Self, DecodeError> {
+                RunCall::read(r).map($name)
+            }
 
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
-    }
+            fn write(&self, out: &mut Vec<u8>) {
+                self.0.write(out);
+            }
 
-    #[cfg(test)]
-    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
-        RunCall::describe_encoding(at, lines);
-    }
+            #[cfg(test)]
+            fn describe_encoding(at: &str, lines: &mut Vec<String>) {
+                RunCall::describe_encoding(at, lines);
+            }
+        }
+    };
 }
 
-/// Request of `rollout-with-pause`. Release 1.2.0 would ignore `Pause`, but refuses this command.
-pub(crate) struct PausingRolloutCall(pub(crate) RunCall);
+renamed_run_call! {
+    /// Request of `rollout`. Release 1.1.0 would ignore `DryRun`, and so turn a dry run into a real one.
+    RolloutCall
+}
 
-impl Field for PausingRolloutCall {
-    const NAMES: &[&str] = RunCall::NAMES;
+renamed_run_call! {
+    /// Request of `rollout-with-pause`. Release 1.2.0 would ignore `Pause`.
+    PausingRolloutCall
+}
 
-    fn read(r: &mut Reader) -> Result<Self, DecodeError> {
-        RunCall::read(r).map(PausingRolloutCall)
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.write(out);
-    }
-
-    #[cfg(test)]
-    fn describe_encoding(at: &str, lines: &mut Vec<String>) {
-        RunCall::describe_encoding(at, lines);
-    }
+renamed_run_call! {
+    /// Request of `rollout-with-failures`. Release 1.6.0 would ignore `MaxFailures`.
+    TolerantRolloutCall
 }
 
 record! {

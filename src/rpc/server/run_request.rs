@@ -33,6 +33,9 @@ impl RunRequest {
             return Err("-pause needs -batch, because it is the time between two batches".into());
         }
         let pause = parse_time("pause", call.pause)?;
+        if call.max_failures > 0 && call.batch.is_empty() {
+            return Err("-max-failures needs -batch, because it decides whether the next batch starts".into());
+        }
         let selection = Selection::new(call.filter_nodes, call.filter_tags, call.filter_status)?;
         let finished = if call.resume.is_some() { call.finished } else { Vec::new() };
         let params = RunParams {
@@ -48,6 +51,7 @@ impl RunRequest {
             pause,
             drain,
             expect: usize::try_from(call.expect).unwrap_or(usize::MAX),
+            max_failures: usize::try_from(call.max_failures).unwrap_or(usize::MAX),
             is_dry: call.dry_run,
             resume: call.resume.map(JobId),
             finished: finished.iter().filter_map(|name| NodeName::new(name).ok()).collect(),

@@ -19,7 +19,7 @@ impl Rollout {
         let has_last_round = self.params.check.is_some() && self.mode != Mode::AllAtOnce;
         // Stop after a failure, or if no target is left. In a run on all targets at once, a failure also cancels this
         // member's own reboot, which is the only step after the first batch.
-        if self.has_failure() || self.waiting.is_empty() && !has_last_round {
+        if self.has_to_stop() || self.waiting.is_empty() && !has_last_round {
             return self.skip_remaining_targets(ctx);
         }
         let follows_batch = !self.results.is_empty() && !self.waiting.is_empty();
@@ -84,7 +84,7 @@ impl Rollout {
         if self.group.num_missing() > 0 {
             return;
         }
-        if self.has_failure() || self.waiting.is_empty() {
+        if self.has_to_stop() || self.waiting.is_empty() {
             return self.skip_remaining_targets(ctx);
         }
         if ctx.now.since(self.group.round_start()) > CLAIM_TIME / 2 {

@@ -3,11 +3,13 @@
 //! 1. A script runs at most once on each target.
 //! 2. A result is `ok` only if the script has ended with 0, or has started and the host has booted anew. Each target gets
 //!    exactly one result, and the other results are true as well.
-//! 3. With `-batch`, never more targets are out by a rollout's doing than one batch, even if rollouts overlap.
+//! 3. With `-batch`, never more targets are out by a rollout's doing than one batch, even if rollouts overlap. The
+//!    failed targets that `-max-failures` allows do not count.
 //! 4. No script starts after its withdrawal has arrived.
 //! 5. A script that has had to wait gets its whole time.
 //! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
 //! 7. A host in maintenance stays out.
+//! 8. No batch starts after more than `-max-failures` results `failed`, or after any other result than `ok`.
 //!
 //! `World::start_script` checks that no two copies of a handler overlap.
 
@@ -36,6 +38,8 @@ pub(crate) struct Truth {
     has_passed_check: bool,
     /// Whether the run has taken the host out, and the host has not worked since.
     is_out: bool,
+    /// Whether the caller has reported the host as `failed`, and `-max-failures` allows that.
+    pub is_tolerated: bool,
 }
 
 impl Truth {
@@ -218,7 +222,9 @@ impl Trial {
         let now = self.world.now;
         let hosts = 0..self.services.len();
         let Some(size) = batch_size(&self.runs[index]) else { return };
-        let out: Vec<HostId> = hosts.clone().filter(|at| self.runs[index].truth[*at].is_out).collect();
+        let run = &self.runs[index];
+        let out: Vec<HostId> =
+            hosts.clone().filter(|at| run.truth[*at].is_out && !run.truth[*at].is_tolerated).collect();
         assert!(out.len() <= size, "law 3: at {now}, one rollout has taken {out:?} out");
         // Other releases know nothing of overlapping rollouts.
         if self.world.hosts.iter().all(|host| host.release == Release::Current) {
@@ -267,8 +273,17 @@ impl Trial {
             RunProgress::Stopping(_) => {}
             RunProgress::Waiting(description) => run.waits.extend(description.map(|text| text.to_string())),
             RunProgress::Batch(names) => {
-                let all_ok = run.results().iter().all(|result| *result == JobResult::Ok);
-                assert!(all_ok || run.params.batch.is_none(), "a batch starts after {:?}", run.results);
+                let failures: Vec<_> = run.results().into_iter().filter(|it| *it != JobResult::Ok).collect();
+                let may_start = failures.len() <= run.params.max_failures
+                    && failures.iter().all(|it| *it == JobResult::Failed);
+                assert!(
+                    may_start || run.params.batch.is_none(),
+                    "law 8: a batch starts after {:?}",
+                    run.results
+                );
+                if may_start && !failures.is_empty() {
+                    self.world.tally.count("batches after a failure");
+                }
                 run.batches.push(names);
             }
             RunProgress::Output { from, output, .. } => assert!(run.outputs.insert(from, output).is_none()),

@@ -317,9 +317,15 @@ impl Trial {
             reports.extend(own.map(|(_, progress)| (index, progress)));
         }
         for (index, progress) in &reports {
-            let RunProgress::Batch(names) = progress else { continue };
+            let (RunProgress::Batch(names) | RunProgress::Result(names, _)) = progress else { continue };
             for at in names.iter().map(|name| self.host_of(name)).collect::<Vec<_>>() {
-                self.runs[*index].truth[at].turn_began.get_or_insert(self.world.now);
+                let Run { truth, params, .. } = &mut self.runs[*index];
+                if let RunProgress::Result(_, outcome) = progress {
+                    truth[at].is_tolerated = outcome.result == JobResult::Failed
+                        && truth.iter().filter(|it| it.is_tolerated).count() < params.max_failures;
+                } else {
+                    truth[at].turn_began.get_or_insert(self.world.now);
+                }
             }
         }
         self.record_recoveries();

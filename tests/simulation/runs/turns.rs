@@ -12,9 +12,9 @@ use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::time::Duration;
 
 /// Host that starts the runs. The hosts before it are the possible targets.
-const CALLER: HostId = 3;
+pub(super) const CALLER: HostId = 3;
 /// Host with the highest priority.
-const LEADER: HostId = 0;
+pub(super) const LEADER: HostId = 0;
 const ELECTION: &str = "vip";
 
 type Fault = fn(&mut Trial);
@@ -44,7 +44,7 @@ fn election_of(host: &mut Host) -> &mut ElectionConfig {
     host.election.as_mut().expect("the host is a voter")
 }
 
-fn make_last_a_witness(at: HostId, host: &mut Host) {
+pub(super) fn make_last_a_witness(at: HostId, host: &mut Host) {
     if at == 2 {
         election_of(host).is_witness = true;
     }
@@ -60,14 +60,17 @@ fn deploy(_: &mut Rng, _: &Host) -> Script {
     Script::succeeding(S(1))
 }
 
-fn restart_agent(_: &mut Rng, _: &Host) -> Script {
+pub(super) fn restart_agent(_: &mut Rng, _: &Host) -> Script {
     let mut script = Script::succeeding(S(1));
     script.effects.push((MS(100), Effect::Signal(Signal::Terminate)));
     script
 }
 
 /// Returns a cluster in which the three targets have elected [`LEADER`]. The votes last for seven seconds.
-fn voters(script: fn(&mut Rng, &Host) -> Script, mut prepare: impl FnMut(HostId, &mut Host)) -> Trial {
+pub(super) fn voters(
+    script: fn(&mut Rng, &Host) -> Script,
+    mut prepare: impl FnMut(HostId, &mut Host),
+) -> Trial {
     let prepare = |at, host: &mut Host| {
         if at != CALLER {
             let mut election = election();
@@ -85,12 +88,12 @@ fn voters(script: fn(&mut Rng, &Host) -> Script, mut prepare: impl FnMut(HostId,
 }
 
 /// Returns the parameters of a rollout on these hosts, one after the other.
-fn rollout(trial: &Trial, targets: &[HostId]) -> RunParams {
+pub(super) fn rollout(trial: &Trial, targets: &[HostId]) -> RunParams {
     let targets = targets.iter().map(|at| trial.world.hosts[*at].name.clone()).collect();
     RunParams { batch: Some(BatchSize::Members(1)), targets, ..trial.params() }
 }
 
-fn draining(trial: &Trial, targets: &[HostId]) -> RunParams {
+pub(super) fn draining(trial: &Trial, targets: &[HostId]) -> RunParams {
     RunParams { check: Some(CHECK.into()), drain: S(1), ..rollout(trial, targets) }
 }
 
@@ -160,7 +163,7 @@ fn isolated_member_is_back_only_if_it_was_isolated_before() {
 }
 
 /// Cuts the links between a voter and the other voters, but not those to the caller.
-fn isolate(trial: &mut Trial, voter: HostId) {
+pub(super) fn isolate(trial: &mut Trial, voter: HostId) {
     let addr_of = |at: HostId| trial.world.hosts[at].addr;
     let from = (0..CALLER).filter(|at| *at != voter).map(addr_of).collect();
     let fault = LinkFault { from, to: [addr_of(voter)].into(), loss: 1.0 };

@@ -150,8 +150,10 @@ impl Connection {
         if matches!(command, Command::Query | Command::Jobs | Command::Versions) && reply.error.is_empty() {
             self.queries.insert(seq, None);
         }
-        if matches!(command, Command::Run | Command::Rollout | Command::PausingRollout)
-            && !reply.error.is_empty()
+        if matches!(
+            command,
+            Command::Run | Command::Rollout | Command::PausingRollout | Command::TolerantRollout
+        ) && !reply.error.is_empty()
         {
             self.runs.remove(&seq);
         }
