@@ -261,6 +261,7 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
             console.print_error_line(short_usage(program.name, command.map(|command| command.spec)));
         }
     }
+    console.print_advice();
     ExitCode::FAILURE
 }
 

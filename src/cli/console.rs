@@ -83,6 +83,8 @@ pub(super) struct Console<'a> {
     pub(super) format: OutputFormat,
     /// Warnings that wait for the end of the command, because programs read standard error as one JSON object.
     json_warnings: Vec<String>,
+    /// Next step after a failure, which waits until the cause has been printed.
+    advice: String,
 }
 
 impl<'a> Console<'a> {
@@ -98,6 +100,7 @@ impl<'a> Console<'a> {
             has_colour: false,
             format,
             json_warnings: Vec::new(),
+            advice: String::new(),
         }
     }
 
@@ -166,6 +169,21 @@ impl<'a> Console<'a> {
             self.json_warnings.push(String::from_utf8_lossy(text).into());
         }
         self.print_error_line([b"Warning: ", text].concat());
+    }
+
+    /// Sets the next step, for [`Console::print_advice`]. In the JSON format, it counts as a warning.
+    pub(super) fn advise(&mut self, text: &str) {
+        if self.format.is_json() {
+            self.json_warnings.push(text.into());
+        }
+        self.advice = text.into();
+    }
+
+    /// Prints the next step after a failure to standard error, if the command has named one.
+    pub(super) fn print_advice(&mut self) {
+        for line in std::mem::take(&mut self.advice).split_terminator('\n') {
+            self.print_error_line(self.error_reader.escape(line));
+        }
     }
 
     /// Prints an error message to standard error, as a JSON object if the output format is JSON.

@@ -6,14 +6,12 @@ use super::connection::{RPC_ADDR, RPC_AUTH, connect};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use super::run::{NODE, TAG, parse_tag_filters};
-use super::survey::{ask_members, describe_error};
+use super::survey::{Responses, ask_for_histories, parse_run_id};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::{HistoryStorage, Text};
-use crate::rpc::Client;
-use crate::rpc::record::{JobsCall, JobsReply};
-use crate::runs::history::payload::decode_response;
-use crate::runs::{ReceivedHistory, choose_runs, summarize_runs};
+use crate::rpc::record::JobsCall;
+use crate::runs::{choose_runs, summarize_runs};
 use listing::{Detail, Gap, GapReason, Listing};
 use std::collections::BTreeSet;
 
@@ -33,18 +31,8 @@ const LAST: Flag<i64> =
     option(SettingKind::Number, "--last", "List this many runs instead of the last 20.").into_flag();
 
 const DEFAULT_LAST: usize = 20;
-/// Length of the id of a run, in hexadecimal digits.
-const ID_DIGITS: usize = 8;
 /// Maximum size of the names in the field `Skip`, in bytes. The requests of a user who may only read have at most 4 KiB.
 const MAX_SKIP_BYTES: usize = 3 * 1024;
-
-/// Result of one `jobs` request.
-struct Responses {
-    reply: JobsReply,
-    histories: Vec<ReceivedHistory>,
-    /// Members whose responses cannot be decoded.
-    unreadable: Vec<Text>,
-}
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let call = parse_jobs_call(flags)?;
@@ -54,7 +42,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         Some(_) => return Err(Failure::Misuse("-last has to be greater than 0.".into())),
     };
     let mut client = connect(flags)?;
-    let first = ask(&mut client, &call)?;
+    let first = ask_for_histories(&mut client, &call)?;
     let mut selected = BTreeSet::new();
     selected.extend(first.reply.selected.iter().cloned());
     let has_filters = !call.filter_nodes.is_empty() || !call.filter_tags.is_empty();
@@ -71,7 +59,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             skip: silent_members(&gaps),
             ..JobsCall::default()
         };
-        let responses = ask(&mut client, &call)?;
+        let responses = ask_for_histories(&mut client, &call)?;
         add_gaps(&mut gaps, &responses);
         runs.extend(summarize_runs(&responses.histories, filter));
     }
@@ -103,13 +91,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 fn parse_jobs_call(flags: &Flags) -> Result<JobsCall, Failure> {
     let id = match flags.rest.as_slice() {
         [] => None,
-        [word] => {
-            let id =
-                u32::from_str_radix(&word.to_lossy(), 16).ok().filter(|_| word.as_bytes().len() == ID_DIGITS);
-            Some(id.ok_or_else(|| {
-                Failure::Misuse(format!("'{word:.64}' is not the id of a run, which has {ID_DIGITS} characters. 'serf jobs' lists the ids."))
-            })?)
-        }
+        [word] => Some(parse_run_id(word)?),
         _ => return Err(Failure::Misuse("Specify at most one id, and write flags before it.".into())),
     };
     Ok(JobsCall {
@@ -118,21 +100,6 @@ fn parse_jobs_call(flags: &Flags) -> Result<JobsCall, Failure> {
         id,
         ..JobsCall::default()
     })
-}
-
-/// Sends a request, and receives the responses of the members. The histories are ordered by the names of their members.
-fn ask(client: &mut Client, call: &JobsCall) -> Result<Responses, Failure> {
-    let mut histories: Vec<ReceivedHistory> = Vec::new();
-    let mut unreadable = Vec::new();
-    let reply = ask_members(client, call, |member, payload| match decode_response(payload) {
-        Ok(history) => {
-            let at = histories.partition_point(|known| known.member < member);
-            histories.insert(at, ReceivedHistory { member, history });
-        }
-        Err(_) => unreadable.push(member),
-    });
-    let reply = reply.map_err(|why| describe_error("Error listing the jobs", "jobs", why))?;
-    Ok(Responses { reply, histories, unreadable })
 }
 
 /// Returns the members that have not responded, so that the next request can skip them instead of waiting again. The

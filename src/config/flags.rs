@@ -43,6 +43,11 @@ impl Flags {
         Flags { given: vec![("config-dir", path.into())], ..Flags::default() }
     }
 
+    /// Returns the names and values of the flags, in the order of the arguments.
+    pub(crate) fn given(&self) -> impl Iterator<Item = &(&'static str, Text)> {
+        self.given.iter()
+    }
+
     /// Returns the last value of a string flag, which can be empty. Returns `None` if the flag was not given.
     pub(crate) fn text_value(&self, flag: &Flag<Text>) -> Option<&Text> {
         self.last_value(flag.spec.name())

@@ -1,10 +1,12 @@
 //! `serf run`: the selection of the targets, their results, and the report. `rollouts` tests batches, checks and
 //! drains, `restarts` the scripts that restart their agent or host, `turns` when a member is back after its turn,
-//! `history` the command `serf jobs`, `signals` how a script finds its agent, and `full_disk` the jobs, drains and tags that cannot be stored.
+//! `retries` `-max-failures` and `-retry`, `history` the command `serf jobs`, `signals` how a script finds its agent,
+//! and `full_disk` the jobs, drains and tags that cannot be stored.
 
 mod full_disk;
 mod history;
 mod restarts;
+mod retries;
 mod rollouts;
 mod signals;
 mod turns;
@@ -83,7 +85,7 @@ fn each_member_gets_its_own_result_and_failures_come_last() {
     let missing = run(&agents[0], "dsik");
     assert_eq!(missing.stdout, "a, b, c, d, e: no-handler\n0 of 5 members succeeded\n");
     assert!(
-        missing.expect_failure().ends_with("\n    {\"event_handlers\": [\"query:dsik=COMMAND\"]}\n"),
+        missing.expect_failure().contains("\n    {\"event_handlers\": [\"query:dsik=COMMAND\"]}\n"),
         "{missing}"
     );
     let late = run(&agents[0], "-node=a -node=b -timeout=3s slow").expect_failure();
@@ -215,7 +217,7 @@ fn output_is_the_last_64_kib_and_cannot_forge_the_report() {
             .starts_with("a, b: ok\n  (the beginning of the output was cut)\n")
     );
     assert_eq!(
-        run(&agents[0], "forge").expect_failure(),
+        run(&agents[0], "forge").stdout,
         "a, b: failed with status 1\n    x\n    b: ok\\r\\u{1b}[2J\\u{9b}\\u{2028}\n    2 of 2 members succeeded\n\
          0 of 2 members succeeded\n"
     );

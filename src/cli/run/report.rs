@@ -150,6 +150,10 @@ impl Report {
         self.results.insert(name, outcome);
     }
 
+    pub(super) fn results(&self) -> Vec<JobResult> {
+        self.results.values().map(|outcome| outcome.result).collect()
+    }
+
     pub(super) fn progress_line(&self) -> String {
         let done = self.results.len();
         let running = self.running.keys().collect::<Vec<_>>();
@@ -178,7 +182,7 @@ impl Report {
 
     /// Prints the final report, and returns whether all members have succeeded. If the connection to the agent broke,
     /// members without a result are reported as lost or skipped.
-    pub(super) fn print_final_report(mut self, console: &mut Console<'_>) -> Result<bool, Failure> {
+    pub(super) fn print_final_report(&mut self, console: &mut Console<'_>) -> Result<bool, Failure> {
         let lost = JobResult::Lost.with_message("the local agent is gone");
         // If the connection broke between two batches, the agent may have started the next batch without reporting it.
         // The waiting members then count as lost instead of skipped, unless the pause rules out that start.
@@ -212,7 +216,7 @@ impl Report {
             ));
         }
         let has_succeeded = planned.is_some() || succeeded == self.results.len();
-        match self.print_error.or(printed.err()) {
+        match self.print_error.take().or(printed.err()) {
             // A closed pipe, as in `serf run … | head`, must not hide failed members from the exit status.
             None | Some(Failure::ReaderGone) => Ok(has_succeeded),
             Some(failure) => Err(failure),

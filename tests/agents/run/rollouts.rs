@@ -10,8 +10,8 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 /// Cluster of the members `a` to `d`, whose scripts are controlled by files.
-struct Site {
-    agents: [Agent; 4],
+pub(super) struct Site {
+    pub(super) agents: [Agent; 4],
     directory: Scratch,
     _net: Network,
 }
@@ -19,7 +19,7 @@ struct Site {
 impl Site {
     /// The handler `step` notes its member, waits while `hold-NAME` exists, and fails if `fail-NAME` exists. The check
     /// `web` fails if `sick-NAME` exists.
-    fn start() -> Site {
+    pub(super) fn start() -> Site {
         let net = Network::claim();
         let directory = Scratch::new("rollout");
         let at = directory.path().display().to_string();
@@ -37,11 +37,11 @@ impl Site {
         Site { agents, directory, _net: net }
     }
 
-    fn create(&self, name: &str) {
+    pub(super) fn create(&self, name: &str) {
         self.directory.file(name, "");
     }
 
-    fn remove(&self, name: &str) {
+    pub(super) fn remove(&self, name: &str) {
         fs::remove_file(self.directory.path().join(name)).unwrap();
     }
 
@@ -50,14 +50,14 @@ impl Site {
     }
 
     /// Compares the members that have begun the script, in alphabetical order.
-    fn has_begun(&self, expected: &str) -> Result<(), String> {
+    pub(super) fn has_begun(&self, expected: &str) -> Result<(), String> {
         let mut names: Vec<char> = self.read("steps").replace('\n', "").chars().collect();
         names.sort_unstable();
         if names.iter().copied().eq(expected.chars()) { Ok(()) } else { Err(format!("{names:?}")) }
     }
 
     #[track_caller]
-    fn stops_at(&self, expected: &str) {
+    pub(super) fn stops_at(&self, expected: &str) {
         wait_until(soon(), &format!("{expected} have begun"), || self.has_begun(expected));
         check_throughout(Duration::from_millis(700), "no other member begins", || self.has_begun(expected));
     }
@@ -74,19 +74,19 @@ impl Site {
     }
 
     #[track_caller]
-    fn wait_for_tag(&self, name: &str, expected: &str) {
+    pub(super) fn wait_for_tag(&self, name: &str, expected: &str) {
         wait_until(soon(), &format!("{name} is {expected}"), || self.check_tag(name, expected));
     }
 
     /// Starts `serf run` on `b`.
-    fn spawn(&self, arguments: &str) -> Child {
+    pub(super) fn spawn(&self, arguments: &str) -> Child {
         self.create("steps");
         let mut command = command(&serf_ctl());
         command.args(["run", &format!("-rpc-addr={}", self.agents[1].rpc())]).args(arguments.split(' '));
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
-    fn restart(&mut self, index: usize) {
+    pub(super) fn restart(&mut self, index: usize) {
         self.agents[index].kill();
         self.agents[index] = self.agents[index].spec().clone().join(self.agents[1].gossip()).start();
     }

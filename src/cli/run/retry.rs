@@ -1,0 +1,131 @@
+//! `serf run -retry`: selects the members on which an earlier run has not succeeded, by the records of `serf jobs`.
+
+use crate::cli::connection::agent_query_error;
+use crate::cli::console::{Console, Failure};
+use crate::cli::survey::ask_for_histories;
+use crate::model::compact::CollectSet;
+use crate::model::{JobResult, Text};
+use crate::rpc::Client;
+use crate::rpc::record::{JobsCall, RunCall};
+use crate::runs::{RunState, RunSummary, TargetState, summarize_runs};
+
+pub(super) enum Retry {
+    /// The earlier run has succeeded as a whole.
+    Unneeded,
+    /// Members to try again. The list is never empty, because a request without names selects all members.
+    Members(Vec<Text>),
+}
+
+/// What a retry does with a target of the earlier run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Succeeded,
+    Repeat,
+    /// The script may have succeeded, so only the operator can decide to repeat it.
+    Lost,
+    Unfinished,
+}
+
+fn judge(state: &TargetState) -> Verdict {
+    match state {
+        TargetState::Ended(outcome) => judge_result(outcome.result),
+        TargetState::Running | TargetState::Waiting => Verdict::Unfinished,
+    }
+}
+
+fn judge_result(result: JobResult) -> Verdict {
+    match result {
+        JobResult::Ok => Verdict::Succeeded,
+        JobResult::Lost => Verdict::Lost,
+        JobResult::Failed
+        | JobResult::Timeout
+        | JobResult::NoHandler
+        | JobResult::Down
+        | JobResult::Skipped => Verdict::Repeat,
+    }
+}
+
+/// Selects the members for a retry of the run `id`, and warns of the unsuccessful ones that it leaves out.
+pub(super) fn select_members(
+    client: &mut Client,
+    id: u32,
+    call: &RunCall,
+    console: &mut Console<'_>,
+) -> Result<Retry, Failure> {
+    let run = fetch_run(client, id, call)?;
+    if run.label.is_payload_cut {
+        console.warn(b"the record has only the beginning of the payload, so the rest was not compared");
+    }
+    if let RunState::Stopped(why) = &run.state {
+        console.warn(&console.error_reader.escape(format!("the run {id:08x} had stopped: {why}")));
+    }
+    let with_verdict = |verdict| -> Vec<&Text> {
+        run.targets.iter().filter(|it| judge(&it.state) == verdict).map(|it| &it.name).collect()
+    };
+    if run.state == RunState::Ended && with_verdict(Verdict::Succeeded).len() == run.targets.len() {
+        return Ok(Retry::Unneeded);
+    }
+    warn_of_omission(
+        "the result is lost, and the script may have run",
+        &with_verdict(Verdict::Lost),
+        console,
+    );
+    warn_of_omission("the earlier run is still running there", &with_verdict(Verdict::Unfinished), console);
+    let members = client.members().map_err(agent_query_error)?.into_iter().map(|it| it.name).collect_set();
+    let (known, removed): (Vec<_>, Vec<_>) =
+        with_verdict(Verdict::Repeat).into_iter().partition(|name| members.contains(*name));
+    warn_of_omission("the cluster no longer has such a member", &removed, console);
+    let (named, others): (Vec<_>, Vec<_>) =
+        known.into_iter().partition(|name| call.filter_nodes.is_empty() || call.filter_nodes.contains(name));
+    warn_of_omission("-node does not match", &others, console);
+    if named.is_empty() {
+        return Err(Failure::Message(format!(
+            "Nothing has run, because no member is left to try again. See: serf jobs {id:08x}"
+        )));
+    }
+    Ok(Retry::Members(named.into_iter().cloned().collect()))
+}
+
+/// Warns of the members of a retry that the agent has not selected. The failure itself often changes a tag.
+pub(super) fn warn_of_filtered_members(call: &RunCall, targets: &[Text], console: &mut Console<'_>) {
+    let targets = targets.iter().cloned().collect_set();
+    let others: Vec<_> = call.filter_nodes.iter().filter(|name| !targets.contains(*name)).collect();
+    warn_of_omission("-tag or -status does not match", &others, console);
+}
+
+fn warn_of_omission(why: &str, names: &[&Text], console: &mut Console<'_>) {
+    if !names.is_empty() {
+        let names = console.error_reader.format_name_list(names);
+        console.warn(&[b"-retry leaves out ", &*names, b", because ", why.as_bytes()].concat());
+    }
+}
+
+/// Returns the record of a run, if it lists all targets, and has the handler and the payload of `call`.
+fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary, Failure> {
+    // The names do not limit the records. They make the agent refuse a misspelled `-node`.
+    let request = JobsCall { id: Some(id), filter_nodes: call.filter_nodes.clone(), ..JobsCall::default() };
+    let responses = ask_for_histories(client, &request)?;
+    let refuse = |why: &str| Err(Failure::Message(format!("Cannot retry the run {id:08x}: {why}")));
+    if responses.reply.restricted {
+        return refuse("this user may only read (see rpc_users). Use sudo.");
+    }
+    let Some(run) = summarize_runs(&responses.histories, None).pop() else {
+        return refuse("no record of it was found. 'serf jobs' lists the ids.");
+    };
+    let label = &run.label;
+    let recorded = label.payload.as_bytes();
+    let is_same_payload =
+        call.payload.starts_with(recorded) && label.is_payload_cut == (call.payload.len() > recorded.len());
+    if label.handler != call.name {
+        refuse(&format!("it had the handler '{}'.", label.handler))
+    } else if !is_same_payload {
+        refuse(&format!("it had another payload, '{:.64}'.", label.payload))
+    } else if run.state == RunState::Unknown {
+        refuse(&format!(
+            "only its caller '{}' had the list of all targets, and has not sent it. Select the members with -node.",
+            label.caller
+        ))
+    } else {
+        Ok(run)
+    }
+}

@@ -1,0 +1,97 @@
+//! `-max-failures`, `-retry`, and the advice after a failure.
+
+use super::rollouts::Site;
+use super::run;
+use crate::harness::{self, CommandOutput, check_statuses, serf_ctl, soon, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use std::path::Path;
+
+fn run_id(stderr: &str) -> &str {
+    &stderr.split_once("The run ").unwrap_or_else(|| panic!("no id in: {stderr}")).1[..8]
+}
+
+/// Runs the command that a failed run has advised, in a shell.
+fn follow_advice(site: &Site, failed: &CommandOutput) -> CommandOutput {
+    site.create("steps");
+    let arguments = failed.stderr.lines().find_map(|line| line.strip_prefix("    serf "));
+    let arguments = arguments.unwrap_or_else(|| panic!("no advice in: {failed}"));
+    harness::run(Path::new("/bin/sh"), ["-c", &format!("'{}' {arguments}", serf_ctl().display())])
+}
+
+#[test]
+fn advice_leads_past_a_host_that_is_down_and_one_that_fails() {
+    let mut site = Site::start();
+    site.create("fail-a");
+    site.agents[3].kill();
+    wait_until(soon(), "d has failed", || check_statuses(&[&site.agents[1]], &[("d", "failed")]));
+    let flags = "run -batch=1 -check=web -drain=10ms -max-failures=1 -expect=3 -- step";
+    let blocked = site.agents[1].ctl(&flags.split(' ').chain(["-it's $HOME"]).collect::<Vec<_>>());
+    site.has_begun("").unwrap();
+
+    let failed = follow_advice(&site, &blocked);
+    assert!(failed.expect_failure().starts_with("b, c: ok\na: failed with status 1\n2 of 3"), "{failed}");
+    site.wait_for_tag("a", "drained");
+
+    site.remove("fail-a");
+    assert_eq!(follow_advice(&site, &failed).expect_success(), "a: ok\n1 of 1 member succeeded\n");
+    site.has_begun("a").unwrap();
+    site.wait_for_tag("a", "passing");
+}
+
+#[test]
+fn retry_runs_nothing_if_it_is_in_doubt_or_nobody_is_left() {
+    let mut site = Site::start();
+    site.create("fail-a");
+    site.create("fail-c");
+    let failed = run(&site.agents[3], "-batch=1 -max-failures=1 -format=json step v7");
+    site.has_begun("abc").unwrap();
+    let id = run_id(&failed.stderr);
+    site.create("steps");
+    for (arguments, expected) in [
+        ("-retry=ID other v7", "it had the handler 'step'"),
+        ("-retry=ID step v70", "another payload"),
+        ("-retry=ID step", "another payload"),
+        ("-retry=ID -node=b step v7", "no member is left"),
+        ("-retry=ID -node=a -node=x step v7", "there is no member 'x'"),
+        ("-retry=ID -tag=role=db step v7", "no member matches"),
+        ("-retry=00000001 step v7", "no record"),
+        ("-max-failures=1 step", "needs -batch"),
+        ("-batch=1 -max-failures=-1 step", "negative"),
+    ] {
+        let printed = run(&site.agents[1], &arguments.replace("ID", id)).expect_failure();
+        assert!(printed.contains(expected), "{arguments}: {printed}");
+    }
+    site.has_begun("").unwrap();
+
+    let partial = run(&site.agents[1], &format!("-retry={id} -node=b -node=d step v7"));
+    assert!(
+        partial.expect_success().starts_with("d: ok") && partial.stderr.contains("leaves out a, c"),
+        "{partial}"
+    );
+    let successful = site.agents[1].ctl(&["jobs", "-last=1"]).stdout;
+    let needless = run(&site.agents[1], &format!("-retry={} step v7", &successful[..8]));
+    assert!(needless.expect_success().starts_with("Nothing has run"), "{needless}");
+
+    // The caller has no snapshot, so its restart loses the list of the targets.
+    site.restart(3);
+    let printed = run(&site.agents[1], &format!("-retry={id} step v7")).expect_failure();
+    assert!(printed.contains("the list of all targets"), "{printed}");
+    site.has_begun("d").unwrap();
+}
+
+#[test]
+fn retry_names_the_members_that_are_running_or_lost() {
+    let mut site = Site::start();
+    site.create("hold-a");
+    site.create("hold-c");
+    let child = site.spawn("-batch=2 step");
+    site.stops_at("ac");
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    let stderr = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+    site.restart(2);
+    let retried = run(&site.agents[1], &format!("-retry={} step", run_id(&stderr)));
+    assert_eq!(retried.expect_success(), "b, d: ok\n2 of 2 members succeeded\n");
+    for expected in ["out c, because the result is lost", "out a, because the earlier run is still running"] {
+        assert!(retried.stderr.contains(expected), "{retried}");
+    }
+}
