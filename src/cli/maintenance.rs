@@ -31,7 +31,7 @@ const FORCE: Flag<bool> = option(
     SettingKind::Switch,
     "--force",
     "With 'on', take this host out of service even if that leaves an election without a leader. With 'off', also end \
-     the drain of a rollout that has run during the maintenance.",
+     the drain that a failed rollout has left.",
 )
 .into_flag();
 
@@ -103,13 +103,15 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
              To go on anyway, add -force."
         )));
     }
-    let added = set_tags(client, before)?;
+    // The drained checks follow after the handovers, because undoing their maintenance would also end their drains.
+    let added = set_tags(client, before, before.undrained_names())?;
     // A successor can drop out meanwhile, because its `start` fails, or because it gets this command too.
     let has_ended = |election: &Election| election.is_handed_over() || election.others == Others::Unable;
     let after = wait_for(client, timeout, |host| host.elections.values().all(has_ended))?;
     let Some((name, election)) = after.elections.iter().find(|(_, election)| !election.is_handed_over())
     else {
-        return Ok(after);
+        set_tags(client, &after, after.drained_checks())?;
+        return Host::fetch(client).map_err(agent_query_error);
     };
     let outcome = if added.contains(name) {
         "The change was undone"
@@ -126,7 +128,7 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
 
 /// Takes the host out of service, and waits only for the handovers that are possible.
 fn begin_by_force(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
-    set_tags(client, before)?;
+    set_tags(client, before, before.undrained_names().chain(before.drained_checks()))?;
     let has_ended =
         |it: &Election| it.is_handed_over() || it.is_in_maintenance() && it.others == Others::Unable;
     let after = wait_for(client, timeout, |host| host.elections.values().all(has_ended))?;
@@ -139,23 +141,30 @@ fn begin_by_force(client: &mut Client, before: &Host, timeout: Duration) -> Resu
     }
 }
 
-/// Sets the tags to `maintenance`. Returns the names of the tags that had another value.
-fn set_tags(client: &mut Client, before: &Host) -> Result<Vec<Text>, Failure> {
-    // A drained check is left out, because the end of its maintenance would also end the drain.
-    let checks =
-        before.checks.iter().filter(|(_, tag)| **tag != Some(ResultTag::Drained)).map(|(name, _)| name);
-    let names = checks.chain(before.elections.keys());
-    let tags = names.clone().map(|name| (name.clone(), ResultTag::Maintenance.as_str().into())).collect_map();
-    change_tags(client, &TagsCall { tags, delete_tags: Vec::new() })?;
-    Ok(names.filter(|name| !before.names_in_maintenance().any(|known| known == *name)).cloned().collect())
+/// Sets these tags to `maintenance`. Returns the names of the tags that had another value.
+fn set_tags<'a>(
+    client: &mut Client,
+    before: &Host,
+    names: impl Iterator<Item = &'a Text>,
+) -> Result<Vec<Text>, Failure> {
+    let tags = names.map(|name| (name.clone(), ResultTag::Maintenance.as_str().into())).collect_map();
+    let call = TagsCall { tags, delete_tags: Vec::new() };
+    if !call.tags.is_empty() {
+        change_tags(client, &call)?;
+    }
+    Ok(call
+        .tags
+        .into_keys()
+        .filter(|name| !before.names_in_maintenance().any(|known| known == name))
+        .collect())
 }
 
-/// Returns an error if a rollout has drained a check during its maintenance. The tag hides such a drain.
+/// Returns an error if a rollout has drained a check that is in maintenance. The tag hides such a drain.
 fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
     match host.names_in_maintenance().find(|name| host.is_drained(name)) {
         Some(name) => Err(Failure::Message(format!(
             "Nothing was changed, because a rollout has drained '{name}', and is running or has failed (see: serf \
-             jobs). After a failure, repair this host first, and then add -force."
+             jobs). After a failure, repair this host first: repeat the rollout, or add -force."
         ))),
         None => Ok(()),
     }

@@ -4,10 +4,9 @@ use super::messages::ToMain;
 use super::readiness::ReadinessCheck;
 use super::rpc::{RequestExecutor, RpcMessage, RpcSender};
 use super::signals::Signal;
-use super::stats::StatsSource;
+use super::stats::{ReportedSettings, StatsSource};
 use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
-use crate::config::SettingsChecksum;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{JobId, NodeName, Problem, Text};
 use crate::node::inputs::EventRequest;
@@ -19,7 +18,7 @@ use crate::rpc::server::{
 use crate::runs::{RunParams, SurveyParams};
 use crate::telemetry::{LogLine, Logger};
 use log::LevelFilter;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const OVERLOADED: &str = "the agent has too much to do; try again";
@@ -201,9 +200,8 @@ impl RequestExecutor for AgentExecutor {
         }
     }
 
-    fn report_settings(&mut self, handlers: BTreeMap<String, String>, checksum: Option<SettingsChecksum>) {
-        self.stats_source.handlers = handlers;
-        self.stats_source.settings_checksum = checksum;
+    fn report_settings(&mut self, settings: ReportedSettings) {
+        self.stats_source.settings = settings;
     }
 
     fn set_monitor_level(&mut self, up_to: LevelFilter) {

@@ -10,7 +10,7 @@ use super::metrics;
 use super::readiness::ReadinessCheck;
 use super::requests::AgentExecutor;
 use super::rpc::{RpcMessage, RpcSender, RpcServer};
-use super::stats::{ConfigHealth, ReloadOutcome, StatsSource, scripts_by_filter};
+use super::stats::{ConfigHealth, ReloadOutcome, ReportedSettings, StatsSource};
 use super::terminal::print_line;
 use crate::agent::{Handle, PreparedMember};
 use crate::channel::Mailbox;
@@ -141,9 +141,9 @@ impl Services {
         self.rpc.sender.send(RpcMessage::Access { auth_key, users: config.rpc_users.clone() });
     }
 
-    /// Updates the event handlers and the checksum of the settings in the reply to `stats`.
+    /// Updates the settings in the reply to `stats`.
     pub(super) fn report_settings(&self, config: &AgentConfig, checksum: Option<SettingsChecksum>) {
-        self.rpc.sender.send(RpcMessage::Settings { handlers: scripts_by_filter(config), checksum });
+        self.rpc.sender.send(RpcMessage::Settings(Box::new(ReportedSettings::new(config, checksum))));
     }
 
     /// Records for `serf status` what the files of the current settings contain without effect.

@@ -42,10 +42,7 @@ pub(super) struct ConfigHealth {
 /// Data for the `stats` command that comes from the daemon rather than from the local member's handle.
 #[derive(Clone, Debug)]
 pub(crate) struct StatsSource {
-    /// Event handlers, as a map from filter to script.
-    pub(super) handlers: BTreeMap<String, String>,
-    /// Checksum of the settings that are in effect, unless a reload has applied only some of its changes.
-    pub(super) settings_checksum: Option<SettingsChecksum>,
+    pub(super) settings: ReportedSettings,
     /// Entries of the group `startup`.
     startup: Vec<(&'static str, String)>,
     pub(super) checks: ScriptStatus,
@@ -63,10 +60,34 @@ pub(crate) struct StatsSource {
     gauges_expire_at: Moment,
 }
 
-/// Returns the configured event handlers as a map from filter to script, as `serf info` shows them.
-pub(super) fn scripts_by_filter(config: &AgentConfig) -> BTreeMap<String, String> {
-    let keys = |h: &EventScript| h.filter_names().map(|key| (key, h.script.to_string())).collect::<Vec<_>>();
-    config.event_handlers.iter().flat_map(keys).collect_map()
+/// The part of the statistics that comes from the settings, and that a reload replaces.
+#[derive(Clone, Debug)]
+pub(crate) struct ReportedSettings {
+    /// Event handlers, as a map from filter to script.
+    handlers: BTreeMap<String, String>,
+    checks: Vec<Text>,
+    elections: Vec<Text>,
+    /// Checksum of the settings that are in effect, unless a reload has applied only some of its changes.
+    checksum: Option<SettingsChecksum>,
+}
+
+impl ReportedSettings {
+    pub(super) fn new(config: &AgentConfig, checksum: Option<SettingsChecksum>) -> ReportedSettings {
+        let keys =
+            |h: &EventScript| h.filter_names().map(|key| (key, h.script.to_string())).collect::<Vec<_>>();
+        ReportedSettings {
+            handlers: config.event_handlers.iter().flat_map(keys).collect_map(),
+            checks: config.checks.iter().map(|check| check.name.clone()).collect(),
+            elections: config.leader.iter().map(|election| election.name.clone()).collect(),
+            checksum,
+        }
+    }
+
+    fn write_names(&self, out: &mut StatsWriter) {
+        self.checks.iter().for_each(|name| out.add_text(name, "check"));
+        self.elections.iter().for_each(|name| out.add_text(name, "election"));
+        out.end_group_unless_empty("configured");
+    }
 }
 
 impl StatsSource {
@@ -78,8 +99,7 @@ impl StatsSource {
     ) -> StatsSource {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         StatsSource {
-            handlers: scripts_by_filter(config),
-            settings_checksum: None,
+            settings: ReportedSettings::new(config, None),
             startup: Startup::describe(config, flags),
             checks,
             config_health: Arc::default(),
@@ -112,7 +132,7 @@ impl StatsSource {
         self.write_serf_stats(members, handle, may_command.is_some(), &mut out);
         members.local_row().meta.tags().0.iter().for_each(|(key, value)| out.add_text(key, value));
         out.end_group("tags");
-        self.handlers.iter().for_each(|(filter, script)| out.add_text(filter, shown(script)));
+        self.settings.handlers.iter().for_each(|(filter, script)| out.add_text(filter, shown(script)));
         out.end_group("event_handlers");
         // A checksum would let a user who may only read test guesses of `rpc_auth` or of a key.
         if may_command != Some(false) {
@@ -163,6 +183,7 @@ impl StatsSource {
             out.add_text(name, shown(&text.to_lossy()));
         }
         out.end_group_unless_empty("checks");
+        self.settings.write_names(&mut out);
         write_election_stats(members, handle, &mut out);
         out
     }
@@ -171,7 +192,7 @@ impl StatsSource {
         if let Some(checksum) = keys_checksum {
             out.add_formatted("keys_checksum", checksum);
         }
-        if let Some(SettingsChecksum(checksum)) = self.settings_checksum {
+        if let Some(SettingsChecksum(checksum)) = self.settings.checksum {
             out.add_formatted("settings_checksum", checksum);
         }
         out.end_group_unless_empty("checksums");
@@ -354,7 +375,7 @@ mod tests {
         counters::DATAGRAMS_SHED.inc();
         let mut source =
             StatsSource::new(&config, &Flags::for_config_path("/etc/serf"), true, ScriptStatus::default());
-        source.settings_checksum = Some(SettingsChecksum(7));
+        source.settings.checksum = Some(SettingsChecksum(7));
         let for_reader = source.collect_stats(member.handle(), Some(false)).finish();
         assert_eq!(AgentInfo::from(decode::<Stats>(&for_reader).unwrap()).settings_checksum, None);
         let encoded = source.collect_stats(member.handle(), Some(true)).finish();

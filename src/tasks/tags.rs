@@ -143,7 +143,7 @@ impl OwnTags {
 
     /// Returns a copy that uses a new configuration and keeps the run-time changes. Returns an error if the tags exceed
     /// the size limit. `names` contains the names of all checks and elections. `warn` receives a warning for each
-    /// run-time tag that has one of these names.
+    /// run-time tag that has one of these names, and for each name that is added during a maintenance of the host.
     pub fn with_config<'a>(
         &self,
         configured: Tags,
@@ -161,6 +161,14 @@ impl OwnTags {
             } else {
                 format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
             });
+        }
+        if !self.results.is_empty() && self.results.keys().all(|name| self.is_in_maintenance(name)) {
+            for name in new.results.keys().filter(|name| !new.is_in_maintenance(name)) {
+                warn(format!(
+                    "'{name}' is new, and goes into service although this host is in maintenance; run \
+                     'serf maintenance on' again"
+                ));
+            }
         }
         Ok(new)
     }

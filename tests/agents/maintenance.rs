@@ -1,6 +1,6 @@
 //! `serf maintenance` with real agents. The drill `maintenance` shows what a client sees meanwhile.
 
-use crate::harness::{Agent, Network, Scratch, run, serf_ctl, soon, wait_until};
+use crate::harness::{Agent, Network, Scratch, Signal, run, serf_ctl, soon, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -11,7 +11,8 @@ fn settings(scratch: &Scratch, name: &str, voters: usize) -> String {
     let start = format!("test ! -e {path}.broken && sleep 0.5 && touch {path}.leads");
     let election =
         json!({"voters": voters, "check": "web", "start": start, "stop": format!("rm -f {path}.leads")});
-    json!({"checks": {"web": {"script": "true"}, "api": {"script": "true"}}, "leader": {"vip": election}})
+    let checks = json!({"web": {"script": "true"}, "api": {"script": "true"}});
+    json!({"checks": checks, "leader": {"vip": election}, "event_handlers": ["query:deploy=false"]})
         .to_string()
 }
 
@@ -98,6 +99,40 @@ fn leader_returns_to_service_if_its_successor_cannot_start() {
 }
 
 #[test]
+fn failed_handover_keeps_a_drain() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-undo-drain");
+    let [n1, _n2] = start_voters(&net, &scratch);
+    n1.ctl(&["run", "-node=n1", "-check=api", "-drain=10ms", "deploy"]).expect_failure();
+    fs::write(scratch.path().join("n2.broken"), "").unwrap();
+    assert!(
+        n1.ctl(&["maintenance", "on", "-timeout=10s"]).expect_failure().contains("The change was undone")
+    );
+    wait_for_role(&n1, "active", 1);
+    assert_eq!(read_state(&n1)["checks"], json!({"api": "drained", "web": "passing"}));
+}
+
+#[test]
+fn names_come_from_the_settings_and_a_later_check_causes_a_warning() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-names");
+    let file = scratch.file("first.json", &settings(&scratch, "n1", 1));
+    let mut agent = net.agent("n1", 1).flag(format!("-config-file={file}")).spawn();
+    let state = wait_until(soon(), "the agent replies", || {
+        let output = agent.ctl(&["maintenance", "on", "-force", "-format=json"]);
+        serde_json::from_str::<Value>(&output.stdout).map_err(|_| output.to_string())
+    });
+    assert_eq!(state["checks"], json!({"api": "maintenance", "web": "maintenance"}));
+    assert_eq!(state["elections"]["vip"]["role"], "maintenance");
+    assert_eq!(agent.info("configured", "vip").unwrap(), "election");
+
+    scratch.file("first.json", &settings(&scratch, "n1", 1).replace("\"api\"", "\"db\""));
+    agent.signal(Signal::Hangup);
+    agent.wait_logged(1, "'db' is new, and goes into service although this host is in maintenance");
+    wait_until(soon(), "the check is reported", || agent.info("configured", "db"));
+}
+
+#[test]
 fn command_on_both_candidates_at_once_leaves_one_of_them_in_service() {
     let net = Network::claim();
     let scratch = Scratch::new("maintenance-both");
@@ -134,7 +169,7 @@ fn drain_and_ordinary_tags_outlast_a_maintenance() {
     let checks =
         r#"{"checks": {"web": {"script": "true"}, "slow": {"script": "sleep 600", "timeout": "600s"}}}"#;
     let spec = net.agent("n1", 1).settings(&scratch, checks).tag("backup", "excluded");
-    let agent = spec.flag("-event-handler=query:deploy=false").start();
+    let agent = spec.flag("-event-handler=query:deploy=grep -q good").start();
     let fail_deploy = || {
         wait_until(soon(), "the deploy has failed and left a drain", || {
             agent.ctl(&["run", "-batch=1", "-check=web", "-drain=10ms", "deploy"]).expect_failure();
@@ -143,13 +178,15 @@ fn drain_and_ordinary_tags_outlast_a_maintenance() {
     };
     fail_deploy();
     let output = agent.ctl(&["maintenance", "on"]);
-    assert!(output.expect_success().contains("web: left as drained"), "{output}");
-    let during = json!({"maintenance": "partial", "checks": {"slow": "maintenance", "web": "drained"}, "elections": {}});
-    assert_eq!(read_state(&agent), during);
+    assert_eq!(output.expect_success(), "slow, web: out of service\n");
+    assert!(output.stderr.contains("needs a successful rollout first, or -force"), "{output}");
+    assert!(agent.ctl(&["maintenance", "off"]).expect_failure().contains("repair this host first"));
+    agent.ctl(&["run", "-batch=1", "-check=web", "-drain=10ms", "deploy", "good"]).expect_success();
+    assert_eq!(read_state(&agent)["maintenance"], "on");
     agent.ctl(&["maintenance", "off"]).expect_success();
-    assert!(agent.ctl(&["members"]).expect_success().ends_with("backup=excluded,web=drained\n"));
+    assert!(agent.ctl(&["members"]).expect_success().ends_with("backup=excluded,web=passing\n"));
 
-    // In the other order, the maintenance hides the drain.
+    // The same holds if the maintenance comes first.
     agent.ctl(&["tags", "-set=web=maintenance"]).expect_success();
     fail_deploy();
     assert!(agent.ctl(&["maintenance", "off"]).expect_failure().contains("repair this host first"));

@@ -2,7 +2,7 @@
 
 use crate::cli::console::{Console, Failure};
 use crate::cli::leader::{find_leader, members_with_tag};
-use crate::model::compact::CollectMap;
+use crate::model::compact::{CollectMap, CollectSet};
 use crate::model::{ResultTag, Role, Status, Text};
 use crate::rpc::record::{AgentInfo, MemberInfo};
 use crate::rpc::{Client, ClientError};
@@ -91,9 +91,11 @@ impl Election {
 impl Host {
     pub(super) fn fetch(client: &mut Client) -> Result<Host, ClientError> {
         let agent = client.agent_info()?;
-        let checks = agent.checks().map(|(name, _)| (name.clone(), agent.result_in_tag(name))).collect_map();
+        // Just after its start, an agent has only the configured names. An earlier release has only the others.
+        let checks = agent.checks().map(|(name, _)| name).chain(agent.configured_checks());
+        let checks = checks.map(|name| (name.clone(), agent.result_in_tag(name))).collect_map();
         let mut elections = BTreeMap::new();
-        for name in agent.election_names() {
+        for name in &agent.election_names().chain(agent.configured_elections()).cloned().collect_set() {
             elections.insert(name.clone(), Election::new(name, &agent, &members_with_tag(client, name)?));
         }
         Ok(Host { checks, elections, agent })
@@ -108,6 +110,18 @@ impl Host {
         self.agent.is_drained(check)
     }
 
+    /// Returns the elections, and the checks whose tags show no drain.
+    pub(super) fn undrained_names(&self) -> impl Iterator<Item = &Text> {
+        let checks = self.checks.iter().filter(|(_, tag)| **tag != Some(ResultTag::Drained));
+        checks.map(|(name, _)| name).chain(self.elections.keys())
+    }
+
+    /// Returns the checks that the agent reports as drained. An agent before 1.6.0 reports none, so a maintenance never
+    /// hides a drain that `off` could not see.
+    pub(super) fn drained_checks(&self) -> impl Iterator<Item = &Text> {
+        self.checks.keys().filter(|name| self.is_drained(name))
+    }
+
     /// Returns an election whose `stop` script has failed.
     pub(super) fn failed_stop(&self) -> Option<&Text> {
         self.agent.failed_stops().next()
@@ -118,6 +132,11 @@ impl Host {
         let mut warnings = Vec::new();
         if self.names_in_maintenance().next().is_none() {
             return warnings;
+        }
+        for name in self.names_in_maintenance().filter(|name| self.is_drained(name)) {
+            warnings.push(format!(
+                "A rollout has drained '{name}', so 'serf maintenance off' needs a successful rollout first, or -force"
+            ));
         }
         if self.agent.startup().is_some_and(|startup| startup.files.tags.is_none()) {
             warnings

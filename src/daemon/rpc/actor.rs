@@ -6,7 +6,7 @@ use super::session::Session;
 use super::socket::{Listener, SessionSocket};
 use super::users::Users;
 use crate::config::RpcAddress;
-use crate::config::SettingsChecksum;
+use crate::daemon::stats::ReportedSettings;
 use crate::messaging::event_filter::EventFilter;
 use crate::model::compact::CollectSet;
 use crate::model::{JobId, Moment, Problem};
@@ -75,8 +75,8 @@ pub(crate) trait RequestExecutor: Send {
     /// monitors the log. Called before [`RequestExecutor::recent_log_lines`].
     fn set_monitor_level(&mut self, up_to: LevelFilter);
 
-    /// Replaces the event handlers and the checksum of the settings in the reply to `stats`.
-    fn report_settings(&mut self, handlers: BTreeMap<String, String>, checksum: Option<SettingsChecksum>);
+    /// Replaces the settings in the reply to `stats`.
+    fn report_settings(&mut self, settings: ReportedSettings);
 
     /// Returns the most recent log lines, oldest first, for a client that starts to monitor the log. Some lines may
     /// also arrive as [`RpcMessage::Log`]. Such duplicates are recognised by their line numbers and sent only once.
@@ -319,7 +319,7 @@ impl RpcActor {
                     }
                 }
             }
-            RpcMessage::Settings { handlers, checksum } => self.executor.report_settings(handlers, checksum),
+            RpcMessage::Settings(settings) => self.executor.report_settings(*settings),
         }
     }
 

@@ -7,7 +7,7 @@
 //! | log lines for monitors | dropped and counted as soon as the channel is half full, so that they do not displace events |
 
 use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
-use crate::config::SettingsChecksum;
+use crate::daemon::stats::ReportedSettings;
 use crate::messaging::QueryProgress;
 use crate::model::{Event, Footprint, Lock};
 use crate::rpc::server::{CallId, RpcReply};
@@ -109,7 +109,7 @@ impl RpcSender {
             | RpcMessage::Reply { .. }
             | RpcMessage::RunProgress { .. }
             | RpcMessage::Access { .. }
-            | RpcMessage::Settings { .. } => {
+            | RpcMessage::Settings(_) => {
                 self.queue.force_send(message);
                 true
             }
@@ -207,9 +207,8 @@ pub(crate) enum RpcMessage {
     /// New values of `rpc_auth`, which is empty if it is not set, and of `rpc_users`. They travel together, so that an
     /// agent that changes from one to the other is never open in between.
     Access { auth_key: String, users: Option<Vec<String>> },
-    /// Settings for the reply to `stats`. In `handlers`, the key is the filter, and the value is the script. `checksum`
-    /// is `None` if a reload has found changes that need a restart.
-    Settings { handlers: BTreeMap<String, String>, checksum: Option<SettingsChecksum> },
+    /// Settings for the reply to `stats`.
+    Settings(Box<ReportedSettings>),
 }
 
 impl RpcMessage {
@@ -226,7 +225,7 @@ impl RpcMessage {
                 },
                 RpcMessage::RunProgress { progress, .. } => progress.output_size(),
                 RpcMessage::Log(line) => line.text.len(),
-                RpcMessage::Reply { .. } | RpcMessage::Access { .. } | RpcMessage::Settings { .. } => 0,
+                RpcMessage::Reply { .. } | RpcMessage::Access { .. } | RpcMessage::Settings(_) => 0,
             }
     }
 }

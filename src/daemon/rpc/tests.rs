@@ -153,7 +153,7 @@ impl RequestExecutor for FakeAgent {
         let _ = self.filters.send(filters);
     }
 
-    fn report_settings(&mut self, _: BTreeMap<String, String>, _: Option<crate::config::SettingsChecksum>) {}
+    fn report_settings(&mut self, _: crate::daemon::stats::ReportedSettings) {}
 
     fn set_monitor_level(&mut self, up_to: LevelFilter) {
         let _ = self.monitor_levels.send(up_to);

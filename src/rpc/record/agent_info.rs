@@ -337,6 +337,16 @@ impl AgentInfo {
         self.group("checks")
     }
 
+    /// Returns the checks in the agent's settings, even before it has begun to run them. Not reported up to 1.6.0.
+    pub(crate) fn configured_checks(&self) -> impl Iterator<Item = &Text> {
+        self.group("configured").filter(|(_, kind)| **kind == "check").map(|(name, _)| name)
+    }
+
+    /// Returns the elections in the agent's settings, even before it takes part in them. Not reported up to 1.6.0.
+    pub(crate) fn configured_elections(&self) -> impl Iterator<Item = &Text> {
+        self.group("configured").filter(|(_, kind)| **kind == "election").map(|(name, _)| name)
+    }
+
     /// Returns whether a rollout has drained a check, even if its tag shows a maintenance. Not reported up to 1.5.0.
     pub(crate) fn is_drained(&self, check: &Text) -> bool {
         find_entry(&self.stats, "drains", check.as_bytes()).is_some()
