@@ -14,11 +14,11 @@
 //! use serf::{Agent, Config, Event, QueryRequest};
 //!
 //! # fn main() -> Result<(), serf::Error> {
-//! // On real hosts, leave out `bind`, and join the address of any running member.
+//! // On real hosts, leave out `bind`, and give the addresses of some other members as seeds.
 //! let db = Agent::start(Config::new("db-1").bind("127.0.0.1:0").tag("role", "db"))?;
-//! let web = Agent::start(Config::new("web-1").bind("127.0.0.1:0").tag("role", "web"))?;
 //! let events = db.subscribe();
-//! web.join([db.local_addr()])?;
+//! let web = Agent::start(Config::new("web-1").bind("127.0.0.1:0").seeds([db.local_addr()]))?;
+//! web.wait_until_joined(std::time::Duration::from_secs(30))?;
 //! assert_eq!(web.members()[0].tags["role"], "db");
 //!
 //! // The loop ends when the member stops.
@@ -49,6 +49,7 @@
 //!
 //! * It runs five threads, six with a snapshot, and needs no async runtime. Functions that block are documented as
 //!   such.
+//! * It has no health checks and no elections. `serf run` reports it as `no-handler`; use queries instead.
 //! * It opens one port, for UDP and TCP, and no RPC port. Several members can run in one process.
 //! * It installs no signal handler, logger or panic hook, prints nothing, and starts no process. It reads no settings
 //!   from the environment. Only the lookup of host names follows the system, including `LOCALDOMAIN` and `RES_OPTIONS`:

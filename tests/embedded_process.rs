@@ -3,9 +3,10 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::disallowed_methods, reason = "the test reads files and clocks")]
 
-use serf::{Agent, Config, Error, StopReason};
+use serf::{Agent, Config, Error, QueryRequest, StopReason};
 use std::fs;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Returns the numbers of threads and open files, and the dispositions of signals.
@@ -43,7 +44,34 @@ fn config(name: &str) -> Config {
     Config::new(name).bind(format!("127.254.{high}.{}:0", low | 1))
 }
 
-/// Logger that panics in the thread that delivers the user event `boom`.
+static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Checks the warnings of requests that reach fewer or more members than the program means.
+fn check_warnings() {
+    let count = |text| WARNINGS.lock().unwrap().iter().filter(|line| line.contains(text)).count();
+    let send = |agent: &Agent| {
+        agent.user_event("deploy", "").unwrap();
+        agent.query(QueryRequest::new("load")).unwrap();
+    };
+    let alone = Agent::start(config("alone")).unwrap();
+    alone.wait_until_joined(Duration::ZERO).unwrap();
+    send(&alone);
+    let joined = Agent::start(config("joined").seeds([alone.local_addr()])).unwrap();
+    joined.wait_until_joined(Duration::from_secs(60)).unwrap();
+    send(&joined);
+    assert_eq!(count("has not joined"), 0);
+
+    let silent = TcpListener::bind((alone.local_addr().ip(), 0)).unwrap();
+    let unjoined = Agent::start(config("unjoined").seeds([silent.local_addr().unwrap()])).unwrap();
+    assert!(matches!(unjoined.wait_until_joined(Duration::from_millis(50)), Err(serf::Error::Join(_))));
+    send(&unjoined);
+    assert_eq!(count("has not joined"), 2);
+
+    joined.query(QueryRequest::new("load").tag("role", "")).unwrap();
+    assert_eq!(count("matches every member"), 1);
+}
+
+/// Logger that collects the warnings, and panics in the thread that delivers the user event `boom`.
 struct PanickingLogger;
 
 impl log::Log for PanickingLogger {
@@ -53,6 +81,9 @@ impl log::Log for PanickingLogger {
 
     fn log(&self, record: &log::Record) {
         assert!(!record.args().to_string().ends_with("user-event: boom"), "this panic is part of the test");
+        if record.level() == log::Level::Warn {
+            WARNINGS.lock().unwrap().push(record.args().to_string());
+        }
     }
 
     fn flush(&self) {}
@@ -83,6 +114,7 @@ fn members_leave_nothing_behind_even_after_a_panic() {
 
     log::set_logger(&PanickingLogger).expect("the members have installed no logger");
     log::set_max_level(log::LevelFilter::Info);
+    check_warnings();
     let (agent, events) = Agent::start_and_subscribe(config("broken")).unwrap();
     // The panic can come before or after the reply.
     let _ = agent.user_event("boom", "");

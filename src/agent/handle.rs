@@ -4,7 +4,7 @@ use super::channels::{JoinResult, ToEvents, ToLifecycle};
 use super::hooks::Requester;
 use super::shared_state::{SharedGauges, SharedState};
 use crate::election::SharedElections;
-use crate::membership::{ChangeFlag, Changes, Members};
+use crate::membership::{ChangeFlag, Changes, FirstJoin, Members};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
     EventProgress, JobId, JobUpdate, LamportTime, Member, MemberHistory, Moment, NodeName, QueryKey,
@@ -92,6 +92,15 @@ impl Handle {
     /// member itself.
     pub(crate) fn expects_members(&self) -> bool {
         self.0.discovers_members || self.0.has_other_seeds.load(Relaxed)
+    }
+
+    pub(crate) fn first_join(&self) -> FirstJoin {
+        let members = self.members();
+        FirstJoin {
+            has_joined: members.has_joined,
+            expects_peers: self.expects_members(),
+            lists_failed_members: members.num_failed() > 0,
+        }
     }
 
     /// Returns this member's keys, or `None` without encryption.

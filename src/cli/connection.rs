@@ -1,7 +1,7 @@
 //! Connects client commands to an agent. The RPC address and the auth key come from the flags, the environment
 //! variables or the defaults, in this order.
 
-use super::console::Failure;
+use super::console::{Console, Failure};
 use crate::config::Flags;
 use crate::config::options::{DefaultValue, Flag, SettingKind, option};
 use crate::model::{Text, lookalike_hint};
@@ -53,6 +53,22 @@ const AUTH_VARIABLE: &str = "SERF_RPC_AUTH";
 /// Connects to the agent that the flags or environment variables select.
 pub(super) fn connect(flags: &Flags) -> Result<Client, Failure> {
     connect_to(&client_config(flags))
+}
+
+/// Connects for a request to other members, such as "query". Warns if the agent has not joined its cluster yet, because
+/// the result of one host would look like that of all.
+pub(super) fn connect_to_cluster(
+    flags: &Flags,
+    request: &str,
+    console: &mut Console<'_>,
+) -> Result<Client, Failure> {
+    let mut client = connect(flags)?;
+    // The request has to work without `stats`. A server that refuses it may have closed the connection.
+    let Ok(info) = client.agent_info() else { return connect(flags) };
+    if let Some(warning) = info.first_join().and_then(|join| join.warning(request)) {
+        console.warn(warning.as_bytes());
+    }
+    Ok(client)
 }
 
 /// Connects for a command that changes only the agent's own member. Such a command ignores its arguments, so a call

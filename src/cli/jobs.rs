@@ -2,7 +2,7 @@
 
 mod listing;
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, connect_to_cluster};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use super::run::{NODE, TAG, parse_tag_filters};
@@ -41,7 +41,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         Some(count @ 1..) => usize::try_from(count).unwrap_or(usize::MAX),
         Some(_) => return Err(Failure::Misuse("-last has to be greater than 0.".into())),
     };
-    let mut client = connect(flags)?;
+    let mut client = connect_to_cluster(flags, "request", console)?;
     let first = ask_for_histories(&mut client, &call)?;
     let mut selected = BTreeSet::new();
     selected.extend(first.reply.selected.iter().cloned());

@@ -1,14 +1,14 @@
 //! `serf query`: sends a query to the members and prints their responses as they arrive.
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, connect_to_cluster};
 use super::console::{Console, Failure};
 use super::format::OutputFormat;
 use super::interrupt;
 use super::payload::{read_name_and_payload, warn_of_flag_like_payload};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
-use crate::model::compact::CollectMap;
 use crate::model::{Status, Tags, Text, decode_utf8_lossy};
+use crate::model::{TagSelector, compact::CollectMap};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall, QueryCall};
 use crate::rpc::{Client, QueryAnswer};
 use serde::Serialize;
@@ -101,7 +101,10 @@ const MAX_DEFAULT_QUERY_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let request = parse_query(flags)?;
     warn_of_flag_like_payload(flags, console);
-    let mut client = connect(flags)?;
+    if let Some(warning) = TagSelector::describe_empty_expression(&request.filter_tags) {
+        console.warn(&console.error_reader.escape(warning));
+    }
+    let mut client = connect_to_cluster(flags, "query", console)?;
     interrupt::exit_on_interrupt(1, None).map_err(|e| Failure::with_context("Error sending query", e))?;
     // The members are listed before the query is sent. Members that join later do not receive the query, and must not
     // be reported as missing.

@@ -1,6 +1,6 @@
 //! `serf reachability`: tests whether all members that are listed as alive respond.
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, connect_to_cluster};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use super::interrupt;
@@ -62,7 +62,7 @@ struct Findings {
 }
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let mut client = connect(flags)?;
+    let mut client = connect_to_cluster(flags, "test", console)?;
     let members = client.members().map_err(|e| Failure::from_request("Error getting members", e))?;
     let alive = members
         .iter()

@@ -5,7 +5,7 @@ mod flags;
 mod report;
 mod retry;
 
-use super::connection::connect;
+use super::connection::{connect, connect_to_cluster};
 use super::console::{Console, Failure};
 use super::survey::parse_run_id;
 use crate::config::Flags;
@@ -38,7 +38,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut call = parse_run_call(flags)?;
     let earlier_run = flags.text_value(&RETRY).map(parse_run_id).transpose()?;
-    let mut client = connect(flags)?;
+    let mut client = connect_to_cluster(flags, "run", console)?;
     if let Some(id) = earlier_run {
         match retry::select_members(&mut client, id, &call, console)? {
             Retry::Members(names) => call.filter_nodes = names,

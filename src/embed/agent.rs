@@ -24,11 +24,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A member of a cluster that runs in this process, in threads of its own. Share it between threads by reference or in
 /// an [`Arc`].
 ///
 /// Dropping the agent ends its threads and frees its ports. Other members then report it as failed, unless a member
-/// with the same name starts within seconds. To remove the member permanently, call [`Agent::leave`] first.
+/// with the same name starts within seconds. To remove the member permanently, call [`Agent::leave`] first. A drop
+/// without `leave` does not wait for queued messages, so the last user event can be lost.
 pub struct Agent {
     name: NodeName,
     handle: Handle,
@@ -46,7 +49,8 @@ struct State {
 
 impl Agent {
     /// Opens the sockets and starts the member. The member is alone until it joins a cluster, or another member joins
-    /// it. Members from [`Config::seeds`] and [`Config::snapshot`] are joined in the background.
+    /// it. Members from [`Config::seeds`] and [`Config::snapshot`] are joined in the background; see
+    /// [`Agent::wait_until_joined`].
     pub fn start(config: Config) -> Result<Agent, Error> {
         Agent::start_with_subscriber(config, |_| ()).map(|(agent, ())| agent)
     }
@@ -107,6 +111,29 @@ impl Agent {
         }
     }
 
+    /// Waits until the member has joined its cluster through [`Config::seeds`] or [`Config::snapshot`]. Until then,
+    /// user events and queries reach only this member, and log a warning.
+    ///
+    /// A member that has no other member to look for does not wait. After the timeout, the result is [`Error::Join`],
+    /// and the attempts continue in the background.
+    pub fn wait_until_joined(&self, timeout: Duration) -> Result<(), Error> {
+        let start = self.handle.now();
+        loop {
+            self.check_is_running()?;
+            let join = self.handle.first_join();
+            // A member lists the others a moment before it has the clocks of their cluster, which its events need.
+            let lacks_clocks = join.has_joined && !self.handle.has_cluster();
+            if !join.is_pending() && !lacks_clocks {
+                return Ok(());
+            }
+            if self.handle.now().since(start) >= timeout {
+                return Err(Error::Join(vec![format!("no member was reached within {timeout:?}")]));
+            }
+            #[allow(clippy::disallowed_methods, reason = "this is a poll with a deadline")]
+            std::thread::sleep(JOIN_POLL_INTERVAL);
+        }
+    }
+
     /// Subscribes to all future events. A member can have several subscriptions, and each of them receives all events.
     ///
     /// To follow the list of members, subscribe first and call [`Agent::members`] afterwards.
@@ -153,6 +180,7 @@ impl Agent {
     /// Sends a user event to all members, without waiting until they have received it. The whole event can have up to
     /// 512 bytes. Events are never coalesced, as with `serf event -coalesce=false`.
     pub fn user_event(&self, name: impl Into<String>, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
+        self.warn_before_first_join("event");
         let request = EventRequest::SendUserEvent {
             name: name.into().into(),
             payload: payload.into(),
@@ -169,6 +197,7 @@ impl Agent {
     /// This member receives the query as well, unless a filter excludes it. Read subscriptions in another thread: a
     /// thread that waits for the responses cannot respond, so the query would last until its timeout.
     pub fn query(&self, request: QueryRequest) -> Result<Responses, Error> {
+        self.warn_before_first_join("query");
         let replies = self.submit_request(EventRequest::StartQuery(Box::new(request.validate()?)))?;
         match replies.recv(None) {
             Ok(EventReply::QueryStarted(result)) => {
@@ -228,6 +257,12 @@ impl Agent {
     /// Returns why the member has stopped, or `None` while it runs.
     pub fn stop_reason(&self) -> Option<StopReason> {
         self.state.stop_reason.get().cloned()
+    }
+
+    fn warn_before_first_join(&self, request: &str) {
+        if let Some(warning) = self.handle.first_join().warning(request) {
+            log::warn!(target: "agent", "{warning}; call wait_until_joined first");
+        }
     }
 
     fn submit_request(&self, request: EventRequest) -> Result<Receiver<EventReply>, Error> {

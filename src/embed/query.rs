@@ -5,7 +5,7 @@ use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
 use crate::messaging::internal_queries::INTERNAL_PREFIX;
 use crate::messaging::{QueryParams, QueryProgress};
-use crate::model::{Moment, NodeName, QueryEvent, QueryKey};
+use crate::model::{Moment, NodeName, QueryEvent, QueryKey, TagSelector};
 use crate::node::output::EventReply;
 use std::fmt;
 use std::sync::Arc;
@@ -62,6 +62,9 @@ impl QueryRequest {
     pub(super) fn validate(self) -> Result<QueryParams, Error> {
         if self.0.name.starts_with(INTERNAL_PREFIX) {
             return Err(Error::Invalid(format!("Queries cannot contain the '{INTERNAL_PREFIX}' prefix")));
+        }
+        if let Some(warning) = TagSelector::describe_empty_expression(&self.0.tags) {
+            log::warn!(target: "agent", "{warning}");
         }
         Ok(self.0)
     }
@@ -163,7 +166,10 @@ impl Query {
         self.0.deadline.since(self.0.handle.now())
     }
 
-    /// Sends the response, which can have up to 1,024 bytes. A member can respond only once.
+    /// Sends the response. A member can respond only once.
+    ///
+    /// The payload and the name of this member together can have 970 bytes. The encoding needs nearly all the rest of
+    /// the limit of 1,024 bytes.
     pub fn respond(&self, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let (sender, replies) = reply_channel();
         if let Err(SubmitError::Busy) = self.0.handle.respond_to_query(self.0.key, payload.into(), sender) {

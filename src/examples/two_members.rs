@@ -4,14 +4,16 @@
 use serf::{Agent, Config, Event, QueryRequest, Subscription};
 use std::error::Error;
 use std::thread;
+use std::time::Duration;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let db = Agent::start(Config::new("db-1").bind("127.0.0.1:0").tag("role", "db"))?;
     let events = db.subscribe();
     let reader = thread::spawn(move || handle_events(events));
 
-    let web = Agent::start(Config::new("web-1").bind("127.0.0.1:0").tag("role", "web"))?;
-    web.join([db.local_addr()])?;
+    let web =
+        Agent::start(Config::new("web-1").bind("127.0.0.1:0").tag("role", "web").seeds([db.local_addr()]))?;
+    web.wait_until_joined(Duration::from_secs(30))?;
     for member in web.members() {
         println!("web-1 lists {} at {} with {:?}", member.name, member.addr, member.tags);
     }

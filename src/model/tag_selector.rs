@@ -22,6 +22,13 @@ impl TagSelector {
         Ok(TagSelector(compiled))
     }
 
+    /// Returns a warning for a query with an empty expression, which usually comes from an unset variable. Queries
+    /// cannot refuse it as [`TagSelector::compile`] does, because HashiCorp's Serf accepts it.
+    pub(crate) fn describe_empty_expression(expressions: &BTreeMap<Text, Text>) -> Option<String> {
+        let (key, _) = expressions.iter().find(|(_, expression)| expression.is_empty())?;
+        Some(format!("the expression for the tag '{key}' is empty, so it matches every member"))
+    }
+
     pub(crate) fn selects_all(&self) -> bool {
         self.0.is_empty()
     }

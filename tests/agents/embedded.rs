@@ -261,3 +261,20 @@ fn errors_are_typed_and_name_their_cause_without_keys() {
         assert!(matches!(agent.query(request), Err(Error::Invalid(_))));
     }
 }
+
+#[test]
+fn first_event_after_the_join_arrives_and_the_documented_response_fits() {
+    let net = Network::claim();
+    let name = "n".repeat(100);
+    let (seed, mut events) = Agent::start_and_subscribe(Config::new(&name).bind(net.gossip(1))).unwrap();
+    let member = Agent::start(Config::new("member").bind(net.gossip(2)).seeds([seed.local_addr()])).unwrap();
+    member.wait_until_joined(TIMEOUT).unwrap();
+    member.user_event("first", "").unwrap();
+    assert_eq!(next_user_event(&mut events), "first");
+
+    let mut responses = member.query(QueryRequest::new("large").timeout(TIMEOUT)).unwrap();
+    let query = next(&mut events, |event| if let Event::Query(query) = event { Some(query) } else { None });
+    assert!(matches!(query.respond(vec![0; 1000 - name.len()]), Err(Error::TooLarge { .. })));
+    query.respond(vec![0; 970 - name.len()]).unwrap();
+    assert_eq!(responses.next().unwrap().payload.len(), 970 - name.len());
+}

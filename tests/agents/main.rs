@@ -55,6 +55,7 @@ mod leader_history;
 mod maintenance;
 mod members_output;
 mod metrics;
+mod reach_warnings;
 mod readiness;
 mod recipes;
 mod released_agents;

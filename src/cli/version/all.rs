@@ -1,6 +1,6 @@
 //! `-all`: asks all members for their releases, and lists the members by release.
 
-use crate::cli::connection::connect;
+use crate::cli::connection::connect_to_cluster;
 use crate::cli::console::{Console, Failure};
 use crate::cli::format::escape_unsafe_chars;
 use crate::cli::survey::{ask_members, describe_error};
@@ -51,7 +51,7 @@ impl Release {
 }
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let releases = ask_for_releases(&mut connect(flags)?)
+    let releases = ask_for_releases(&mut connect_to_cluster(flags, "request", console)?)
         .map_err(|why| describe_error("Error asking the members", "version -all", why))?;
     let is_complete = releases.values().all(|it| !matches!(it, Release::Down | Release::NoResponse));
     match print(&releases, console) {

@@ -6,7 +6,7 @@
 use super::members::Stats;
 use super::startup::Startup;
 use crate::config::SettingsChecksum;
-use crate::membership::{Awareness, Contact};
+use crate::membership::{Awareness, Contact, FirstJoin};
 use crate::model::{ResultTag, Role, TagKind, Text, parse_duration};
 use crate::telemetry::counters;
 use std::fmt;
@@ -258,6 +258,15 @@ impl AgentInfo {
     /// Returns whether the agent reports that it has seeds, but has not met another member since its start.
     pub(crate) fn awaits_first_join(&self) -> bool {
         self.has_seeds == Some(true) && self.has_joined == Some(false)
+    }
+
+    /// Returns the facts about the first join, unless the agent has no seeds or does not report them.
+    pub(crate) fn first_join(&self) -> Option<FirstJoin> {
+        self.has_seeds?.then_some(FirstJoin {
+            has_joined: self.has_joined?,
+            expects_peers: self.expects_peers != Some(false),
+            lists_failed_members: self.members?.failed > 0,
+        })
     }
 
     /// Returns how the agent was started. Agents report that since 1.3.0, to clients that may command.
