@@ -43,9 +43,9 @@ const MAX_ENTRY_BYTES: usize = MAX_HISTORY_BYTES / 2;
 const MAX_PAYLOAD_BYTES: usize = 1024;
 /// Maximum number of output bytes in an entry. A longer output keeps only its end.
 const MAX_OUTPUT_BYTES: usize = 2048;
-/// Maximum delay before the results of other members are written to the file. Without the delay, a large run would
-/// encode the whole history once per target.
-const RESULT_STORE_DELAY: Duration = Duration::from_secs(1);
+/// Maximum delay before the progress of a run is written to the file. Each write replaces the whole history, and wears
+/// flash memory. With the delay, a short run causes only one write, at its end.
+const STORE_DELAY: Duration = Duration::from_secs(1);
 /// Time for which a repeated request is ignored after its response was sent over TCP, because the TCP transfer has its
 /// own retries.
 const STREAM_PAUSE: Duration = Duration::from_secs(1);
@@ -124,7 +124,7 @@ impl History {
     // ---- this member as a target ----
 
     /// Records the progress of a job on the member `name`. `date` is the current Unix time.
-    pub fn record_job(&mut self, note: JobNote, name: &NodeName, date: Duration) {
+    pub fn record_job(&mut self, note: JobNote, name: &NodeName, date: Duration, now: Moment) {
         match note {
             JobNote::ScriptAccepted { label, options } => {
                 let part = TargetPart {
@@ -137,9 +137,9 @@ impl History {
                 // Replace any earlier entry for this run. The caller sends the job again if the previous agent process
                 // stopped before the script could start.
                 self.own.entries.retain(|entry| !is_target_of(entry, label.id));
-                self.add(RunLabel { date, ..label }, RunPart::Target(part));
+                self.add(RunLabel { date, ..label }, RunPart::Target(part), now);
             }
-            JobNote::CheckAccepted(id) => self.update_target_entry(id, |part| {
+            JobNote::CheckAccepted(id) => self.update_target_entry(id, now, |part| {
                 // The caller asks for the check only after it has seen the script and the reboot succeed.
                 count_as_success(&mut part.outcome);
                 part.step = TargetStep::Check;
@@ -151,8 +151,8 @@ impl History {
                         matches!(entry.part, RunPart::Target(TargetPart { step: TargetStep::Script, .. }));
                 }
             }
-            JobNote::ScriptEnded(id, outcome) => self.end_script(id, outcome),
-            JobNote::CheckEnded(id, outcome) => self.update_target_entry(id, |part| {
+            JobNote::ScriptEnded(id, outcome) => self.end_script(id, outcome, now),
+            JobNote::CheckEnded(id, outcome) => self.update_target_entry(id, now, |part| {
                 part.outcome.result = outcome.result;
                 part.outcome.message = outcome.message;
                 part.step = TargetStep::Done;
@@ -161,7 +161,7 @@ impl History {
         }
     }
 
-    fn end_script(&mut self, id: JobId, mut outcome: JobOutcome) {
+    fn end_script(&mut self, id: JobId, mut outcome: JobOutcome, now: Moment) {
         // A restarted agent reports the end of each recovered job again. Ignore the repetition, because the entry may
         // already have a later state.
         if !self.own.entries.iter().any(|entry| is_target_of(entry, id) && entry.is_running) {
@@ -172,7 +172,7 @@ impl History {
         outcome.output.shrink_to_fit();
         outcome.is_truncated |= excess > 0;
         let host = self.host;
-        self.update_target_entry(id, |part| {
+        self.update_target_entry(id, now, |part| {
             if part.step == TargetStep::Script {
                 part.outcome = outcome;
                 advance_after_script(part, host);
@@ -181,19 +181,24 @@ impl History {
         });
     }
 
-    fn update_target_entry(&mut self, id: JobId, change: impl FnOnce(&mut TargetPart) -> Activity) {
+    fn update_target_entry(
+        &mut self,
+        id: JobId,
+        now: Moment,
+        change: impl FnOnce(&mut TargetPart) -> Activity,
+    ) {
         if let Some(entry) = self.own.entries.iter_mut().find(|entry| is_target_of(entry, id.run()))
             && let RunPart::Target(part) = &mut entry.part
         {
             entry.is_running = change(part) == Activity::Running;
-            self.schedule_write(Moment::ZERO);
+            self.schedule_write_of_run(id.run(), now);
         }
     }
 
     // ---- this member as the caller ----
 
     /// Records the start of a run, or that a run of the previous process continues. `date` is the current Unix time.
-    pub fn begin_run(&mut self, id: JobId, params: RunParams, caller: Text, date: Duration) {
+    pub fn begin_run(&mut self, id: JobId, params: RunParams, caller: Text, date: Duration, now: Moment) {
         if params.is_dry {
             return;
         }
@@ -203,6 +208,10 @@ impl History {
             part.stop_reason = None;
             entry.is_running = true;
             return self.schedule_write(Moment::ZERO);
+        }
+        if params.batch_size().is_some() {
+            // A resumed rollout lacks some of its targets, so their list has to survive a crash.
+            self.schedule_write(Moment::ZERO);
         }
         let mut part = CallerPart::default();
         part.unfinished.extend(params.targets.iter().map(Text::from));
@@ -216,7 +225,7 @@ impl History {
             caller,
             user: params.user,
         };
-        self.add(label, RunPart::Caller(part));
+        self.add(label, RunPart::Caller(part), now);
     }
 
     /// Records the progress of a run that this member has started, as it is reported to the RPC client.
@@ -233,7 +242,7 @@ impl History {
                     Some(group) => group.members.extend(members),
                     None => part.results.push(ResultGroup { outcome: outcome.clone(), members }),
                 }
-                self.schedule_write(now + RESULT_STORE_DELAY);
+                self.schedule_write(now + STORE_DELAY);
             }
             RunProgress::Done(error) => {
                 part.stop_reason = error.as_ref().map(|why| why.to_string().into());
@@ -246,7 +255,7 @@ impl History {
 
     // ---- limits and storage ----
 
-    fn add(&mut self, mut label: RunLabel, part: RunPart) {
+    fn add(&mut self, mut label: RunLabel, part: RunPart, now: Moment) {
         label.is_payload_cut = label.payload.as_bytes().len() > MAX_PAYLOAD_BYTES;
         if let Some(beginning) = label.payload.as_bytes().get(..MAX_PAYLOAD_BYTES) {
             label.payload = beginning.into();
@@ -254,13 +263,25 @@ impl History {
         while self.own.entries.len() >= MAX_HISTORY_ENTRIES {
             self.own.entries.remove(self.next_to_evict());
         }
+        let id = label.id;
         self.own.entries.push(HistoryEntry { label, is_running: true, part });
-        self.schedule_write(Moment::ZERO);
+        self.schedule_write_of_run(id, now);
     }
 
     /// Returns the index of the oldest entry that is not running, or of the oldest entry if all are running.
     fn next_to_evict(&self) -> usize {
         self.own.entries.iter().position(|entry| !entry.is_running).unwrap_or(0)
+    }
+
+    /// Schedules the write of a changed run. The write waits if a further change is to come, unless the run reboots
+    /// this host, which can end the agent without a last write.
+    fn schedule_write_of_run(&mut self, id: JobId, now: Moment) {
+        let entries = || self.own.entries.iter().filter(|entry| entry.label.id == id);
+        let reboots = entries().any(|it| matches!(it.part, RunPart::Target(TargetPart { reboot: true, .. })));
+        let will_change = entries().any(|it| {
+            it.is_running || matches!(it.part, RunPart::Target(TargetPart { step: TargetStep::Check, .. }))
+        });
+        self.schedule_write(if will_change && !reboots { now + STORE_DELAY } else { Moment::ZERO });
     }
 
     fn schedule_write(&mut self, latest: Moment) {

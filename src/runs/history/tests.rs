@@ -48,16 +48,16 @@ fn restart(mut history: History, boot: u64) -> History {
 
 fn accept(history: &mut History, id: JobId, options: JobOptions) {
     let label = RunLabel { id, payload: "secret".into(), caller: "caller".into(), ..RunLabel::default() };
-    history.record_job(JobNote::ScriptAccepted { label, options }, &name("a"), S(id.0.into()));
+    history.record_job(JobNote::ScriptAccepted { label, options }, &name("a"), S(id.0.into()), Moment::ZERO);
 }
 
 fn end(history: &mut History, id: JobId, outcome: JobOutcome) {
-    history.record_job(JobNote::ScriptEnded(id, outcome), &name("a"), Duration::ZERO);
+    history.record_job(JobNote::ScriptEnded(id, outcome), &name("a"), Duration::ZERO, Moment::ZERO);
 }
 
 fn begin(history: &mut History, id: JobId, targets: Vec<NodeName>) {
     let params = RunParams { targets, payload: "secret".into(), ..RunParams::default() };
-    history.begin_run(id, params, "caller".into(), S(1));
+    history.begin_run(id, params, "caller".into(), S(1), Moment::ZERO);
 }
 
 fn report(history: &mut History, target: &str, outcome: JobOutcome) {
@@ -92,7 +92,7 @@ fn target_alone_reports_a_success_only_after_its_reboot_and_its_check() {
     assert_eq!(summarize(&[("a", &a)]), (RunState::Unknown, "running".into()));
     let mut a = restart(a, 1);
     assert_eq!(own_state(&a), "lost (the agent has stopped before the script had a result)");
-    a.record_job(JobNote::Recovered(RUN), &name("a"), Duration::ZERO);
+    a.record_job(JobNote::Recovered(RUN), &name("a"), Duration::ZERO, Moment::ZERO);
     assert_eq!(own_state(&a), "running");
     let cut_off = JobOutcome { signal: Some(15), ..JobResult::Failed.with_message("") };
     end(&mut a, RUN, cut_off.clone());
@@ -100,14 +100,19 @@ fn target_alone_reports_a_success_only_after_its_reboot_and_its_check() {
     assert_eq!(own_state(&a), "lost (the script has ended, but the host has not rebooted)");
     let mut a = restart(a, 2);
     assert_eq!(own_state(&a), "lost (the script has succeeded, but the check has no result)");
-    a.record_job(JobNote::CheckAccepted(CHECK_JOB), &name("a"), Duration::ZERO);
+    a.record_job(JobNote::CheckAccepted(CHECK_JOB), &name("a"), Duration::ZERO, Moment::ZERO);
     assert_eq!(own_state(&a), "running");
-    a.record_job(JobNote::CheckEnded(CHECK_JOB, JobOutcome::default()), &name("a"), Duration::ZERO);
+    a.record_job(
+        JobNote::CheckEnded(CHECK_JOB, JobOutcome::default()),
+        &name("a"),
+        Duration::ZERO,
+        Moment::ZERO,
+    );
     assert_eq!(own_state(&a), "ok");
 
     // Each later agent recovers the files of the job.
     let mut a = restart(a, 3);
-    a.record_job(JobNote::Recovered(RUN), &name("a"), Duration::ZERO);
+    a.record_job(JobNote::Recovered(RUN), &name("a"), Duration::ZERO, Moment::ZERO);
     end(&mut a, RUN, cut_off);
     assert_eq!((own_state(&a), a.flush()), ("ok".into(), None));
 }
@@ -160,13 +165,13 @@ fn any_list_equals_the_complete_list_filtered_and_cut_afterwards() {
             let names = targets.iter().map(|at| name(NAMES[*at])).collect();
             let caller = rng.usize(..NAMES.len());
             let params = RunParams { targets: names, ..RunParams::default() };
-            members[caller].begin_run(id, params, NAMES[caller].into(), S(rng.u64(..50)));
+            members[caller].begin_run(id, params, NAMES[caller].into(), S(rng.u64(..50)), Moment::ZERO);
             for at in targets {
                 let target = name(NAMES[at]);
                 if rng.bool() {
                     let label = RunLabel { id, ..RunLabel::default() };
                     let note = JobNote::ScriptAccepted { label, options: JobOptions::default() };
-                    members[at].record_job(note, &target, S(rng.u64(..50)));
+                    members[at].record_job(note, &target, S(rng.u64(..50)), Moment::ZERO);
                 }
                 if rng.bool() {
                     let result = RunProgress::Result(vec![target], JobResult::Failed.with_message(""));
@@ -379,4 +384,28 @@ fn survey_of_1000_members_ends_within_five_seconds_and_stays_below_the_limit_of_
         }
     }
     assert_eq!(responses, 900);
+}
+
+#[test]
+fn short_job_is_written_only_at_its_end_unless_it_reboots() {
+    let later = Moment::ZERO + STORE_DELAY;
+    let mut target = empty();
+    accept(&mut target, RUN, JobOptions { check: Some("web".into()), ..JobOptions::default() });
+    end(&mut target, RUN, JobOutcome::default());
+    target.record_job(JobNote::CheckAccepted(CHECK_JOB), &name("a"), S(0), Moment::ZERO);
+    assert_eq!(target.next_deadline(), later);
+    target.record_job(JobNote::CheckEnded(CHECK_JOB, JobOutcome::default()), &name("a"), S(0), Moment::ZERO);
+    assert_eq!(target.next_deadline(), Moment::ZERO);
+
+    let mut caller = empty();
+    begin(&mut caller, RUN, vec![name("a")]);
+    accept(&mut caller, RUN, JobOptions::default());
+    end(&mut caller, RUN, JobOutcome::default());
+    assert_eq!(caller.next_deadline(), later);
+    // An agent that stops does not wait for the deadline.
+    assert_eq!(decode_file(&caller.flush().unwrap()).unwrap().entries.len(), 2);
+
+    let mut rebooting = empty();
+    accept(&mut rebooting, RUN, JobOptions { reboot: true, ..JobOptions::default() });
+    assert_eq!(rebooting.next_deadline(), Moment::ZERO);
 }

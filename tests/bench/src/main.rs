@@ -6,6 +6,7 @@
 mod cluster;
 mod crowd;
 mod dns;
+mod flash;
 mod idle_crowd;
 mod jobs;
 mod run;
@@ -31,6 +32,7 @@ fn main() -> ExitCode {
     let done = match arguments.opt_value_from_str("--crowd") {
         Ok(Some(members)) => run_crowd(&mut arguments, members),
         Ok(None) if arguments.contains("--dns") => run_alone(&mut arguments, "", dns::measure),
+        Ok(None) if arguments.contains("--flash") => run_alone(&mut arguments, "", flash::measure),
         Ok(None) if arguments.contains("--jobs") => run_alone(&mut arguments, "", jobs::measure),
         Ok(None) if arguments.contains("--run") => run_alone(&mut arguments, "", run::measure),
         Ok(None) if arguments.contains("--takeover") => {
