@@ -100,15 +100,14 @@ fn execute(
         }
     }
     console.show_progress("");
-    let stop_reason = report.stop_reason.take();
     let has_succeeded = report.print_final_report(console)?;
-    if (!has_succeeded || stop_reason.is_some())
-        && let Some(advice) = advice::advise(flags, call, id, &report.results())
+    if (!has_succeeded || report.stop_reason.is_some())
+        && let Some(advice) = advice::advise(flags, call, id, &report)
     {
         console.advise(&advice);
     }
     ending.map_err(|error| Failure::from_request(context, error))?;
-    match stop_reason {
+    match report.stop_reason {
         Some(why) => Err(Failure::with_context("The rollout has stopped", why)),
         None if has_succeeded => Ok(()),
         None => Err(Failure::Printed),

@@ -1,19 +1,16 @@
 //! The next step that `serf run` advises after a failure.
 
 use super::flags::{COMMAND, EXPECT, RETRY, STATUS};
+use super::report::Report;
 use crate::cli::connection::RPC_AUTH;
 use crate::config::Flags;
 use crate::config::options::SettingKind;
 use crate::model::{JobResult, Text};
 use crate::rpc::record::RunCall;
 
-/// Returns the advice for a run that has failed with these results. `id` is `None` if the agent reports no ids.
-pub(super) fn advise(
-    flags: &Flags,
-    call: &RunCall,
-    id: Option<u32>,
-    results: &[JobResult],
-) -> Option<String> {
+/// Returns the advice for a run that has failed. `id` is `None` if the agent reports no ids.
+pub(super) fn advise(flags: &Flags, call: &RunCall, id: Option<u32>, report: &Report) -> Option<String> {
+    let results = report.results();
     // A dry run has no record.
     let id = id.filter(|_| !call.dry_run).map(|id| format!("{id:08x}"));
     let has_only = |wanted: [JobResult; 2]| results.iter().all(|result| wanted.contains(result));
@@ -27,12 +24,18 @@ pub(super) fn advise(
     if is_blocked && has_only([JobResult::Down, JobResult::Skipped]) {
         let run = id.map(|id| format!("The run {id} has started no script. ")).unwrap_or_default();
         let command = format_command(&options, &flags.rest);
-        return Some(format!("{run}To leave out the members that are down, run:\n    {command}"));
+        return Some(format!(
+            "{run}To leave the members that are down for a later run with -node, use:\n    {command}"
+        ));
     }
     let id = id?;
     let failure = format!("The run {id} has failed (see: serf jobs {id}).");
     if has_only([JobResult::Ok, JobResult::Lost]) {
         return Some(failure);
+    }
+    // `-retry` refuses such a run.
+    if report.stop_reason.is_some() && results.contains(&JobResult::Ok) {
+        return Some(format!("{failure} After the repair, run the same command again."));
     }
     // A retry selects fewer members than `-expect` demands.
     options.retain(|(name, _)| ![RETRY.spec.name(), EXPECT.spec.name()].contains(name));

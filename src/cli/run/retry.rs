@@ -56,9 +56,6 @@ pub(super) fn select_members(
     if run.label.is_payload_cut {
         console.warn(b"the record has only the beginning of the payload, so the rest was not compared");
     }
-    if let RunState::Stopped(why) = &run.state {
-        console.warn(&console.error_reader.escape(format!("the run {id:08x} had stopped: {why}")));
-    }
     let with_verdict = |verdict| -> Vec<&Text> {
         run.targets.iter().filter(|it| judge(&it.state) == verdict).map(|it| &it.name).collect()
     };
@@ -100,7 +97,7 @@ fn warn_of_omission(why: &str, names: &[&Text], console: &mut Console<'_>) {
     }
 }
 
-/// Returns the record of a run, if it lists all targets, and has the handler and the payload of `call`.
+/// Returns the record of a run, unless a retry of it with `call` is refused.
 fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary, Failure> {
     // The names do not limit the records. They make the agent refuse a misspelled `-node`.
     let request = JobsCall { id: Some(id), filter_nodes: call.filter_nodes.clone(), ..JobsCall::default() };
@@ -124,6 +121,14 @@ fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary,
         refuse(&format!(
             "only its caller '{}' had the list of all targets, and has not sent it. Select the members with -node.",
             label.caller
+        ))
+    } else if let RunState::Stopped(why) = &run.state
+        && run.targets.iter().any(|it| judge(&it.state) == Verdict::Succeeded)
+    {
+        // A version that crashes late leaves the result `ok`, so each retry would break one more host.
+        refuse(&format!(
+            "it has stopped ({why}), and a retry would overlook members that broke after their success. \
+             Repeat the rollout without -retry, or select the members with -node."
         ))
     } else {
         Ok(run)

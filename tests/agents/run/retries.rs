@@ -95,3 +95,22 @@ fn retry_names_the_members_that_are_running_or_lost() {
         assert!(retried.stderr.contains(expected), "{retried}");
     }
 }
+
+#[test]
+fn retry_does_not_spread_a_version_that_crashes_late() {
+    let site = Site::start();
+    site.wait_for_tag("a", "passing");
+    site.wait_for_tag("c", "passing");
+    site.wait_for_tag("d", "passing");
+    site.create("hold-c");
+    let child = site.spawn("-node=a -node=c -node=d -batch=1 -check=web step");
+    site.stops_at("ac");
+    site.create("sick-a");
+    site.wait_for_tag("a", "warning");
+    site.remove("hold-c");
+    let stderr = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+    assert!(stderr.ends_with("run the same command again.\n"), "{stderr}");
+    let printed = run(&site.agents[1], &format!("-retry={} step", run_id(&stderr))).expect_failure();
+    assert!(printed.contains("it has stopped (check 'web' no longer passes on 'a'"), "{printed}");
+    site.has_begun("ac").unwrap();
+}
