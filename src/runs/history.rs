@@ -209,8 +209,12 @@ impl History {
             entry.is_running = true;
             return self.schedule_write(Moment::ZERO);
         }
+        if params.resume.is_some() {
+            // A resumed rollout can lack some of its targets. Without an entry, its record counts as incomplete.
+            return;
+        }
         if params.batch_size().is_some() {
-            // A resumed rollout lacks some of its targets, so their list has to survive a crash.
+            // The list of the targets has to survive a crash, because the rollout may be resumed.
             self.schedule_write(Moment::ZERO);
         }
         let mut part = CallerPart::default();

@@ -60,12 +60,7 @@ impl Trial {
     fn check_summary(&mut self, summary: &RunSummary) {
         let run = self.runs.iter().find(|run| run.id == Ok(summary.label.id)).expect("the run has existed");
         if summary.state != RunState::Unknown {
-            let is_complete = summary.targets.len() == run.params.targets.len();
-            // A caller without a snapshot learns only its own turn from the client that resumes the run. So does a
-            // caller that is killed at the start of a plain run, which the trial resumes, but `serf run` does not.
-            let is_plain = run.params.batch.is_none() && run.params.drain.is_zero();
-            let may_forget = !self.world.hosts[run.caller].has_snapshot || is_plain && run.is_resumed;
-            assert!(is_complete || may_forget, "{summary:?}");
+            assert_eq!(summary.targets.len(), run.params.targets.len(), "{summary:?}");
         }
         for TargetSummary { name, state, .. } in &summary.targets {
             let at = self.world.hosts.iter().position(|host| Text::from(&host.name) == *name).unwrap();
