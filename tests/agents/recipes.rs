@@ -73,7 +73,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
 
     let [prepare, script] = steps("haproxy");
     balancer.run(&format!("{prepare}\nservice haproxy start"));
-    let _haproxy = balancer.start_recipe(&script.replace("-tag=role=web", "-tag=web=passing"));
+    let haproxy_recipe = balancer.start_recipe(&script.replace("-tag=role=web", "-tag=web=passing"));
     let [config, prepare, script] = steps("nginx");
     balancer.write("etc/nginx/conf.d/web.conf", &config);
     balancer.run(&format!("{prepare}\nservice nginx start"));
@@ -126,6 +126,14 @@ fn load_balancers_and_name_server_follow_healthy_members() {
             other => Err(format!("{other:?}")),
         });
     }
+
+    // A mistake in the head is explained, and does not reach the file with which haproxy starts.
+    drop(haproxy_recipe);
+    balancer.run("echo balanse >> /etc/haproxy/head.cfg");
+    let [_, script] = steps("haproxy");
+    let printed = balancer.run(&format!("exec 2>&1; ! {}", script.replace("-watch ", "")));
+    assert!(printed.contains("unknown keyword 'balanse'"), "{printed}");
+    balancer.run("haproxy -c -f /etc/haproxy/haproxy.cfg");
 }
 
 #[test]
