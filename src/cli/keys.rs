@@ -2,7 +2,7 @@
 
 mod rotate;
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect};
+use super::connection::{RPC_ADDR, RPC_AUTH, connect, connect_to_cluster};
 use super::console::{Console, Failure};
 use super::format::{FORMAT, OutputReader, format_columns};
 use crate::config::Flags;
@@ -222,7 +222,7 @@ fn read_key(console: &mut Console<'_>) -> Result<String, Failure> {
 }
 
 fn list_keys(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let mut client = connect(flags)?;
+    let mut client = connect_to_cluster(flags, "request", console)?;
     console.print_line("==> Asking all members for installed keys...")?;
     let report =
         report_outcome(client.manage_keys(KeyAction::List, ""), "Failed to gather member keys", console)?;

@@ -23,7 +23,8 @@ fn react(agent: &Agent, line: &str) -> Reaction {
 #[test]
 fn commands_agree_on_a_missing_join_and_on_empty_values() {
     let net = Network::claim();
-    let spec = |name, host| net.agent(name, host).flag("-event-handler=query:hello=echo hello");
+    let key = "-encrypt=JY34uTPZyfUE+6tinMSEIjsdDPSMXzOtjmAsLIU9bgE=";
+    let spec = |name, host| net.agent(name, host).flag(key).flag("-event-handler=query:hello=echo hello");
     let seed = |host| format!("-retry-join={}", net.gossip(host));
     let unjoined = spec("unjoined", 1).flag(seed(9)).start();
     let seedless = spec("seedless", 2).start();
@@ -44,6 +45,7 @@ fn commands_agree_on_a_missing_join_and_on_empty_values() {
         ("query -format=jsonl hello", only_before_the_join),
         ("version -all", only_before_the_join),
         ("reachability", only_before_the_join),
+        ("keys -list", only_before_the_join),
         ("jobs", only_before_the_join),
         ("query -tag=role= hello", [Warns; 4]),
         ("run -tag=role= hello", [Refuses; 4]),

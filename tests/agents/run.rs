@@ -250,7 +250,8 @@ fn members_without_scripts_or_statuses_get_a_true_result() {
     ours.ctl(&["join", &net.gossip(2).to_string()]).expect_success();
     let partly = run(&ours, "up").expect_failure();
     assert!(
-        partly.starts_with("ours: ok\nembedded: no-handler\n1 of 2 members succeeded\nA program that embeds"),
+        partly.starts_with("ours: ok\nembedded: no-handler\n1 of 2 members succeeded\nTo add")
+            && partly.contains("A program that embeds Serf"),
         "{partly}"
     );
     drop(embedded);

@@ -211,9 +211,9 @@ impl Report {
         if self.results.values().any(|outcome| outcome.result == JobResult::NoHandler) {
             let handler = serde_json::Value::from(format!("query:{}=COMMAND", self.handler));
             console.print_error_line(format!(
-                "A program that embeds Serf responds only to 'serf query'. To add the handler to an agent, save this line \
-                 with your command in a .json file in {CONFIG_FOLDER} there, and reload the \
-                 agent:\n    {{\"event_handlers\": [{handler}]}}"
+                "To add the handler to an agent, save this line with your command in a .json file in {CONFIG_FOLDER} \
+                 there, and reload the agent:\n    {{\"event_handlers\": [{handler}]}}\n\
+                 A program that embeds Serf responds only to 'serf query'."
             ));
         }
         let has_succeeded = planned.is_some() || succeeded == self.results.len();
