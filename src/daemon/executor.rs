@@ -401,6 +401,7 @@ impl ExecutorActor {
         let results = ScriptResults { tags, drains, stuck_elections, has_elections: self.has_elections };
         let diagnosis = Diagnosis {
             checks: self.scripts.check_descriptions(),
+            drained_checks: results.drains.keys().cloned().collect(),
             failed_starts: self.scripts.failed_starts(),
             failed_stops: self.scripts.failed_stops(),
         };

@@ -176,8 +176,7 @@ impl StatsSource {
         out.end_group_unless_empty("failed_starts");
         diagnosis.failed_stops.iter().for_each(|election| out.add_formatted(election, true));
         out.end_group_unless_empty("failed_stops");
-        let drains = self.checks.results().unwrap_or_default().drains;
-        drains.keys().for_each(|check| out.add_formatted(check, true));
+        diagnosis.drained_checks.iter().for_each(|check| out.add_formatted(check, true));
         out.end_group_unless_empty("drains");
         for (name, text) in &diagnosis.checks {
             out.add_text(name, shown(&text.to_lossy()));

@@ -54,6 +54,8 @@ pub(crate) struct ScriptResults {
 pub(crate) struct Diagnosis {
     /// State and last output of each check, as text.
     pub(crate) checks: BTreeMap<Text, Text>,
+    /// Checks that are drained. Unlike the results, they are also known while a new configuration is being applied.
+    pub(crate) drained_checks: Vec<Text>,
     /// Elections whose `start` script has failed.
     pub(crate) failed_starts: Vec<Text>,
     /// Elections whose `stop` script has failed.
