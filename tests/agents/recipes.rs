@@ -72,7 +72,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     let mut n3 = third.agent(&hosts, 3, &flags);
 
     let [prepare, script] = steps("haproxy");
-    balancer.run(&format!("{prepare}\nservice haproxy start"));
+    balancer.run(&format!("chmod 640 /etc/haproxy/haproxy.cfg\n{prepare}\nservice haproxy start"));
     let haproxy_recipe = balancer.start_recipe(&script.replace("-tag=role=web", "-tag=web=passing"));
     let [config, prepare, script] = steps("nginx");
     balancer.write("etc/nginx/conf.d/web.conf", &config);
@@ -134,6 +134,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     let printed = balancer.run(&format!("exec 2>&1; ! {}", script.replace("-watch ", "")));
     assert!(printed.contains("unknown keyword 'balanse'"), "{printed}");
     balancer.run("haproxy -c -f /etc/haproxy/haproxy.cfg");
+    assert_eq!(balancer.run("stat -c %a /etc/haproxy/*.cfg | sort -u").trim(), "640");
 }
 
 #[test]
