@@ -12,6 +12,7 @@ use crate::config::Flags;
 use crate::rpc::record::RunCall;
 use crate::rpc::{Client, ClientError, Run};
 use crate::system::{children, thread};
+use advice::Connection;
 pub(super) use flags::{COMMAND, NODE, TAG, parse_tag_filters};
 use flags::{DRAIN, RETRY, TIMEOUT, parse_run_call};
 use report::Report;
@@ -85,6 +86,7 @@ fn execute(
         })
     };
     let mut ending = follow(run, &mut report, console);
+    let connection = if ending.is_ok() { Connection::Intact } else { Connection::Broken };
     let mut context = "Error reading from the agent";
     if let (Err(ClientError::Closed | ClientError::Io(_)), Some(local), Some(id)) = (&ending, local_name, id)
         && let Some(call) = report.resuming_call(id, &local, call)
@@ -102,7 +104,7 @@ fn execute(
     console.show_progress("");
     let has_succeeded = report.print_final_report(console)?;
     if (!has_succeeded || report.stop_reason.is_some())
-        && let Some(advice) = advice::advise(flags, call, id, &report)
+        && let Some(advice) = advice::advise(flags, call, id, &report, connection)
     {
         console.advise(&advice);
     }

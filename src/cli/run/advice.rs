@@ -1,6 +1,6 @@
 //! The next step that `serf run` advises after a failure.
 
-use super::flags::{COMMAND, EXPECT, RETRY, STATUS};
+use super::flags::{COMMAND, EXPECT, RETRY, STATUS, TAG};
 use super::report::Report;
 use crate::cli::connection::RPC_AUTH;
 use crate::config::Flags;
@@ -8,8 +8,22 @@ use crate::config::options::SettingKind;
 use crate::model::{JobResult, Text};
 use crate::rpc::record::RunCall;
 
+/// What has happened to the connection to the local agent during a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Connection {
+    Intact,
+    /// The agent has probably restarted, so its record can differ from the report.
+    Broken,
+}
+
 /// Returns the advice for a run that has failed. `id` is `None` if the agent reports no ids.
-pub(super) fn advise(flags: &Flags, call: &RunCall, id: Option<u32>, report: &Report) -> Option<String> {
+pub(super) fn advise(
+    flags: &Flags,
+    call: &RunCall,
+    id: Option<u32>,
+    report: &Report,
+    connection: Connection,
+) -> Option<String> {
     let results = report.results();
     // A dry run has no record.
     let id = id.filter(|_| !call.dry_run).map(|id| format!("{id:08x}"));
@@ -35,10 +49,16 @@ pub(super) fn advise(flags: &Flags, call: &RunCall, id: Option<u32>, report: &Re
     }
     // `-retry` refuses such a run.
     if report.stop_reason.is_some() && results.contains(&JobResult::Ok) {
-        return Some(format!("{failure} After the repair, run the same command again."));
+        return Some(format!(
+            "{failure} Repeat the rollout only after the repair, when all members that it has changed are healthy."
+        ));
     }
-    // A retry selects fewer members than `-expect` demands.
-    options.retain(|(name, _)| ![RETRY.spec.name(), EXPECT.spec.name()].contains(name));
+    if connection == Connection::Broken {
+        return Some(format!("{failure} After the repair, select the remaining members with -node."));
+    }
+    // A retry selects fewer members than `-expect` demands. `-tag` could leave out a member that its failure has
+    // drained, and the record limits the members anyway.
+    options.retain(|(name, _)| ![RETRY.spec.name(), EXPECT.spec.name(), TAG.spec.name()].contains(name));
     options.push((RETRY.spec.name(), id.into()));
     Some(format!(
         "{failure} After the repair, try again with:\n    {}",

@@ -119,7 +119,7 @@ fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary,
         refuse(&format!("it had another payload, '{:.64}'.", label.payload))
     } else if run.state == RunState::Unknown {
         refuse(&format!(
-            "only its caller '{}' had the list of all targets, and has not sent it. Select the members with -node.",
+            "only its caller '{}' had the list of all targets, and has not sent it. Use -node instead of -retry.",
             label.caller
         ))
     } else if let RunState::Stopped(why) = &run.state
@@ -128,7 +128,7 @@ fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary,
         // A version that crashes late leaves the result `ok`, so each retry would break one more host.
         refuse(&format!(
             "it has stopped ({why}), and a retry would overlook members that broke after their success. \
-             Repeat the rollout without -retry, or select the members with -node."
+             When these are healthy, leave out -retry, or use -node instead."
         ))
     } else {
         Ok(run)

@@ -109,8 +109,32 @@ fn retry_does_not_spread_a_version_that_crashes_late() {
     site.wait_for_tag("a", "warning");
     site.remove("hold-c");
     let stderr = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
-    assert!(stderr.ends_with("run the same command again.\n"), "{stderr}");
+    assert!(stderr.ends_with("that it has changed are healthy.\n"), "{stderr}");
     let printed = run(&site.agents[1], &format!("-retry={} step", run_id(&stderr))).expect_failure();
     assert!(printed.contains("it has stopped (check 'web' no longer passes on 'a'"), "{printed}");
     site.has_begun("ac").unwrap();
+}
+
+#[test]
+fn advised_retry_begins_with_the_host_that_its_failure_has_drained() {
+    let site = Site::start();
+    site.wait_for_tag("a", "passing");
+    site.wait_for_tag("c", "passing");
+    site.create("fail-a");
+    let failed = run(&site.agents[1], "-tag=web=passing -batch=1 -check=web -drain=10ms step");
+    site.wait_for_tag("a", "drained");
+    follow_advice(&site, &failed).expect_failure();
+    site.has_begun("a").unwrap();
+}
+
+#[test]
+fn no_retry_is_advised_after_the_local_agent_has_ended() {
+    let mut site = Site::start();
+    site.create("hold-c");
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("ac");
+    site.agents[1].kill();
+    let stderr = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+    site.remove("hold-c");
+    assert!(stderr.ends_with("select the remaining members with -node.\n"), "{stderr}");
 }
