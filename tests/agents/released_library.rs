@@ -27,6 +27,7 @@ functions! {
     Agent::start: fn(Config) -> Result<Agent>;
     Agent::start_and_subscribe: fn(Config) -> Result<(Agent, Subscription)>;
     Agent::join: fn(&Agent, [SocketAddr; 1]) -> Result<usize>;
+    Agent::wait_until_joined: fn(&Agent, Duration) -> Result<()>;
     Agent::subscribe: fn(&Agent) -> Subscription;
     Agent::members: fn(&Agent) -> Vec<Member>;
     Agent::local_member: fn(&Agent) -> Member;

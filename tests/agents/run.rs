@@ -88,13 +88,16 @@ fn each_member_gets_its_own_result_and_failures_come_last() {
         missing.expect_failure().contains("\n    {\"event_handlers\": [\"query:dsik=COMMAND\"]}\n"),
         "{missing}"
     );
-    let late = run(&agents[0], "-node=a -node=b -timeout=3s slow").expect_failure();
-    assert_eq!(late, "a, b: timeout\n    begun\n0 of 2 members succeeded\n");
+    let late = run(&agents[0], "-node=a -node=b -timeout=3s slow");
+    assert_eq!(late.stdout, "a, b: timeout\n    begun\n0 of 2 members succeeded\n");
+    assert!(late.expect_failure().contains("-retry="), "{late}");
 
     agents[4].kill();
     wait_until(soon(), "e has failed", || check_statuses(&[&agents[0]], &[("e", "failed")]));
+    let mixed = run(&agents[0], "disk 12%");
+    mixed.expect_failure();
     assert_eq!(
-        run(&agents[0], "disk 12%").expect_failure(),
+        mixed.stdout,
         "b, d: ok\n    12%\na: failed with status 2\n    broken\nc: failed with signal 9\ne: down\n\
          2 of 5 members succeeded\n"
     );

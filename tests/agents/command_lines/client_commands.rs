@@ -31,6 +31,7 @@ const LATE: &str = "rejects flags after the first argument instead of treating t
 const UNKNOWN: &str = "warns that the member is unknown";
 const SEVERAL: &str = "accepts several names";
 const ALONE: &str = "warns that the agent is still alone";
+const EMPTY_TAG: &str = "warns that an empty expression matches every member";
 const JOIN_ERRORS: &str = "explains in its own words why the address cannot be joined";
 
 pub(super) const ROWS: &[Row] = &[
@@ -358,7 +359,7 @@ pub(super) const ROWS: &[Row] = &[
     meant(Agent, "serf query -timeout=1s -relay-factor= foo", FLAG),
     meant(Agent, "serf query -timeout= foo", FLAG),
     meant(Agent, "serf query -timeout=1s -tag =x foo", TAG),
-    same(Agent, "serf query -timeout=1s -tag role= foo"),
+    meant(Agent, "serf query -timeout=1s -tag role= foo", EMPTY_TAG),
     same(Agent, "serf query -timeout=1s foo -"),
     same(Agent, "printf bar | serf query -timeout=1s foo -"),
     same(Agent, r#"serf query -timeout=1s foo "$(xs 900)""#),
