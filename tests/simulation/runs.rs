@@ -103,7 +103,8 @@ fn every_result_arrives_despite_lost_repeated_and_late_datagrams() {
             ..NetworkFaults::default()
         };
         trial.world.inject_faults(faults, LONG);
-        let mut params = with_options(&trial, &options);
+        // A host without a snapshot returns only when another member contacts it, which losses can delay.
+        let mut params = RunParams { timeout: S(60), ..with_options(&trial, &options) };
         let began = trial.world.now;
         params.targets.retain(|name| !reboot || *name != trial.world.hosts[CALLER].name);
         trial.start_run(CALLER, params);

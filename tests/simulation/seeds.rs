@@ -18,6 +18,7 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
         "removed_members_stay_removed_and_no_rotation_overlooks_a_member",
         &[23, 111, 466, 793, 1115, 1410, 100_179],
     ),
+    ("runs::every_result", &[206]),
 ];
 
 /// Distance between the seeds of two series. All usual seeds are below it.

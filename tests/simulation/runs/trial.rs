@@ -58,7 +58,6 @@ pub(crate) struct Run {
     /// Id of the run, or the reason why it was refused.
     pub id: Result<JobId, String>,
     deadline: Moment,
-    pub is_resumed: bool,
     pub batches: Vec<Vec<NodeName>>,
     pub outputs: BTreeMap<NodeName, Vec<u8>>,
     pub results: BTreeMap<NodeName, JobOutcome>,
@@ -177,7 +176,6 @@ impl Trial {
             params,
             id,
             deadline,
-            is_resumed: false,
             batches: Vec::new(),
             outputs: BTreeMap::new(),
             results: BTreeMap::new(),
@@ -197,7 +195,6 @@ impl Trial {
                 run.results.len() + 1 == run.params.targets.len() && !run.results.contains_key(&name);
             if run.caller == at && run.end.is_none() && is_last && run.truth[at].turn_began.is_some() {
                 run.outputs.remove(&name);
-                run.is_resumed = true;
                 let params = RunParams {
                     targets: vec![name.clone()],
                     resume: run.id.clone().ok(),
