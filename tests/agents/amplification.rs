@@ -30,19 +30,7 @@ fn compression_bombs_are_rejected_before_decompression() {
     wait_until(soon(), "both agents agree", || check_exact_members(&[&n1, &n2], &both));
     let before = n1.rss_kib();
     let bomb = bomb();
-    let socket = UdpSocket::bind((net.ip(9), 0)).unwrap();
-    // Small batches fit the kernel's receive buffer. Larger ones would mostly be dropped.
-    while counter(&n1, "refused_oversize") < BOMBS as u64 {
-        for _ in 0..5 {
-            socket.send_to(&bomb, n1.gossip()).unwrap();
-        }
-        assert!(n1.rss_kib() < before + MAX_GROWTH_KIB, "{} KiB, {before} before", n1.rss_kib());
-    }
-    let mut datagrams = 0;
-    wait_until(soon(), "no datagram is left in the kernel's buffers", || {
-        let before = std::mem::replace(&mut datagrams, counter(&n1, "refused_oversize"));
-        if datagrams == before { Ok(()) } else { Err(format!("{datagrams} datagrams are counted")) }
-    });
+    // The streams come first, because datagrams can still be counted long after they were sent.
     for _ in 0..STREAMED_BOMBS {
         let mut stream = TcpStream::connect(n1.gossip()).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
@@ -51,8 +39,16 @@ fn compression_bombs_are_rejected_before_decompression() {
         let _ = stream.read_to_end(&mut Vec::new());
         assert!(n1.rss_kib() < before + MAX_GROWTH_KIB, "{} KiB, {before} before", n1.rss_kib());
     }
-    let streams = counter(&n1, "refused_oversize") - datagrams;
+    let streams = counter(&n1, "refused_oversize");
     assert_eq!(streams, STREAMED_BOMBS as u64, "each rejected stream is counted");
+    let socket = UdpSocket::bind((net.ip(9), 0)).unwrap();
+    // Small batches fit the kernel's receive buffer. Larger ones would mostly be dropped.
+    while counter(&n1, "refused_oversize") < streams + BOMBS as u64 {
+        for _ in 0..5 {
+            socket.send_to(&bomb, n1.gossip()).unwrap();
+        }
+        assert!(n1.rss_kib() < before + MAX_GROWTH_KIB, "{} KiB, {before} before", n1.rss_kib());
+    }
     let log_lines = n1.wait_logged_more(0, "Ignoring a");
     assert!(log_lines <= 20, "the rejections are logged with a rate limit: {log_lines} lines");
     assert_eq!(check_exact_members(&[&n1, &n2], &both), Ok(()));
