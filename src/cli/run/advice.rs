@@ -8,7 +8,7 @@ use crate::config::options::SettingKind;
 use crate::model::{JobResult, Text};
 use crate::rpc::record::RunCall;
 
-/// What has happened to the connection to the local agent during a run.
+/// State of the connection over which a run was started.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Connection {
     Intact,

@@ -16,7 +16,7 @@ pub(super) enum Retry {
     Members(Vec<Text>),
 }
 
-/// What a retry does with a target of the earlier run.
+/// Decision of a retry about a target of the earlier run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Succeeded,
