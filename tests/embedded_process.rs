@@ -92,7 +92,8 @@ impl log::Log for PanickingLogger {
 #[test]
 fn members_leave_nothing_behind_even_after_a_panic() {
     let before = process_state();
-    let snapshot = std::env::temp_dir().join(format!("serf-embedded-{}", std::process::id()));
+    let scratch = tempfile::tempdir().unwrap();
+    let snapshot = scratch.path().join("snapshot");
     let seed = Agent::start(config("seed")).unwrap();
     assert_eq!(signal_dispositions(), before.2);
     for i in 0..1000 {
@@ -109,8 +110,6 @@ fn members_leave_nothing_behind_even_after_a_panic() {
     }
     drop(seed);
     wait_for_state(&before);
-    fs::remove_file(&snapshot).unwrap();
-    fs::remove_file(snapshot.with_extension("lock")).unwrap();
 
     log::set_logger(&PanickingLogger).expect("the members have installed no logger");
     log::set_max_level(log::LevelFilter::Info);

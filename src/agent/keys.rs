@@ -153,18 +153,17 @@ mod tests {
     const OLD: &str = "enjTwAFRe4IE71bOFhirzQ==";
     const NEW: &str = "HvY8ubRZMgafUOWvrOadwckVa1wN3QWAo46FVKbVN8o=";
 
-    struct Scratch(PathBuf);
+    struct Scratch(tempfile::TempDir);
 
     impl Scratch {
-        fn new(name: &str, text: &str) -> Scratch {
-            let directory = std::env::temp_dir().join(format!("serf-{name}-{}", std::process::id()));
-            fs::create_dir_all(&directory).unwrap();
-            fs::write(directory.join("keyring"), text).unwrap();
+        fn new(text: &str) -> Scratch {
+            let directory = tempfile::tempdir().unwrap();
+            fs::write(directory.path().join("keyring"), text).unwrap();
             Scratch(directory)
         }
 
         fn file(&self) -> PathBuf {
-            self.0.join("keyring")
+            self.0.path().join("keyring")
         }
 
         fn load(&self) -> Result<KeyringStore, String> {
@@ -175,19 +174,13 @@ mod tests {
         }
     }
 
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
-
     fn key(text: &str) -> Key {
         Key::from_base64(text).unwrap()
     }
 
     #[test]
     fn changed_keyring_is_loaded_again() {
-        let scratch = Scratch::new("keys", &format!("[\"{OLD}\"]"));
+        let scratch = Scratch::new(&format!("[\"{OLD}\"]"));
         let keys = scratch.load().unwrap();
         keys.update_keyring(|ring| ring.add(key(NEW))).unwrap();
         keys.update_keyring(|ring| ring.make_primary(&key(NEW))).unwrap();
@@ -204,15 +197,15 @@ mod tests {
 
     #[test]
     fn line_end_after_key_is_ignored() {
-        let scratch = Scratch::new("keys-ended", &format!("[\"{OLD}\\n\"]"));
+        let scratch = Scratch::new(&format!("[\"{OLD}\\n\"]"));
         assert_eq!(*scratch.load().unwrap().keyring().load().primary(), key(OLD));
     }
 
     #[test]
     fn keyring_is_unchanged_if_file_cannot_be_written() {
-        let scratch = Scratch::new("keys-gone", &format!("[\"{OLD}\"]"));
+        let scratch = Scratch::new(&format!("[\"{OLD}\"]"));
         let keys = scratch.load().unwrap();
-        fs::remove_dir_all(&scratch.0).unwrap();
+        fs::remove_dir_all(scratch.0.path()).unwrap();
         let refused = keys.update_keyring(|ring| ring.add(key(NEW))).unwrap_err().to_string();
         assert!(refused.starts_with("Failed to write keyring file: "), "{refused}");
         assert_eq!(keys.keyring().load().len(), 1);
@@ -233,7 +226,7 @@ mod tests {
             ),
             ("[\"aHVzaA==\"]", "line 1, column 11: key size must be 16, 24 or 32 bytes"),
         ] {
-            let scratch = Scratch::new("keys-bad", text);
+            let scratch = Scratch::new(text);
             let refused = scratch.load().map(drop).unwrap_err();
             let said = refused.strip_prefix(&format!("Error in keyring file '{}'", scratch.file().display()));
             assert_eq!(said.map(|said| said.trim_start_matches([',', ':', ' '])), Some(why), "{refused}");

@@ -285,8 +285,8 @@ fn missing_and_invalid_arguments_are_reported() {
 fn invalid_configuration_files_have_the_expected_errors() {
     let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus/config/broken.txt");
     let corpus = std::fs::read_to_string(corpus).unwrap();
-    let directory = std::env::temp_dir().join(format!("serf-broken-{}", std::process::id()));
-    std::fs::create_dir_all(&directory).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    let directory = scratch.path();
     let path = directory.join("c.json").display().to_string();
     let mut wrong = Vec::new();
     for case in corpus.split("\n==== ").skip(1) {
@@ -300,7 +300,6 @@ fn invalid_configuration_files_have_the_expected_errors() {
             wrong.push(format!("{title}:\n  expected {expected}\n  but got {error}"));
         }
     }
-    std::fs::remove_dir_all(directory).unwrap();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 

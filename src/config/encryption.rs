@@ -119,11 +119,11 @@ mod tests {
     }
 
     /// File for one test, removed when dropped.
-    struct KeyFile(PathBuf);
+    struct KeyFile(tempfile::TempPath);
 
     impl KeyFile {
-        fn new(name: &str, text: &str, mode: u32) -> KeyFile {
-            let path = std::env::temp_dir().join(format!("serf-{name}-{}", std::process::id()));
+        fn new(text: &str, mode: u32) -> KeyFile {
+            let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
             fs::write(&path, text).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
             KeyFile(path)
@@ -134,15 +134,9 @@ mod tests {
         }
     }
 
-    impl Drop for KeyFile {
-        fn drop(&mut self) {
-            let _ = fs::remove_file(&self.0);
-        }
-    }
-
     #[test]
     fn key_is_found_in_settings_files_and_environment() {
-        let file = KeyFile::new("key", &format!("\u{feff}{OTHER}\r\n"), 0o600);
+        let file = KeyFile::new(&format!("\u{feff}{OTHER}\r\n"), 0o600);
         assert_eq!(source(&[], None), Ok((KeySource::None, vec![])));
         assert_eq!(source(&[("encrypt_key", KEY)], None), Ok((ring(KEY), vec![])));
         assert_eq!(source(&[], Some(KEY)), Ok((ring(KEY), vec![])));
@@ -160,7 +154,7 @@ mod tests {
 
     #[test]
     fn key_file_readable_by_everyone_causes_a_warning() {
-        let file = KeyFile::new("open-key", KEY, 0o644);
+        let file = KeyFile::new(KEY, 0o644);
         let (found, warnings) = source(&[("encrypt_key_file", file.path())], None).unwrap();
         assert_eq!(found, ring(KEY));
         assert!(
@@ -190,12 +184,12 @@ mod tests {
         for (text, why) in [("aHVzaA==", size), ("hush!", base64), ("enjTwAFRe4IE71bOFhirzQ", base64)] {
             assert_eq!(source(&[("encrypt_key", text)], None), Err(why.into()));
             assert_eq!(source(&[], Some(text)), in_variable(why));
-            let file = KeyFile::new("bad-key", &format!("\n{text}"), 0o600);
+            let file = KeyFile::new(&format!("\n{text}"), 0o600);
             let why = why.strip_prefix("Invalid encryption key: ").unwrap();
             let refused = format!("Error in encryption key file '{}', line 2: {why}", file.path());
             assert_eq!(source(&[("encrypt_key_file", file.path())], None), Err(refused.into()));
         }
-        let odd = KeyFile::new("odd-key", &format!("{OTHER}\u{200b}"), 0o600);
+        let odd = KeyFile::new(&format!("{OTHER}\u{200b}"), 0o600);
         let refused = source(&[("encrypt_key_file", odd.path())], None).unwrap_err();
         assert!(refused.ends_with("(it has a zero-width character, U+200B)"), "{refused}");
         let copied = in_variable(&format!("{base64} (it has a zero-width character, U+200B)"));
@@ -205,7 +199,7 @@ mod tests {
         let odd = Text::from([KEY.as_bytes(), b"\xff"].concat());
         let mut raw = RawConfig { key_variable: Some(odd), ..RawConfig::default() };
         assert!(read_key_source(&mut raw).is_err(), "not UTF-8");
-        let long = KeyFile::new("long-key", &"x".repeat(5000), 0o600);
+        let long = KeyFile::new(&"x".repeat(5000), 0o600);
         assert!(source(&[("encrypt_key_file", long.path())], None).unwrap_err().contains("too long"));
         assert!(source(&[("encrypt_key_file", "/dev/zero")], None).unwrap_err().contains("too long"));
         assert!(source(&[("encrypt_key_file", "/no/such")], None).unwrap_err().contains("No such file"));

@@ -67,8 +67,8 @@ mod tests {
 
     #[test]
     fn agent_judges_the_files_of_a_new_installation_as_the_installer_does() {
-        let folder = std::env::temp_dir().join(format!("serf-exposure-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let folder = scratch.path();
         let table = include_str!("../../tests/packages/exposure");
         for row in table.lines().filter(|row| !row.starts_with('#')) {
             let [reach, rpc, protection, settings] = row.splitn(4, ' ').collect::<Vec<_>>()[..] else {
@@ -90,6 +90,5 @@ mod tests {
             );
             assert_eq!(config.protection() == Protection::Protected, protection == "protected", "{row}");
         }
-        std::fs::remove_dir_all(folder).unwrap();
     }
 }

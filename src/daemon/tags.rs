@@ -82,8 +82,8 @@ mod tests {
 
     #[test]
     fn tags_file_is_written_and_loaded_again() {
-        let directory = std::env::temp_dir().join(format!("serf-own-tags-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let directory = scratch.path();
         let path = directory.join("tags.json");
         let restore = || read_tags_file(&path, drop).map(Tags);
         assert_eq!(restore().unwrap(), Tags::default());
@@ -112,7 +112,7 @@ mod tests {
             assert_eq!(restore().unwrap(), restored);
         }
 
-        std::fs::remove_dir_all(&directory).unwrap();
+        std::fs::remove_dir_all(directory).unwrap();
         let error = write_tags_file(&path, &Tags::default()).unwrap_err();
         assert!(error.starts_with(&format!("{}: ", path.display())), "{error}");
     }
@@ -120,7 +120,8 @@ mod tests {
     /// Files may contain Latin-1 text, which must not be replaced by U+FFFD.
     #[test]
     fn invalid_utf8_in_tags_file_is_preserved() {
-        let path = std::env::temp_dir().join(format!("serf-latin-tags-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("tags.json");
         std::fs::write(&path, b"{\"city\": \"K\xf6ln\", \"n\": \"\\\"1\\u00e9\"}").unwrap();
         let mut stored = Tags(read_tags_file(&path, drop).unwrap());
         stored.0.insert("role".into(), "web".into());
@@ -131,6 +132,5 @@ mod tests {
             expected.escape_ascii().to_string()
         );
         assert_eq!(read_tags_file(&path, drop).unwrap(), stored.0);
-        std::fs::remove_file(&path).unwrap();
     }
 }

@@ -150,40 +150,23 @@ mod tests {
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt;
 
-    /// Temporary directory, which is deleted on drop.
-    struct Scratch(PathBuf);
-
-    impl Scratch {
-        fn new(name: &str) -> Scratch {
-            let path = std::env::temp_dir().join(format!("serf-{name}-{}", std::process::id()));
-            fs::create_dir_all(&path).unwrap();
-            Scratch(path)
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
-
     #[test]
     fn replaced_file_has_new_content_and_private_permissions() {
-        let scratch = Scratch::new("durable");
-        let path = scratch.0.join("tags");
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("tags");
         replace(&path, b"one").unwrap();
         // Simulates a temporary file that remains from a crash.
         fs::write(append_to_file_name(&path, TEMP_FILE_SUFFIX), b"half").unwrap();
         replace(&path, b"two").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"two");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, MODE);
-        assert_eq!(fs::read_dir(&scratch.0).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn owner_and_permissions_are_kept_on_request() {
-        let scratch = Scratch::new("shared");
-        let path = scratch.0.join("hosts");
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("hosts");
         let described =
             || fs::metadata(&path).map(|m| (m.uid(), m.gid(), m.permissions().mode() & 0o777)).unwrap();
         replace_keeping_permissions(&path, b"one").unwrap();
@@ -198,8 +181,8 @@ mod tests {
 
     #[test]
     fn target_of_symbolic_link_is_replaced() {
-        let scratch = Scratch::new("linked");
-        let path = |name: &str| scratch.0.join(name);
+        let scratch = tempfile::tempdir().unwrap();
+        let path = |name: &str| scratch.path().join(name);
         fs::create_dir(path("data")).unwrap();
         std::os::unix::fs::symlink("second", path("first")).unwrap();
         std::os::unix::fs::symlink("data/file", path("second")).unwrap();
@@ -219,22 +202,22 @@ mod tests {
 
     #[test]
     fn file_is_replaced_if_directory_cannot_be_synced() {
-        let scratch = Scratch::new("unreadable");
+        let scratch = tempfile::tempdir().unwrap();
         // The directory can be written but not opened, except by root.
-        fs::set_permissions(&scratch.0, Permissions::from_mode(0o300)).unwrap();
-        let replaced = replace(&scratch.0.join("tags"), b"new");
-        fs::set_permissions(&scratch.0, Permissions::from_mode(0o700)).unwrap();
+        fs::set_permissions(scratch.path(), Permissions::from_mode(0o300)).unwrap();
+        let replaced = replace(&scratch.path().join("tags"), b"new");
+        fs::set_permissions(scratch.path(), Permissions::from_mode(0o700)).unwrap();
         assert!(replaced.is_ok(), "{replaced:?}");
     }
 
     #[test]
     fn old_file_is_unchanged_after_error() {
-        let scratch = Scratch::new("undurable");
-        let path = scratch.0.join("taken");
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("taken");
         fs::create_dir(&path).unwrap();
         fs::write(path.join("inside"), b"x").unwrap();
         assert!(replace(&path, b"new").is_err());
         assert!(path.join("inside").exists() && !append_to_file_name(&path, TEMP_FILE_SUFFIX).exists());
-        assert!(replace(&scratch.0.join("no/such/directory"), b"new").is_err());
+        assert!(replace(&scratch.path().join("no/such/directory"), b"new").is_err());
     }
 }

@@ -201,27 +201,35 @@ mod tests {
     /// Runs a test in a folder with `root/file`, which belongs to root, and `state/sub/file`, whose folders belong to
     /// [`SERVICE_UID`]. Only root can prepare that. The tests cannot change the accounts of the machine, so the folder
     /// has the mode of `/tmp`, which makes the files of every user foreign.
-    fn with_folders(name: &str, test: impl FnOnce(&dyn Fn(&str) -> PathBuf)) {
-        let top = std::env::temp_dir().join(format!("serf-links-{name}-{}", std::process::id()));
-        let at = |name: &str| top.join(name);
+    fn with_folders(test: impl FnOnce(&dyn Fn(&str) -> PathBuf)) {
+        let top = tempfile::tempdir().unwrap();
+        let at = |name: &str| top.path().join(name);
         for folder in ["root", "state/sub"] {
             fs::create_dir_all(at(folder)).unwrap();
             fs::write(at(folder).join("file"), folder).unwrap();
         }
         fs::set_permissions(&top, fs::Permissions::from_mode(0o1777)).unwrap();
-        if is_root()
-            && ["state", "state/sub"].iter().all(|name| chown(at(name), Some(SERVICE_UID), None).is_ok())
+        if !is_root()
+            || ["state", "state/sub"].iter().any(|name| chown(at(name), Some(SERVICE_UID), None).is_err())
         {
-            test(&at);
-            assert_eq!(fs::read(at("root/file")).unwrap(), b"root");
-            assert_eq!(fs::read_dir(at("root")).unwrap().count(), 1);
+            return report_lack_of_root();
         }
-        fs::remove_dir_all(top).unwrap();
+        test(&at);
+        assert_eq!(fs::read(at("root/file")).unwrap(), b"root");
+        assert_eq!(fs::read_dir(at("root")).unwrap().count(), 1);
+    }
+
+    /// Prints the line by which `scripts/test` lists a skipped test. The test runner would hide that of `eprintln!`.
+    fn report_lack_of_root() {
+        assert!(!std::env::var("CI").is_ok_and(|value| value == "true"), "this test needs root");
+        let line =
+            format!("SKIPPED: {}: needs root\n", std::thread::current().name().unwrap_or("a test of links"));
+        io::Write::write_all(&mut io::stderr(), line.as_bytes()).unwrap();
     }
 
     #[test]
     fn folder_of_the_service_is_foreign_in_any_place() {
-        with_folders("service", |at| {
+        with_folders(|at| {
             let path = at("state/sub");
             let is_foreign = |is_service_user| {
                 is_foreign_file(&path, &path.metadata().unwrap(), Distrust::Service, is_service_user)
@@ -233,7 +241,7 @@ mod tests {
 
     #[test]
     fn root_uses_no_link_and_no_pipe_of_the_service() {
-        with_folders("planted", |at| {
+        with_folders(|at| {
             symlink(at("root/file"), at("state/link")).unwrap();
             symlink(at("root"), at("state/folder")).unwrap();
             symlink("state/link", at("chain")).unwrap();
@@ -255,7 +263,7 @@ mod tests {
 
     #[test]
     fn root_follows_the_link_of_any_other_user_except_in_a_shared_folder() {
-        with_folders("shared", |at| {
+        with_folders(|at| {
             fs::set_permissions(at(""), fs::Permissions::from_mode(0o755)).unwrap();
             fs::create_dir(at("app")).unwrap();
             for name in ["link", "app/link"] {
@@ -274,7 +282,7 @@ mod tests {
 
     #[test]
     fn links_of_root_may_lead_into_the_folder_of_the_service() {
-        with_folders("own", |at| {
+        with_folders(|at| {
             symlink("./root/../state", at("folder")).unwrap();
             symlink(at("folder/sub/file"), at("link")).unwrap();
             atomic_file::replace(&at("link"), b"new").unwrap();
@@ -287,7 +295,7 @@ mod tests {
 
     #[test]
     fn output_file_may_be_behind_the_links_of_the_service() {
-        with_folders("named", |at| {
+        with_folders(|at| {
             symlink("sub", at("state/current")).unwrap();
             symlink("current/file", at("state/link")).unwrap();
             atomic_file::replace_keeping_permissions(&at("state/link"), b"new").unwrap();
@@ -298,7 +306,7 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn folder_that_is_replaced_after_the_check_leads_nowhere_else() {
-        with_folders("replaced", |at| {
+        with_folders(|at| {
             let replace_and_remove = |path: &Path| {
                 fs::rename(at("state/sub"), at("state/moved"))?;
                 symlink(at("root"), at("state/sub"))?;

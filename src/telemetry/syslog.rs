@@ -134,31 +134,27 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(10);
 
-    struct TestSocket(PathBuf);
+    struct TestSocket(tempfile::TempDir);
 
     impl TestSocket {
-        fn new(name: &str) -> TestSocket {
-            let path = std::env::temp_dir().join(format!("serf-syslog-{}-{name}", std::process::id()));
-            let _ = std::fs::remove_file(&path);
-            TestSocket(path)
+        fn new() -> TestSocket {
+            TestSocket(tempfile::tempdir().unwrap())
+        }
+
+        fn path(&self) -> PathBuf {
+            self.0.path().join("log")
         }
 
         fn listen(&self) -> UnixDatagram {
-            let _ = std::fs::remove_file(&self.0);
-            let listener = UnixDatagram::bind(&self.0).unwrap();
+            let _ = std::fs::remove_file(self.path());
+            let listener = UnixDatagram::bind(self.path()).unwrap();
             listener.set_read_timeout(Some(TIMEOUT)).unwrap();
             listener
         }
 
         fn connect(&self) -> io::Result<Syslog> {
             let facility = "DAEMON".parse().unwrap();
-            Syslog::connect(&self.0, facility)
-        }
-    }
-
-    impl Drop for TestSocket {
-        fn drop(&mut self) {
-            let _ = std::fs::remove_file(&self.0);
+            Syslog::connect(&self.path(), facility)
         }
     }
 
@@ -172,7 +168,7 @@ mod tests {
 
     #[test]
     fn lines_have_format_of_hashicorp_serf() {
-        let socket = TestSocket::new("lines");
+        let socket = TestSocket::new();
         assert!(socket.connect().is_err(), "connecting succeeds without a listener");
         let listener = socket.listen();
         let mut syslog = socket.connect().unwrap();
@@ -187,7 +183,7 @@ mod tests {
 
     #[test]
     fn sending_works_again_after_syslog_restart() {
-        let socket = TestSocket::new("restarted");
+        let socket = TestSocket::new();
         let first = socket.listen();
         let mut syslog = socket.connect().unwrap();
         drop(first);
@@ -203,7 +199,7 @@ mod tests {
 
     #[test]
     fn missing_or_blocked_syslog_drops_lines_without_delay() {
-        let socket = TestSocket::new("stuck");
+        let socket = TestSocket::new();
         let listener = socket.listen();
         let mut syslog = socket.connect().unwrap();
         let before = counters::SYSLOG_LINES_DROPPED.value();
@@ -213,7 +209,7 @@ mod tests {
             syslog.write(STAMP, Level::Info, "agent: into the void");
         }
         assert!(counters::SYSLOG_LINES_DROPPED.value() > before);
-        let _ = std::fs::remove_file(&socket.0);
+        let _ = std::fs::remove_file(socket.path());
         drop(listener);
         let before = counters::SYSLOG_LINES_DROPPED.value();
         for _ in 0..2000 {
@@ -225,8 +221,8 @@ mod tests {
 
     #[test]
     fn stream_socket_is_used_if_syslog_requires_it() {
-        let socket = TestSocket::new("stream");
-        let listener = UnixListener::bind(&socket.0).unwrap();
+        let socket = TestSocket::new();
+        let listener = UnixListener::bind(socket.path()).unwrap();
         let mut syslog = socket.connect().unwrap();
         syslog.write(STAMP, Level::Warn, "agent: over a stream");
         let (mut stream, _) = listener.accept().unwrap();

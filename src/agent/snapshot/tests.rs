@@ -13,28 +13,17 @@ use crate::telemetry::counters;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Temporary directory of a test, removed on drop.
-struct Scratch(PathBuf);
+struct Scratch(tempfile::TempDir);
 
 impl Scratch {
     fn new() -> Scratch {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("serf-snapshot-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).unwrap();
-        Scratch(path)
+        Scratch(tempfile::tempdir().unwrap())
     }
 
     fn snapshot(&self) -> PathBuf {
-        self.0.join("snapshot")
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        self.0.path().join("snapshot")
     }
 }
 
@@ -184,7 +173,7 @@ fn file_is_replaced_after_disk_error() {
     // Simulates an incomplete write, and an obstacle to creating the new file.
     fs::write(&path, "alive: old 10.0.0.9:7946\nevent-clo").unwrap();
     actor.file.close();
-    let obstacle = scratch.0.join("snapshot.serf-new");
+    let obstacle = scratch.0.path().join("snapshot.serf-new");
     fs::create_dir(&obstacle).unwrap();
     sender.record_line(&Line::Alive(name("a"), addr(2)));
     let failed = counters::SNAPSHOT_WRITES_FAILED.value();
@@ -210,7 +199,7 @@ fn leave_takes_effect_even_if_file_cannot_be_replaced() {
     fs::write(&path, "alive: a 10.0.0.9:7946\n").unwrap();
     let (mut actor, sender) = actor(&path, false);
     actor.file.close();
-    fs::create_dir(scratch.0.join("snapshot.serf-new")).unwrap();
+    fs::create_dir(scratch.0.path().join("snapshot.serf-new")).unwrap();
     sender.record_line(&Line::Leave);
     run(actor, &sender);
     assert_eq!(open(&path, false).last_alive_members(), []);
@@ -231,7 +220,7 @@ fn record_many_changes(actor: &mut SnapshotActor, sender: &SnapshotSender) {
 fn lines_are_appended_if_compaction_fails() {
     let scratch = Scratch::new();
     let path = scratch.snapshot();
-    fs::create_dir(scratch.0.join("snapshot.serf-new")).unwrap();
+    fs::create_dir(scratch.0.path().join("snapshot.serf-new")).unwrap();
     let (mut actor, sender) = actor(&path, false);
     (0..40).for_each(|_| record_many_changes(&mut actor, &sender));
     assert!(actor.file.is_open());
@@ -256,7 +245,7 @@ fn compaction_keeps_file_small_and_complete() {
     assert_eq!((reopened.last_alive_members().len(), reopened.state.clocks().event), (101, LamportTime(100)));
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(
-        fs::read_dir(&scratch.0).unwrap().count(),
+        fs::read_dir(scratch.0.path()).unwrap().count(),
         2,
         "the directory contains more than snapshot and lock"
     );
@@ -343,15 +332,15 @@ fn paths_that_are_not_regular_files_are_rejected() {
     let scratch = Scratch::new();
     let open_error = |path: &Path| Snapshot::open(path, false, "me").unwrap_err().to_string();
     assert!(
-        open_error(&scratch.0).ends_with("is a directory; expected a regular file"),
+        open_error(scratch.0.path()).ends_with("is a directory; expected a regular file"),
         "{}",
-        open_error(&scratch.0)
+        open_error(scratch.0.path())
     );
-    let socket = scratch.0.join("socket");
+    let socket = scratch.0.path().join("socket");
     let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     assert!(open_error(&socket).contains("a socket"));
     assert!(open_error(Path::new("/dev/zero")).contains("a device"));
-    let nowhere = scratch.0.join("no/such/directory");
+    let nowhere = scratch.0.path().join("no/such/directory");
     assert!(open_error(&nowhere).contains("No such file or directory"), "{}", open_error(&nowhere));
     assert!(!scratch.snapshot().exists());
 }
@@ -368,15 +357,15 @@ fn file_of_another_program_is_rejected_and_unchanged() {
         assert!(open_error().ends_with("is not a snapshot, and was not changed. Choose another path"));
         assert_eq!(fs::read_to_string(&path).unwrap(), text);
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o644);
-        assert_eq!(fs::read_dir(&scratch.0).unwrap().count(), 1, "a lock file was created");
+        assert_eq!(fs::read_dir(scratch.0.path()).unwrap().count(), 1, "a lock file was created");
     }
-    assert!(Snapshot::check_path(&scratch.0.join("no-folder/snapshot")).is_err());
+    assert!(Snapshot::check_path(&scratch.0.path().join("no-folder/snapshot")).is_err());
     fs::write(&path, "").unwrap();
-    fs::write(scratch.0.join("snapshot.lock"), "1234\n").unwrap();
+    fs::write(scratch.0.path().join("snapshot.lock"), "1234\n").unwrap();
     let first = open(&path, false);
     assert!(open_error().ends_with("is in use by another agent"));
     drop(first);
-    assert_eq!(fs::read_to_string(scratch.0.join("snapshot.lock")).unwrap(), "1234\n");
+    assert_eq!(fs::read_to_string(scratch.0.path().join("snapshot.lock")).unwrap(), "1234\n");
 }
 
 #[test]
@@ -389,16 +378,19 @@ fn second_agent_is_rejected_with_name_of_lock_owner() {
     assert_eq!(why, format!("Failed to setup snapshot: {expected}"));
     drop(first);
     let second = Snapshot::open(&path, false, "other").unwrap();
-    let text = fs::read_to_string(scratch.0.join("snapshot.lock")).unwrap();
+    let text = fs::read_to_string(scratch.0.path().join("snapshot.lock")).unwrap();
     assert_eq!(text, format!("'other' (process {})\n", std::process::id()), "the previous owner is replaced");
-    assert_eq!(fs::metadata(scratch.0.join("snapshot.lock")).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        fs::metadata(scratch.0.path().join("snapshot.lock")).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
     drop(second);
 
     // If the lock file is a symbolic link, the agent starts without a lock and does not follow the link.
-    let elsewhere = scratch.0.join("elsewhere");
+    let elsewhere = scratch.0.path().join("elsewhere");
     fs::write(&elsewhere, "precious").unwrap();
-    fs::remove_file(scratch.0.join("snapshot.lock")).unwrap();
-    std::os::unix::fs::symlink(&elsewhere, scratch.0.join("snapshot.lock")).unwrap();
+    fs::remove_file(scratch.0.path().join("snapshot.lock")).unwrap();
+    std::os::unix::fs::symlink(&elsewhere, scratch.0.path().join("snapshot.lock")).unwrap();
     drop(open(&path, false));
     assert_eq!(fs::read_to_string(&elsewhere).unwrap(), "precious");
 }

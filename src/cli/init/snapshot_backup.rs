@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn content_is_written_only_to_a_file_of_the_same_owner() {
-        let path = std::env::temp_dir().join(format!("serf-snapshot-backup-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("snapshot");
         fs::write(&path, "old").unwrap();
         let saved = SavedFile::read(&path).unwrap();
         fs::write(&path, "new and longer").unwrap();
@@ -90,6 +91,5 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"new and longer");
         saved.write_back(&path).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"old");
-        fs::remove_file(path).unwrap();
     }
 }

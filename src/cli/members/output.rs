@@ -351,8 +351,8 @@ mod tests {
     #[test]
     fn output_neither_wipes_the_hosts_file_nor_includes_itself() {
         const WIPES: &str = "-output would delete the entries of";
-        let folder = std::env::temp_dir().join(format!("serf-hosts-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        let folder = scratch.path();
         for name in ["hosts", "head", "list"] {
             fs::write(folder.join(name), "").unwrap();
         }
@@ -384,7 +384,6 @@ mod tests {
                 (result, _) => panic!("{line}: {result:?}"),
             }
         }
-        fs::remove_dir_all(folder).unwrap();
     }
 
     #[test]

@@ -168,18 +168,15 @@ fn dev_null_disables_the_snapshot() {
 }
 
 /// Directory for one test, removed when dropped.
-struct Scratch(PathBuf);
+struct Scratch(tempfile::TempDir);
 
 impl Scratch {
-    fn new(name: &str) -> Scratch {
-        let path = std::env::temp_dir().join(format!("serf-config-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir_all(&path).unwrap();
-        Scratch(path)
+    fn new() -> Scratch {
+        Scratch(tempfile::tempdir().unwrap())
     }
 
     fn path(&self, name: &str) -> String {
-        self.0.join(name).to_str().unwrap().to_string()
+        self.0.path().join(name).to_str().unwrap().to_string()
     }
 
     fn file(&self, name: &str, text: impl AsRef<[u8]>) -> String {
@@ -195,13 +192,7 @@ impl Scratch {
     /// Returns the error for a configuration file with this text, without the path of the directory.
     fn load_error(&self, text: &str) -> String {
         let error = self.load(text).unwrap_err();
-        error.replace(&format!("{}/", self.0.display()), "")
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        error.replace(&format!("{}/", self.0.path().display()), "")
     }
 }
 

@@ -101,10 +101,10 @@ fn examples_of_configuration_files_are_valid() {
         let text = std::fs::read_to_string(topic_path(topic)).unwrap();
         let (_, example) = text.split_once("\n    {\n").expect("the topic has a configuration file");
         let (example, _) = example.split_once("\n    }\n").expect("the example ends");
-        let path = std::env::temp_dir().join(format!("serf-{}-{topic}.json", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("example.json");
         std::fs::write(&path, format!("{{{example}}}")).unwrap();
         let ran = serf(&["agent", "-check-config", "-config-file", path.to_str().unwrap()]);
-        std::fs::remove_file(&path).unwrap();
         assert!(arguments_were_accepted(&ran), "{topic}: {}", ran.err);
     }
 }

@@ -13,7 +13,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use samples::{join, member, query, user};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -25,7 +24,7 @@ struct Bench {
     thread: Thread,
     responses: mpsc::Receiver<(QueryKey, Option<Vec<u8>>)>,
     clock: Clock,
-    dir: PathBuf,
+    dir: Arc<tempfile::TempDir>,
 }
 
 impl Bench {
@@ -34,13 +33,10 @@ impl Bench {
     }
 
     fn start_with(scripts: &[&str], timeout: Option<Duration>) -> Bench {
-        static COUNT: AtomicUsize = AtomicUsize::new(0);
-        let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let dir = std::env::temp_dir().join(format!("serf-handlers-{}-{number}", std::process::id()));
-        fs::create_dir_all(&dir).unwrap();
+        let dir = Arc::new(tempfile::tempdir().unwrap());
         let clock = Clock::start();
         let (sender, responses) = mpsc::channel();
-        let scripts = ScriptConfig { handlers: parse(&dir, scripts), ..ScriptConfig::default() };
+        let scripts = ScriptConfig { handlers: parse(dir.path(), scripts), ..ScriptConfig::default() };
         let settings = ExecutorSettings {
             stuck_elections: Vec::new(),
             timeout,
@@ -84,7 +80,7 @@ impl Bench {
 
     fn reconfigure(&self, scripts: &[&str]) {
         self.sender
-            .configure(ScriptConfig { handlers: parse(&self.dir, scripts), ..ScriptConfig::default() });
+            .configure(ScriptConfig { handlers: parse(self.dir.path(), scripts), ..ScriptConfig::default() });
     }
 
     fn dropped(&self) -> usize {
@@ -96,7 +92,7 @@ impl Bench {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.dir.join(name)
+        self.dir.path().join(name)
     }
 
     /// Returns the current content of a file, or an empty string if the file does not exist.
@@ -114,7 +110,6 @@ impl Bench {
 impl Drop for Bench {
     fn drop(&mut self) {
         self.thread.stop();
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -366,26 +361,26 @@ fn query_that_arrives_while_agent_stops_is_dropped_and_reported() {
     let script = "trap 'echo > stopping; exit' TERM; echo > checking; while :; do sleep 0.01; done";
     let check = Check {
         name: "web".into(),
-        script: format!("cd {}; {script}", dir.display()).into(),
+        script: format!("cd {}; {script}", dir.path().display()).into(),
         interval: TIMEOUT,
         timeout: TIMEOUT,
         failures: 1,
         successes: 1,
     };
     bench.sender.configure(ScriptConfig {
-        handlers: parse(&dir, &handlers),
+        handlers: parse(dir.path(), &handlers),
         checks: vec![check],
         ..ScriptConfig::default()
     });
     bench.send(user("x", ""));
-    wait("both run", || dir.join("began").exists() && dir.join("checking").exists());
+    wait("both run", || dir.path().join("began").exists() && dir.path().join("checking").exists());
     let sender = bench.sender.clone();
     let late = Arc::new(query("late", Moment::NEVER));
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            wait("the thread begins to stop", || dir.join("stopping").exists());
+            wait("the thread begins to stop", || dir.path().join("stopping").exists());
             assert!(sender.send(&late));
-            fs::write(dir.join("go"), "").unwrap();
+            fs::write(dir.path().join("go"), "").unwrap();
         });
         bench.stop();
     });
@@ -401,11 +396,10 @@ fn script_without_time_limit_continues_after_agent_has_stopped() {
         let mut bench = Bench::start(&[script]);
         bench.send(user("x", ""));
         bench.stop();
-        std::mem::take(&mut bench.dir)
+        Arc::clone(&bench.dir)
     };
-    fs::write(dir.join("go"), "").unwrap();
-    wait("it has come to its end", || dir.join("done").exists());
-    fs::remove_dir_all(&dir).unwrap();
+    fs::write(dir.path().join("go"), "").unwrap();
+    wait("it has come to its end", || dir.path().join("done").exists());
 }
 
 #[test]

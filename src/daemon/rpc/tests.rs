@@ -488,7 +488,8 @@ fn error_names_address_in_use() {
 
 #[test]
 fn unix_socket_is_private_and_replaces_only_stale_sockets() {
-    let path = std::env::temp_dir().join(format!("serf-rpc-test-{}", std::process::id()));
+    let scratch = tempfile::tempdir().unwrap();
+    let path = scratch.path().join("rpc");
     let address = RpcAddress::Unix { path: path.clone(), mode: 0o600 };
     // A killed agent leaves its socket file behind.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn no_link_is_followed_and_no_configured_folder_is_deleted() {
-        let folder = std::env::temp_dir().join(format!("serf-reset-{}", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let folder = scratch.path();
         let at = |name: &str| folder.join(name);
         fs::create_dir_all(at("other")).unwrap();
         for name in ["other/file", "snapshot", "snapshot.lock", "keyring.serf-new"] {
@@ -116,10 +117,9 @@ mod tests {
         let why = delete_all(&[files]).unwrap_err();
         assert!(why.contains("keyring: it is a link to") && why.lines().count() == 2, "{why}");
         let mut left: Vec<_> =
-            fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+            fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         left.sort();
         assert_eq!(left, ["keyring", "other"]);
         assert!(at("other/file").exists());
-        fs::remove_dir_all(folder).unwrap();
     }
 }

@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn each_opening_setting_is_named_with_its_file() {
-        let path = std::env::temp_dir().join(format!("serf-opening-{}.json", std::process::id()));
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("settings.json");
         let place = |key| format!("because of '{}', line 1, key '{key}'.", path.display());
         let closed = |setting| format!(r#"{{"bind": "127.0.0.1", {setting}}}"#);
         for (settings, expected) in [
@@ -218,7 +219,6 @@ mod tests {
             assert_eq!(findings.len(), usize::from(expected.is_some()), "{settings}: {findings:?}");
             assert!(expected.is_none_or(|end| findings[0].ends_with(&end)), "{settings}: {findings:?}");
         }
-        std::fs::remove_file(path).unwrap();
     }
 
     #[test]

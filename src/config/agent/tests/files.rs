@@ -5,7 +5,7 @@ use super::*;
 /// Tests values that can be written in several ways. `rows.rs` tests that each setting reaches the configuration.
 #[test]
 fn file_values_are_parsed_like_in_hashicorp_serf() {
-    let scratch = Scratch::new("every");
+    let scratch = Scratch::new();
     let (given, warnings) = scratch
         .load(
             r#"{
@@ -36,7 +36,7 @@ fn file_values_are_parsed_like_in_hashicorp_serf() {
 
 #[test]
 fn later_values_take_precedence_and_lists_are_combined() {
-    let scratch = Scratch::new("merge");
+    let scratch = Scratch::new();
     let first = scratch.file(
         "first.json",
         r#"{"BIND": "127.0.0.1", "log_level": "warn", "leave_on_terminate": true, "replay_on_join": true,
@@ -82,7 +82,7 @@ fn later_values_take_precedence_and_lists_are_combined() {
 #[test]
 fn secrets_in_files_readable_by_everyone_cause_a_warning() {
     use std::os::unix::fs::PermissionsExt;
-    let scratch = Scratch::new("secrets");
+    let scratch = Scratch::new();
     let path = scratch.file("one.json", r#"{"rpc_auth": "secret"}"#);
     for (mode, warned) in [(0o644, 1), (0o640, 0), (0o600, 0)] {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
@@ -96,7 +96,7 @@ fn secrets_in_files_readable_by_everyone_cause_a_warning() {
 
 #[test]
 fn settings_that_depend_on_each_other_are_validated() {
-    let scratch = Scratch::new("depends");
+    let scratch = Scratch::new();
     assert_eq!(
         scratch
             .load_error("{\"validate_node_names\": true, \"node_name\": \"a b\", \"bind\": \"127.0.0.1:x\"}"),
@@ -114,7 +114,7 @@ fn settings_that_depend_on_each_other_are_validated() {
 
 #[test]
 fn unusable_files_are_rejected() {
-    let scratch = Scratch::new("broken");
+    let scratch = Scratch::new();
     // Deep nesting does not overflow the stack.
     let deep = format!("{{\"bind\": {}", "[".repeat(500_000));
     assert!(scratch.load_error(&deep).contains("EOF while parsing"), "{}", scratch.load_error(&deep));
@@ -137,7 +137,7 @@ fn unusable_files_are_rejected() {
 
 #[test]
 fn null_counts_as_not_set_inside_checks_and_elections() {
-    let scratch = Scratch::new("null");
+    let scratch = Scratch::new();
     let read = |json: &str| config(&["-config-file", &scratch.file("a.json", json)]);
     let with_null = read(
         r#"{"checks": {"db": null, "web": {"script": "x", "interval": null, "failures": null}},
@@ -152,11 +152,11 @@ fn null_counts_as_not_set_inside_checks_and_elections() {
 /// HashiCorp's Serf accepts these files, although they contain mistakes. The agent starts and prints a warning.
 #[test]
 fn mistakes_that_hashicorp_serf_accepts_cause_a_warning() {
-    let scratch = Scratch::new("warned");
+    let scratch = Scratch::new();
     let load = |text: &[u8]| {
         let path = scratch.file("one.json", text);
         let (given, warnings) = build(&["-config-file", &path]).unwrap();
-        (given, warnings.join("\n").replace(&format!("{}/", scratch.0.display()), ""))
+        (given, warnings.join("\n").replace(&format!("{}/", scratch.0.path().display()), ""))
     };
     let (given, warning) = load(b"{\"protocol\": 9,\n\"protocol\": 4}");
     assert_eq!(given.protocol, 4);

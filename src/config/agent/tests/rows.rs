@@ -94,7 +94,7 @@ fn as_flag(row: &OptionSpec, value: &Value) -> String {
 
 #[test]
 fn settings_reach_the_configuration_and_reload_as_their_rows_define() {
-    let scratch = Scratch::new("rows");
+    let scratch = Scratch::new();
     let load = |row, value, flags: &[String]| load_with(&scratch, row, value, flags).unwrap().0;
     // As in HashiCorp's Serf, only the flag has an effect on compression.
     let without_effect = ["enable_compression", "MsgpackUseNewTimeFormat"];
@@ -119,7 +119,7 @@ fn settings_reach_the_configuration_and_reload_as_their_rows_define() {
 
 #[test]
 fn documented_defaults_are_the_real_defaults() {
-    let scratch = Scratch::new("row-defaults");
+    let scratch = Scratch::new();
     let given = AgentConfig::load(&Flags::default(), false).unwrap();
     for row in settings() {
         let text = row.default_text();
@@ -145,7 +145,7 @@ fn documented_defaults_are_the_real_defaults() {
 
 #[test]
 fn limits_are_enforced() {
-    let scratch = Scratch::new("limits");
+    let scratch = Scratch::new();
     let load = |row, value: Value| load_with(&scratch, row, Some(value), &[]);
     for row in settings() {
         let key = row.key();
@@ -207,7 +207,7 @@ fn limits_are_enforced() {
 
 #[test]
 fn empty_text_and_zero_count_as_not_set() {
-    let scratch = Scratch::new("nothing");
+    let scratch = Scratch::new();
     for row in settings().filter(|row| !row.repeatable) {
         let empty_values: &[Value] = match row.kind.syntax() {
             Syntax::Switch | Syntax::Pair => continue,
@@ -229,7 +229,7 @@ fn empty_text_and_zero_count_as_not_set() {
 
 #[test]
 fn values_of_the_wrong_type_are_rejected_with_their_position() {
-    let scratch = Scratch::new("forms");
+    let scratch = Scratch::new();
     for row in settings() {
         for wrong in [json!(true), json!(1), json!("no duration"), json!(["x"]), json!({"a": "b"})] {
             let fits = match (row.kind.syntax(), row.repeatable) {

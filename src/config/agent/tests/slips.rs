@@ -6,7 +6,7 @@ use super::*;
 fn no_slip_in_the_example_of_the_readme_goes_unnoticed() {
     let mut paragraphs = include_str!("../../../../README.md").split("\n\n");
     let example = paragraphs.find(|text| text.starts_with(r#"    {"event_handlers""#)).unwrap();
-    let scratch = Scratch::new("slips");
+    let scratch = Scratch::new();
     let (intended, usual_warnings) = scratch.load(example).unwrap();
     assert_eq!([intended.event_handlers.len(), intended.checks.len(), intended.leader.len()], [1; 3]);
     let mut num_accepted = 0;
@@ -28,7 +28,7 @@ fn no_slip_in_the_example_of_the_readme_goes_unnoticed() {
 
 #[test]
 fn ignored_text_is_found_at_every_depth() {
-    let scratch = Scratch::new("ignored");
+    let scratch = Scratch::new();
     for (text, description, is_vital) in [
         (r#"{}}"#, "after the JSON object", false),
         (r#"{}, "tags": {"role": "leader"}}"#, "after the JSON object", false),
@@ -52,7 +52,7 @@ fn ignored_text_is_found_at_every_depth() {
 
 #[test]
 fn doubtful_handlers_cause_a_warning() {
-    let scratch = Scratch::new("doubtful");
+    let scratch = Scratch::new();
     for (first, second, expected) in [
         (r#""query:a=x""#, r#""user,query:a=y""#, "both 'web.json' and 'web.old.json' handle the query 'a'"),
         (r#""query:a=x", "query:a=y""#, r#""query:b=y""#, ""),
@@ -64,7 +64,7 @@ fn doubtful_handlers_cause_a_warning() {
         for (name, handlers) in [("web.json", first), ("web.old.json", second)] {
             scratch.file(name, format!(r#"{{"event_handlers": [{handlers}]}}"#));
         }
-        let folder = format!("{}/", scratch.0.display());
+        let folder = format!("{}/", scratch.0.path().display());
         let (_, warnings) = AgentConfig::load(&Flags::for_config_path(&folder), true).unwrap();
         assert_eq!(warnings.len(), usize::from(!expected.is_empty()), "{first}: {warnings:?}");
         assert!(warnings.concat().replace(&folder, "").contains(expected), "{warnings:?}");
