@@ -49,7 +49,9 @@ pub(crate) fn python_with_clients() -> Option<PathBuf> {
 /// Returns the path of another program on this machine.
 pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|path| path.is_file());
+    // On Debian, only root has these folders in its search path.
+    let folders = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
+    let found = folders.map(|folder| folder.join(name)).find(|path| path.is_file());
     found.or_else(|| skip(&format!("{name} is not installed (scripts/test-setup peers)")))
 }
 

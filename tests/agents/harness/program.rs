@@ -3,7 +3,7 @@
 use super::wait::poll_until;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 use std::ffi::OsStr;
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, Once};
@@ -182,9 +182,16 @@ impl RunningCommand {
         let mut child = command(program)
             .args(args)
             .stdout(Stdio::piped())
-            .stderr(Stdio::inherit())
+            .stderr(Stdio::piped())
             .spawn()
             .unwrap_or_else(|e| panic!("cannot run {}: {e}", program.display()));
+        let stderr = BufReader::new(child.stderr.take().expect("standard error is piped"));
+        // The test runner shows the output of `eprintln!` only if the test fails.
+        thread::spawn(move || {
+            for line in stderr.split(b'\n').map_while(Result::ok) {
+                eprintln!("{}", String::from_utf8_lossy(&line));
+            }
+        });
         let printed = Arc::<Mutex<Vec<Chunk>>>::default();
         let mut stdout = child.stdout.take().expect("standard output is piped");
         let collected = printed.clone();
