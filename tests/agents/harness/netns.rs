@@ -7,6 +7,7 @@
 use super::machine::{MachineLease, lock_file};
 use super::notes::skip;
 use super::program::RunningCommand;
+use super::scratch::Scratch;
 use super::spec::AgentSpec;
 use super::wait::{soon, wait_until};
 use rustix::fs::FlockOperation;
@@ -64,32 +65,39 @@ impl Hosts {
     }
 
     fn build(&self) -> Result<(), String> {
-        let switches = self.switches();
-        let at_switches = |line: &str| in_namespace(&switches, line);
-        for switch in ["left", "right"] {
-            at_switches(&format!("link add {switch} type bridge"))?;
-            at_switches(&format!("link set {switch} up"))?;
-        }
-        at_switches("link add cable type veth peer name plug")?;
-        at_switches("link set cable master left up")?;
-        at_switches("link set plug master right up")?;
+        // Without duplicate address detection, IPv6 addresses are usable immediately instead of after a second.
+        const SET_UP_HOST: &str = r#"echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad
+            echo 0 > /proc/sys/net/ipv6/conf/eth0/accept_dad
+            echo "$1" | ip -batch -"#;
+        let mut namespaces = String::new();
+        let mut switches = "link add left up type bridge
+            link add right up type bridge
+            link add cable up master left type veth peer name plug
+            link set plug master right up\n"
+            .to_string();
         for host in 1..=self.count {
             let namespace = self.namespace(host);
             let switch = if self.is_left(host) { "left" } else { "right" };
-            ip(&["netns", "add", &namespace])?;
+            namespaces += &format!("netns add {namespace}\n");
             // `AddressHolders` recognizes the host by this id.
-            at_switches(&format!("netns set {namespace} {host}"))?;
-            // Without duplicate address detection, IPv6 addresses are usable immediately instead of after a second.
-            let disable_detection = "echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad";
-            ip(&["netns", "exec", &namespace, "sh", "-c", disable_detection])?;
-            at_switches(&format!("link add port{host} type veth peer name eth0 netns {namespace}"))?;
-            at_switches(&format!("link set port{host} master {switch} up"))?;
-            in_namespace(&namespace, &format!("addr add {}/24 dev eth0", self.ip(host)))?;
-            in_namespace(&namespace, "link set eth0 up")?;
-            in_namespace(&namespace, "link set lo up")?;
+            switches += &format!("netns set {namespace} {host}\n");
+            switches += &format!(
+                "link add port{host} up master {switch} type veth peer name eth0 netns {namespace}\n"
+            );
+        }
+        run_batch(&[], &namespaces)?;
+        run_batch(&["-n", &self.switches()], &switches)?;
+        for host in 1..=self.count {
             // Programs that do not choose an interface for multicast need a default route.
-            in_namespace(&namespace, "route add default dev eth0")?;
-            in_namespace(&namespace, "-6 route add default dev eth0")?;
+            let lines = format!(
+                "addr add {}/24 dev eth0
+                link set eth0 up
+                link set lo up
+                route add default dev eth0
+                route add ::/0 dev eth0",
+                self.ip(host)
+            );
+            ip(&["netns", "exec", &self.namespace(host), "sh", "-ec", SET_UP_HOST, "sh", &lines])?;
         }
         Ok(())
     }
@@ -308,6 +316,12 @@ fn remove(prefix: &str) {
 fn namespaces() -> Vec<String> {
     let list = ip(&["netns", "list"]).unwrap_or_default();
     list.lines().filter_map(|line| line.split_whitespace().next()).map(str::to_string).collect()
+}
+
+/// Runs several lines with one process of `ip`, which stops at the first error.
+fn run_batch(options: &[&str], lines: &str) -> Result<String, String> {
+    let scratch = Scratch::new("ip");
+    ip(&[options, &["-batch", &scratch.file("lines", lines)]].concat())
 }
 
 fn in_namespace(namespace: &str, line: &str) -> Result<String, String> {

@@ -7,7 +7,7 @@ use super::program::{RunningCommand, command, run, run_command, serf};
 use super::scratch::Scratch;
 use super::wait::{soon, wait_until};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -16,10 +16,18 @@ pub(crate) const MAX_LINES: usize = 18;
 
 /// Copies the folder `$etc` to `$files/etc`. Links among the files that tests write become copies, because a write would
 /// follow them to this machine's own files. Each command stands alone, because `sh -e` ignores a failure before `&&`.
+///
+/// An overlay saves the time for thousands of files. It does not show the mounts below its folder, such as the file
+/// `hosts` of a container.
 const COPY_ETC: &str = r#"
-    mkdir "$files/etc"
-    cp -a "$etc/." "$files/etc"
-    written='conf.d default dnsmasq.d group haproxy hosts init.d keepalived nginx passwd unbound wireguard'
+    mkdir "$files/etc" "$files/layers"
+    mount -t tmpfs none "$files/layers"
+    cd "$files/layers"
+    mkdir -m 755 upper work
+    mount -t overlay -o "lowerdir=$etc,upperdir=upper,workdir=work" none "$files/etc" 2> /dev/null \
+        || cp -a "$etc/." "$files/etc"
+    cp -L --remove-destination "$etc/hosts" "$files/etc"
+    written='conf.d default dnsmasq.d group haproxy init.d keepalived nginx passwd unbound wireguard'
     cd "$files/etc"
     find $written -type l 2> /dev/null | while read -r link; do
         rm "$link"
@@ -128,9 +136,19 @@ impl Machine {
         )
     }
 
+    /// Returns the path at which this process finds a file of `files` as the host sees it, including those in `etc`.
+    pub(crate) fn path_of(&self, file: &str) -> PathBuf {
+        format!(
+            "/proc/{}/root{}",
+            self.init.id(),
+            self.files.path().canonicalize().unwrap().join(file).display()
+        )
+        .into()
+    }
+
     /// Writes a file there.
     pub(crate) fn write(&self, path: &str, text: &str) {
-        fs::write(self.files.path().join(path), text).unwrap();
+        fs::write(self.path_of(path), text).unwrap();
     }
 
     /// Serves its name at port 80, and a page about its health.
@@ -165,12 +183,13 @@ pub(crate) fn responding_hosts(balancer: &Machine, port: u16) -> Result<String, 
 
 #[test]
 fn writes_to_the_copy_of_etc_reach_no_other_file() {
+    let Some(hosts) = Hosts::claim(1) else { return };
     let scratch = Scratch::new("etc");
     let outside = scratch.file("outside", "unchanged");
     let copy_and_run = |etc: &str, script: &str| {
         let files = Scratch::new("copy");
-        let mut shell = command(Path::new("sh"));
-        shell.args(["-ec", &format!("{COPY_ETC}\n{script}")]);
+        let mut shell = hosts.command("unshare", 1);
+        shell.args(["--mount", "sh", "-ec", &format!("{COPY_ETC}\n{script}")]);
         shell.env("etc", scratch.path().join(etc)).env("files", files.path());
         run_command(shell, Duration::from_secs(60))
     };

@@ -77,7 +77,7 @@ impl Host {
 
     /// Returns the lines of a file in `/etc` that the host's scripts write.
     pub(super) fn lines(&self, file: &str) -> Vec<String> {
-        let text = fs::read_to_string(self.machine.files.path().join("etc").join(file)).unwrap_or_default();
+        let text = fs::read_to_string(self.machine.path_of("etc").join(file)).unwrap_or_default();
         text.lines().map(str::to_string).collect()
     }
 
