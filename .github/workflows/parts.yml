@@ -15,7 +15,7 @@ permissions:
 
 jobs:
   list:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
@@ -32,13 +32,14 @@ jobs:
       fail-fast: false
       matrix:
         part: ${{ fromJSON(needs.list.outputs.parts) }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The tests install Debian's packages as root, and create network namespaces and mounts. The first process of the
-    # container has to reap the orphans of scripts.
+    # container has to reap the orphans of scripts. With cgroup v2, systemd cannot boot below the private cgroup of a
+    # container.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
+      options: --privileged --cgroupns=host --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     env:
       SERF_SIM_SERIES: ${{ inputs.series }}
     steps:
@@ -77,7 +78,7 @@ jobs:
       fail-fast: false
       matrix:
         release: [8, 9, 10]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     env:
       # The same compiler as in the other jobs.

@@ -17,7 +17,7 @@ jobs:
     needs: parts
     permissions:
       contents: write
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     env:
       # The same compiler as in the tests.

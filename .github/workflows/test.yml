@@ -15,7 +15,13 @@ permissions:
 jobs:
   test:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
-    runs-on: ubuntu-latest
+    name: ${{ matrix.tests }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together, these cover all tests of `scripts/test`.
+        tests: [quick, agents, simulation]
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The tests install Debian's packages as root, and create network namespaces and mounts. The first process of the
     # container has to reap the orphans of scripts.
@@ -32,9 +38,9 @@ jobs:
             /usr/local/cargo/registry
             ~/.cache/serf-test
             target
-          key: test-${{ hashFiles('Cargo.lock', 'scripts/test-setup', '.github/workflows/test.yml') }}
-          restore-keys: test-
-      - run: scripts/test
+          key: test-${{ matrix.tests }}-${{ hashFiles('Cargo.lock', 'scripts/test-setup', '.github/workflows/test.yml') }}
+          restore-keys: test-${{ matrix.tests }}-
+      - run: scripts/test ${{ matrix.tests }}
 
   parts:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
