@@ -155,13 +155,14 @@
       when: serf_uses_deb
 
     # rpm works on all of these systems, whereas ansible-core has no module for zypper. An interrupted installation
-    # leaves the file `.new-installation`, and an interrupted upgrade leaves two versions in the database.
+    # leaves the file `.new-installation`, and an interrupted upgrade leaves two versions in the database. The package
+    # has no signature, which the rpm of Fedora 45 demands by default.
     - name: Install the RPM package
       ansible.builtin.shell: |
         set -e
-        if [ "$(rpm --query serf)" != "$(rpm --query --package "$PACKAGE")" ] \
+        if [ "$(rpm --query serf)" != "$(rpm --query --nosignature --package "$PACKAGE")" ] \
             || [ -e /etc/serf/.new-installation ]; then
-            rpm --upgrade --verbose --replacepkgs "$PACKAGE"
+            rpm --upgrade --verbose --nosignature --replacepkgs "$PACKAGE"
         fi
       environment:
         PACKAGE: "{{ serf_copy }}"

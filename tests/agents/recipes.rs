@@ -79,7 +79,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     balancer.run(&format!("{prepare}\nservice nginx start"));
     let _nginx = balancer.start_recipe(&script);
     wait_for(balancer, 8080, "n2 n3");
-    wait_for(balancer, 8081, "n2 n3");
+    wait_for(balancer, 8008, "n2 n3");
 
     let [prepare, script] = steps("A name server: dnsmasq");
     let start = "dnsmasq -C /dev/null -7 /etc/dnsmasq.d -x /run/dnsmasq/dnsmasq.pid --no-resolv";
@@ -99,14 +99,14 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     // A member whose port is not a number is left out, and does not stop the updates.
     n3.ctl(&["tags", "-set", "port=eighty"]).expect_success();
     wait_for(balancer, 8080, "n2");
-    wait_for(balancer, 8081, "n2");
+    wait_for(balancer, 8008, "n2");
     n3.ctl(&["tags", "-delete", "port"]).expect_success();
     wait_for(balancer, 8080, "n2 n3");
-    wait_for(balancer, 8081, "n2 n3");
+    wait_for(balancer, 8008, "n2 n3");
 
     n3.kill();
     wait_for(balancer, 8080, "n2");
-    wait_for(balancer, 8081, "n2");
+    wait_for(balancer, 8008, "n2");
     wait_until(soon(), "the name server no longer returns the address of n3", || match address("n3") {
         Err(_) => Ok(()),
         Ok(found) => Err(found),
@@ -119,7 +119,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
         balancer.try_run("! grep 10.99 /etc/haproxy/haproxy.cfg /etc/nginx/web.servers")
     });
     balancer.run("haproxy -c -f /etc/haproxy/haproxy.cfg; nginx -t");
-    for (port, status) in [(8080, "503"), (8081, "502")] {
+    for (port, status) in [(8080, "503"), (8008, "502")] {
         let result = format!("curl -s -o /dev/null -w '%{{http_code}}' localhost:{port}/name");
         wait_until(soon(), "the load balancer responds", || match balancer.try_run(&result) {
             Ok(found) if found == status => Ok(()),
@@ -152,11 +152,11 @@ fn a_proxy_serves_the_status_page_and_checks_the_agent() {
     assert!(printed.expect_success().contains(set_host));
     let balancer = format!(
         "defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n timeout check 5s\n\
-         listen status\n bind :8083\n {set_host}\n option httpchk\n server n1 127.0.0.1:7374 check inter 100\n"
+         listen status\n bind :8008\n {set_host}\n option httpchk\n server n1 127.0.0.1:7374 check inter 100\n"
     );
     machine.write("etc/haproxy/haproxy.cfg", &balancer);
     machine.run("service haproxy start");
-    for port in [8082, 8083] {
+    for port in [8009, 8008] {
         let get =
             |path: &str| machine.try_run(&format!("curl -fsS -H 'Host: example.com' localhost:{port}{path}"));
         wait_until(soon(), "the proxy responds", || get("/healthz"));

@@ -180,7 +180,7 @@ fn haproxy_and_nginx_follow_three_servers() {
     host.write("etc/nginx.conf", &format!("events {{}}\nhttp {{\n{}}}\n", recipe("nginx")));
     host.run("haproxy -q -D -f /etc/haproxy.cfg; nginx -c /etc/nginx.conf -e /var/log/nginx/error.log");
     let wait_for = |cluster: &Cluster, expected: &str| {
-        for port in [8080, 8083] {
+        for port in [8080, 8008] {
             let what = format!("'{expected}' respond at port {port}");
             wait_until(soon(), &what, || expect(responding_hosts(&cluster.machines[0], port)?, expected));
         }
