@@ -276,7 +276,11 @@ fn status_page_shows_a_client_without_the_auth_key_only_what_other_users_can_rea
     let Some(chromium) = chromium() else { return };
     wait_until(within(60), "the page shows the result of the check", || {
         let page = rendered_page(&chromium, addr).replace("<bdi>", "").replace("</bdi>", "");
-        if page.contains("<dt>db</dt><dd>passing (hidden; see rpc_users)") { Ok(()) } else { Err(page) }
+        if page.contains("<dt>db</dt><dd>passing (the setting rpc_users hides the output)") {
+            Ok(())
+        } else {
+            Err(page)
+        }
     });
 }
 
@@ -368,6 +372,11 @@ fn status_page_highlights_failing_checks_and_leaders() {
             "\"tag badge leader\">primary=",
         ];
         expected.iter().find(|text| !page.contains(**text)).map_or(Ok(()), |text| Err(format!("no {text}")))
+    });
+    n1.ctl(&["tags", "-set=primary=standby"]).expect_success();
+    wait_until(within(60), "the headline shows the missing leader", || {
+        let page = rendered_page(&chromium, addr);
+        if page.contains("<title>primary has no leader; ") { Ok(()) } else { Err(page) }
     });
 }
 
