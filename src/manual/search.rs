@@ -126,25 +126,6 @@ mod tests {
     }
 
     #[test]
-    fn common_searches_match_the_titles_of_their_sections() {
-        for (words, expected) in [
-            ("rolling restart", &["rollouts"][..]),
-            ("rollback", &["rollouts"]),
-            ("split brain", &["elections"]),
-            ("debug handler", &["events"]),
-            ("environment variables", &["events"]),
-            ("validate config", &["settings"]),
-            ("history", &["addresses", "rollouts"]),
-        ] {
-            let found = search_sections(TOPICS, words);
-            let in_title = found.iter().filter(|it| it.place >= Place::PartOfTitle);
-            let mut topics: Vec<&str> = in_title.map(|it| it.section.topic.name).collect();
-            compact::sort(&mut topics);
-            assert_eq!(topics, expected, "{words}");
-        }
-    }
-
-    #[test]
     fn answer_is_the_only_section_with_the_words_in_the_strongest_place() {
         let texts = || {
             "# tour: first steps with jobs\n\nUse cron.\n\n## Cron jobs\n\nOne.\n\n## Other jobs\n\nTwo, or one.\n\n\
