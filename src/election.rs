@@ -376,8 +376,9 @@ impl Elections {
             if election.is_pair() && election.pair.begin_search_if_due(&election.group, &ctx) {
                 effects.streams.push(StreamRequest::Search);
             }
-            let is_releasing =
-                |release: &Release| release.ends_term && !ctx.has_passed(release.since + LAST_RELEASE_TIME);
+            let is_releasing = |release: &Release| {
+                release.ends_term && !ctx.check_due_or_schedule(release.since + LAST_RELEASE_TIME)
+            };
             let is_kept = !election.is_removed
                 || election.stage != ContestStage::Standby
                 || election.release.as_ref().is_some_and(is_releasing);
@@ -423,7 +424,7 @@ impl Elections {
             ctx.next.set(ctx.now);
         }
         election.release.take_if(|release| release.next > release.since + MAX_LEASE + MAX_STOP_TIME);
-        while election.release.as_ref().is_some_and(|release| ctx.has_passed(release.next)) {
+        while election.release.as_ref().is_some_and(|release| ctx.check_due_or_schedule(release.next)) {
             send_release(election, self.process, &mut self.voter, ctx.members, ctx.now, effects);
         }
         let due = match next {
@@ -438,7 +439,7 @@ impl Elections {
                 renewal.max(election.last_requests + self.lease / 16)
             }
         };
-        if ctx.has_passed(due) {
+        if ctx.check_due_or_schedule(due) {
             self.request_votes(election, ctx, rng, effects);
             // Schedule another step immediately, because this member's own vote may be a quorum.
             ctx.next.set(ctx.now);

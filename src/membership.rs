@@ -82,9 +82,9 @@ pub use receive::{handle_batch, handle_ping};
 pub use reconnect::{ReconnectCause, ReconnectSchedule};
 #[cfg(feature = "internals")]
 pub use removed_members::{MAX_INTENTS, MAX_REMOVALS};
-pub use restoration::Listing;
 #[cfg(feature = "internals")]
 pub use restoration::RESTORATION_TIMEOUT;
+pub use restoration::SnapshotEntry;
 pub use retry_join::RetryJoin;
 pub use rings::{Direction, REPAIR_RING, TREE_RING, members_between, neighbours, ring_position};
 pub use row::{ProbeRecord, Row, State};

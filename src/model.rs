@@ -64,8 +64,8 @@ pub use protection::Protection;
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
 pub use role::{Role, VoterState, choose_leader};
 pub use stamp::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
-    Standing,
+    Accuracy, ClockReading, ClusterAttachment, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS,
+    MAX_MAIN_CLOCKS, Stamp,
 };
 pub(crate) use tag_selector::TagSelector;
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};

@@ -7,8 +7,8 @@ use crate::election::SharedElections;
 use crate::membership::{ChangeFlag, Changes, FirstJoin, Members};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    EventProgress, JobId, JobUpdate, LamportTime, Member, MemberHistory, Moment, NodeName, QueryKey,
-    Standing, Tags, TagsError,
+    ClusterAttachment, EventProgress, JobId, JobUpdate, LamportTime, Member, MemberHistory, Moment, NodeName,
+    QueryKey, Tags, TagsError,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
@@ -85,7 +85,7 @@ impl Handle {
 
     /// Returns whether this member belongs to a cluster, if only according to its snapshot.
     pub(crate) fn has_cluster(&self) -> bool {
-        self.0.user_events.standing() != Standing::Alone
+        self.0.user_events.cluster_attachment() != ClusterAttachment::Alone
     }
 
     /// Returns whether the settings make this member look for others: by multicast DNS, or with a seed that is not the

@@ -90,7 +90,7 @@ impl<'a> PreparedMember<'a> {
         let mut members = Members::new(rules.clone(), me, now, &mut effects).map_err(io::Error::other)?;
         members.restore_lamport_clock(restored_clocks.member, now);
         let listed = snapshot.as_ref().map(Snapshot::previous_members).unwrap_or_default();
-        members.restore(listed, user_events.standing(), now, &mut effects);
+        members.restore(listed, user_events.cluster_attachment(), now, &mut effects);
         let alive = snapshot.as_ref().map(Snapshot::last_alive_members).unwrap_or_default();
         let former = choose_former_members(alive, &members, envelope.keyring.as_ref());
         let rejoin = Rejoin::begin(former, (&config.node_name, sockets.endpoints.advertise), &mut rng);

@@ -40,10 +40,10 @@ use crate::system::service::{self, CONFIG_FOLDER};
 use address::announced_address;
 use decision::{Action, Request, decide};
 use exclusion::check_is_not_excluded;
-use files::{FileChange, catch_signals, check_is_writable, unchanged};
+use files::{FileChange, add_nothing_changed_note, catch_signals, check_is_writable};
 use host::{InitFacts, RunningAgent, ask_agent, load_config, load_config_with_sources, load_keys};
 use plan::Plan;
-use preflight::{check_agent_would_return, check_sandbox, examine_plan};
+use preflight::{check_agent_can_restart, check_sandbox, examine_plan};
 use restart::Restart;
 use settings::OWN_FILE;
 use snapshot_backup::SnapshotBackup;
@@ -126,27 +126,28 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 }
 
 fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console<'_>) -> Result<(), Failure> {
-    let LoadedConfig { config, warnings, sources } = load_config_with_sources().map_err(unchanged)?;
+    let LoadedConfig { config, warnings, sources } =
+        load_config_with_sources().map_err(add_nothing_changed_note)?;
     // A folder without files is no mistake here, because this command writes the first one.
     if !sources.files().is_empty() {
         warnings.iter().for_each(|line| console.print_error_line(sanitize_message(line)));
     }
     let seeds = token.map_or(&[][..], |token| &token.seeds);
-    let facts = InitFacts::collect(config, sources.checksum, seeds).map_err(unchanged)?;
-    let plan = make_plan(&facts, bind, token).map_err(unchanged)?;
+    let facts = InitFacts::collect(config, sources.checksum, seeds).map_err(add_nothing_changed_note)?;
+    let plan = make_plan(&facts, bind, token).map_err(add_nothing_changed_note)?;
     let findings = examine_plan(&facts, &sources, &plan);
-    findings.check_is_accepted().map_err(unchanged)?;
+    findings.check_is_accepted().map_err(add_nothing_changed_note)?;
     findings.warnings().iter().for_each(|line| console.print_error_line(line));
     if let Some(agent) = plan.find_unaffected_agent(&facts) {
-        check_is_not_excluded(&facts.config, agent).map_err(unchanged)?;
+        check_is_not_excluded(&facts.config, agent).map_err(add_nothing_changed_note)?;
         let outcome = if boot::enable_after_reset()? { ENABLED } else { "Nothing has been changed." };
         console.print_line(format!("The agent already runs with these settings and keys. {outcome}"))?;
         return print_next_steps(&facts.config, agent, console);
     }
-    check_agent_would_return(&facts, &plan).map_err(unchanged)?;
+    check_agent_can_restart(&facts, &plan).map_err(add_nothing_changed_note)?;
     // From here on, a signal only interrupts the wait for the agent, so that the command can still restore the files.
-    let is_interrupted = catch_signals().map_err(unchanged)?;
-    let change = FileChange::begin(&facts, &plan).map_err(unchanged)?;
+    let is_interrupted = catch_signals().map_err(add_nothing_changed_note)?;
+    let change = FileChange::begin(&facts, &plan).map_err(add_nothing_changed_note)?;
     let config = change
         .write_settings()
         // Only the complete files can be checked in the sandbox of the service.

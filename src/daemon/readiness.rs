@@ -84,7 +84,7 @@ impl ReadinessCheck {
             results: &results,
             now: self.handle.now(),
         };
-        facts.judge().map(|()| facts.find_warning())
+        facts.check_ready().map(|()| facts.find_warning())
     }
 }
 
@@ -99,7 +99,7 @@ struct Facts<'a> {
 }
 
 impl Facts<'_> {
-    fn judge(&self) -> Result<(), NotReady> {
+    fn check_ready(&self) -> Result<(), NotReady> {
         let elections = match self.stage {
             Stage::Starting => return Err(NotReady::Starting),
             Stage::Stopping => return Err(NotReady::Stopping),
@@ -178,7 +178,7 @@ mod tests {
     fn judge_voter(results: &[ElectionResult]) -> Result<(), NotReady> {
         let stage = Stage::Serving { elections: vec!["vip".into()] };
         let members = &TestMember::with(&["a"]).members;
-        Facts { results, expects_members: true, ..facts(&stage, members) }.judge()
+        Facts { results, expects_members: true, ..facts(&stage, members) }.check_ready()
     }
 
     fn facts<'a>(stage: &'a Stage, members: &'a Members) -> Facts<'a> {
@@ -214,7 +214,7 @@ mod tests {
     fn only_a_serving_agent_is_ready() {
         let members = &TestMember::with(&[]).members;
         let judge = |stage, expects_members| {
-            Facts { expects_members, has_been_reached: false, ..facts(&stage, members) }.judge()
+            Facts { expects_members, has_been_reached: false, ..facts(&stage, members) }.check_ready()
         };
         assert_eq!(judge(Stage::Starting, false), Err(NotReady::Starting));
         assert_eq!(judge(Stage::Stopping, false), Err(NotReady::Stopping));

@@ -64,7 +64,7 @@ pub struct Responder {
 impl Responder {
     pub fn new(ZoneConfig { domain, ttl, own_name, has_seeds, services }: ZoneConfig) -> Responder {
         let mut zone = Zone::new(domain);
-        services.iter().for_each(|service| zone.keep_service(service));
+        services.iter().for_each(|service| zone.register_service_name(service));
         Responder { zone, ttl, own_name, awaits_join: has_seeds, contact: Contact::default() }
     }
 

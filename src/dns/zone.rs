@@ -163,7 +163,7 @@ impl Zone {
     }
 
     /// Lets the name of a service exist from now on.
-    pub(super) fn keep_service(&mut self, service: &Text) {
+    pub(super) fn register_service_name(&mut self, service: &Text) {
         let name = name::encode(service.as_bytes()).filter(|_| self.num_kept_services < MAX_KEPT_SERVICES);
         let Some(name) = name else { return };
         let names = &mut self.names[NameKind::Service as usize];
@@ -187,7 +187,7 @@ impl Zone {
             return counters::DNS_LEFT_OUT.inc();
         }
         for (check, _) in member.meta.tags().0.iter().filter(|(_, value)| ResultTag::is_check_result(value)) {
-            self.keep_service(check);
+            self.register_service_name(check);
         }
         let owned = owned_names(&member, is_unconfirmed);
         let tags = owned.iter().filter(|owned| owned.kind == NameKind::Tag);

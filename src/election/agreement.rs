@@ -53,7 +53,7 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     }
     let differing = group.voters().find_map(|peer| {
         let (other, at) = peer.record.settings?;
-        (are_in_conflict(own, other) && !ctx.has_passed(at + SETTINGS_LIFETIME))
+        (are_in_conflict(own, other) && !ctx.check_due_or_schedule(at + SETTINGS_LIFETIME))
             .then_some((&peer.name, other))
     });
     if let Some((name, other)) = differing {

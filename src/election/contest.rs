@@ -343,9 +343,9 @@ impl Election {
     pub(super) fn next_stage(&mut self, ctx: &StepContext<'_>, voter: &Voter, rng: &mut Rng) -> ContestStage {
         let is_ready = self.candidacy.readiness == Readiness::Ready;
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or(ctx.now));
-        self.can_vote = ctx.has_passed(voter.startup_delay_end(self.vote_hold_time(ctx.lease)));
+        self.can_vote = ctx.check_due_or_schedule(voter.startup_delay_end(self.vote_hold_time(ctx.lease)));
         self.withholds_vote =
-            voter.reserved_until(&self.candidacy.name).is_some_and(|until| !ctx.has_passed(until));
+            voter.reserved_until(&self.candidacy.name).is_some_and(|until| !ctx.check_due_or_schedule(until));
         let has_contact = self.num_responding(ctx.lease, ctx.now) >= self.majority_size();
         self.contact_since = has_contact.then(|| self.contact_since.unwrap_or(ctx.now));
         self.reach.update(&self.group, self.majority_size(), ctx);
@@ -404,7 +404,7 @@ impl Election {
         let is_restarted = |peer: &Peer| {
             last_vote.is_some_and(|vote| vote.holder == peer.name)
                 && peer.role == Role::Changing
-                && !ctx.has_passed(peer.record.role_since + self.candidacy.rules.timeout)
+                && !ctx.check_due_or_schedule(peer.record.role_since + self.candidacy.rules.timeout)
         };
         if let Readiness::Excluded(reason) = self.candidacy.readiness {
             Some(reason)
@@ -446,7 +446,7 @@ impl Election {
         let free_at = voter.next_vote_time(&self.candidacy.name, hold);
         let is_bound =
             vote.is_some_and(|vote| vote.holder != *ctx.members.local_name() && ctx.now < vote.until);
-        self.reason = if is_bound && self.confirmed.is_some_and(|at| !ctx.has_passed(at + hold)) {
+        self.reason = if is_bound && self.confirmed.is_some_and(|at| !ctx.check_due_or_schedule(at + hold)) {
             Reason::AnotherLeader
         } else if !self.can_vote {
             Reason::CannotVoteYet
@@ -458,11 +458,11 @@ impl Election {
         self.is_successor = vote.is_some_and(|vote| vote.released == Some(Precedence::First));
         let rank = self.candidate_rank(ctx, vote.map(|vote| &vote.holder));
         let delay = match vote.and_then(|vote| vote.released) {
-            Some(Precedence::First) => return ctx.has_passed(free_at + TURN_MARGIN),
+            Some(Precedence::First) => return ctx.check_due_or_schedule(free_at + TURN_MARGIN),
             Some(Precedence::Later) => TURN_DELAY * (rank + 1),
             Some(Precedence::ByName) | None => TURN_DELAY * rank,
         };
-        ctx.has_passed(self.next_try.max(free_at.max(vacant_since) + delay + TURN_MARGIN))
+        ctx.check_due_or_schedule(self.next_try.max(free_at.max(vacant_since) + delay + TURN_MARGIN))
     }
 
     /// Returns whether a member that offers to lead with this priority takes precedence over this member.
@@ -495,7 +495,9 @@ impl Election {
             let is_candidate = peer.can_vote && is_waiting(peer) && !ctx.is_suspected(peer);
             is_candidate && peer.record.responded < Some(self.round_since)
         };
-        if self.group.voters().any(may_respond) && !ctx.has_passed(self.round_since + TURN_DELAY / 2) {
+        if self.group.voters().any(may_respond)
+            && !ctx.check_due_or_schedule(self.round_since + TURN_DELAY / 2)
+        {
             return self.stage;
         }
         // A leader that has stepped down for this member has already passed over those that are not steady.
@@ -521,7 +523,7 @@ impl Election {
             }
             return if has_won { ContestStage::Leader } else { ContestStage::Candidate };
         }
-        let has_lost = ctx.has_passed(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
+        let has_lost = ctx.check_due_or_schedule(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
         if has_lost { ContestStage::Standby } else { self.stage }
     }
 
@@ -532,7 +534,7 @@ impl Election {
         // The lease never shrinks: the vote of a member that has just left remains valid.
         self.lease_until = self.lease_until.max(quorum_at.map_or(Moment::ZERO, |at| at + ctx.lease));
         self.holds.record_quorum(quorum_at, ctx.now);
-        if ctx.has_passed(self.term_end()) {
+        if ctx.check_due_or_schedule(self.term_end()) {
             return ContestStage::Resigning(Reason::NoQuorum);
         }
         if let Some(at) = quorum_at.filter(|_| self.is_active(ctx.now)) {
@@ -540,7 +542,11 @@ impl Election {
         }
         let patience = self.time_until_yielding_to_second_leader(ctx);
         self.rival_since = patience.map(|_| self.rival_since.unwrap_or(ctx.now));
-        if self.rival_since.zip(patience).is_some_and(|(since, patience)| ctx.has_passed(since + patience)) {
+        if self
+            .rival_since
+            .zip(patience)
+            .is_some_and(|(since, patience)| ctx.check_due_or_schedule(since + patience))
+        {
             ContestStage::Resigning(Reason::AnotherLeader)
         } else if self.is_active(ctx.now)
             && let Some(reason) = self.yield_to_better_offer(ctx, true)

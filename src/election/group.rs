@@ -173,12 +173,12 @@ impl Electorate {
             record.offer = offer;
         }
         if has_returned {
-            self.record_reunion();
+            self.request_address_announcement();
         }
     }
 
     /// Makes the leader announce its addresses again.
-    pub(super) fn record_reunion(&mut self) {
+    pub(super) fn request_address_announcement(&mut self) {
         self.reunions = self.reunions.wrapping_add(1);
     }
 

@@ -163,7 +163,7 @@ impl History {
         let Some(term) = self.term.as_mut().filter(|term| term.has_ended) else { return };
         let refined = match term.cause {
             Cause::Silent if is_isolated => Some(Cause::NoContact),
-            Cause::HandedOver if !ctx.has_passed(term.last_request + TAG_DELAY) => {
+            Cause::HandedOver if !ctx.check_due_or_schedule(term.last_request + TAG_DELAY) => {
                 ctx.members.row(&term.leader).and_then(|row| read_cause_from_tags(row, candidacy))
             }
             _ => None,
@@ -224,14 +224,14 @@ impl History {
         let Some(Unsettled { tags_until, successor_until }) = self.unsettled else { return };
         if let Some(departure) = self.changes.last_mut().and_then(|change| change.kind.departure_mut())
             && departure.cause == Cause::HandedOver
-            && !ctx.has_passed(tags_until)
+            && !ctx.check_due_or_schedule(tags_until)
         {
             match ctx.members.row(&departure.former).and_then(|row| read_cause_from_tags(row, candidacy)) {
                 Some(cause) => departure.cause = cause,
                 None => return,
             }
         }
-        if ctx.has_passed(successor_until) {
+        if ctx.check_due_or_schedule(successor_until) {
             self.settle(&candidacy.name, ctx);
         }
     }

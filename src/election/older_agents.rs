@@ -57,7 +57,9 @@ pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepC
         ContestStage::Claiming(None) if group.published == Some(Role::Changing) => {
             ContestStage::Claiming(Some(ctx.now))
         }
-        ContestStage::Claiming(Some(at)) if ctx.has_passed(at + claim_delay(group, ctx)) && is_vacant => {
+        ContestStage::Claiming(Some(at))
+            if ctx.check_due_or_schedule(at + claim_delay(group, ctx)) && is_vacant =>
+        {
             ContestStage::Leader
         }
         ContestStage::Claiming(_) => stage,

@@ -86,13 +86,13 @@ impl Pair {
                 self.rival.get_or_insert(Rival::Suspected);
             }
             // The sender may have been a second leader, and may have announced the address until now.
-            group.record_reunion();
+            group.request_address_announcement();
         }
     }
 
     pub(super) fn update(&mut self, candidacy: &Candidacy, group: &Electorate, ctx: &StepContext<'_>) {
         // Half a lease covers at least two requests of a leader.
-        self.request.take_if(|request| ctx.has_passed(request.arrived + ctx.lease / 2));
+        self.request.take_if(|request| ctx.check_due_or_schedule(request.arrived + ctx.lease / 2));
         let is_eligible = !matches!(candidacy.readiness, Readiness::Excluded(_));
         self.eligible_since = is_eligible.then(|| self.eligible_since.unwrap_or(ctx.now));
         let is_muted = candidacy.arp_evidence.other_seen.is_some() && !has_recent_response(group, ctx);
@@ -121,17 +121,18 @@ impl Pair {
             return true;
         }
         // A host whose link or check has just recovered may have been cut off, so the leader's requests need time.
-        let has_listened = self.eligible_since.is_some_and(|since| ctx.has_passed(since + ctx.lease));
+        let has_listened =
+            self.eligible_since.is_some_and(|since| ctx.check_due_or_schedule(since + ctx.lease));
         let must_wait = candidacy.arp_evidence.other_goes_first
             && !has_recent_response(group, ctx)
-            && !ctx.has_passed(round_since + HEAD_START);
+            && !ctx.check_due_or_schedule(round_since + HEAD_START);
         let is_vacant = match candidacy.arp_evidence.holder {
             Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
             // A host that responds without its vote may have the address through another program.
             Holder::Untestable => !has_recent_response(group, ctx),
             Holder::Untested | Holder::Other(_) => false,
         };
-        has_listened && is_vacant && !must_wait && ctx.has_passed(round_since + RESPONSE_TIME)
+        has_listened && is_vacant && !must_wait && ctx.check_due_or_schedule(round_since + RESPONSE_TIME)
     }
 
     /// Looks for a second leader. Returns the time after which this leader has to give way to it. The clients may
@@ -152,7 +153,7 @@ impl Pair {
         }
         // A rival that neither responds nor answers may receive nothing at all, and could not serve the clients.
         if answers || self.other_leader().is_some() {
-            group.record_reunion();
+            group.request_address_announcement();
         }
         None
     }
@@ -181,7 +182,7 @@ impl Pair {
     /// Returns whether the search for the other host is due. Votes need both hosts in each other's list of members,
     /// and the regular reconnects are too rare to end a time with two leaders.
     pub(super) fn begin_search_if_due(&mut self, group: &Electorate, ctx: &StepContext<'_>) -> bool {
-        let is_due = group.num_alive() < 2 && ctx.has_passed(self.next_search);
+        let is_due = group.num_alive() < 2 && ctx.check_due_or_schedule(self.next_search);
         if is_due {
             self.next_search = ctx.now + SEARCH_INTERVAL;
         }

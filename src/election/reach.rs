@@ -48,7 +48,7 @@ impl ReachTest {
             self.result = Reach::Majority;
             self.valid_from = open_since;
             self.open_since = None;
-        } else if ctx.has_passed(open_since + ctx.lease) {
+        } else if ctx.check_due_or_schedule(open_since + ctx.lease) {
             self.result = Reach::Minority;
             self.valid_from = ctx.now.minus(ctx.lease);
         }

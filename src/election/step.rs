@@ -33,7 +33,7 @@ pub(super) struct StepContext<'a> {
 
 impl StepContext<'_> {
     /// Returns whether a time has passed. If not, schedules the next step for this time.
-    pub(super) fn has_passed(&self, time: Moment) -> bool {
+    pub(super) fn check_due_or_schedule(&self, time: Moment) -> bool {
         if self.now < time {
             self.next.set(self.next.get().min(time));
         }
@@ -42,7 +42,7 @@ impl StepContext<'_> {
 
     /// Returns whether a request was sent less than one lease ago, so that its response still counts.
     pub(super) fn is_within_lease(&self, sent: Option<Moment>) -> bool {
-        sent.is_some_and(|sent| !self.has_passed(sent + self.lease))
+        sent.is_some_and(|sent| !self.check_due_or_schedule(sent + self.lease))
     }
 
     pub(super) fn is_suspected(&self, peer: &Peer) -> bool {

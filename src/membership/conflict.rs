@@ -102,7 +102,7 @@ impl Members {
 
     /// Ends the contest for this agent's name. Call this when a member has pinged this agent, and therefore lists the
     /// name at this address.
-    pub(crate) fn settle_name(&mut self) {
+    pub(crate) fn end_name_conflict(&mut self) {
         self.name_reclaims.is_own_name_contested = false;
     }
 

@@ -31,7 +31,7 @@ impl Contact {
     }
 
     /// Returns the state of an agent that has lost all its peers in silence, given their number.
-    pub fn after_losing(members: usize) -> Contact {
+    pub fn from_lost_peer_count(members: usize) -> Contact {
         Contact::ALL[members.min(2)]
     }
 }

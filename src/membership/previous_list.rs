@@ -13,7 +13,7 @@ pub struct ActiveMember {
     pub ltime: LamportTime,
 }
 
-/// Departure with its date, see [`Members::date`](super::Members::date).
+/// Departure with its date, see [`Members::snapshot_time`](super::Members::snapshot_time).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatedDeparture {
     pub departure: Departure,

@@ -38,7 +38,7 @@ use fastrand::Rng;
 pub(crate) use relay::MAX_INDIRECT_PINGS;
 use relay::Relay;
 use round::{IndirectPeer, ProbeKind, ProbeRound};
-use stalls::{Caution, Stalls};
+use stalls::{RequiredEvidence, Stalls};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -185,7 +185,7 @@ impl Prober {
         }
         if !self.has_roll_call()
             && let Some(cause) = self.roll_call_cause.take()
-            && self.stalls.caution(now) == Caution::None
+            && self.stalls.required_failure_evidence(now) == RequiredEvidence::None
             // Forged members would cause one roll call after the other.
             && !members.is_sybil_attack_likely()
         {
@@ -221,10 +221,10 @@ impl Prober {
     /// Returns whether a probe without an ack is enough to suspect the member. If not, a second, longer probe has to
     /// fail first.
     fn is_conclusive(&self, round: &ProbeRound, now: Moment) -> bool {
-        match self.stalls.caution(now) {
-            Caution::None => true,
-            Caution::AfterOneStall => round.has_all_nacks(),
-            Caution::AfterRepeatedStalls => false,
+        match self.stalls.required_failure_evidence(now) {
+            RequiredEvidence::None => true,
+            RequiredEvidence::AfterOneStall => round.has_all_nacks(),
+            RequiredEvidence::AfterRepeatedStalls => false,
         }
     }
 
@@ -508,7 +508,7 @@ impl Prober {
         if let Some(digest) = msg.digest {
             self.digests.compare(digest, &round.node, members, now, effects);
         } else if has_responded_before && !round.indirect_pings_sent {
-            members.sync_with_forgetful_member(&round.node, now, effects);
+            members.sync_after_ack_without_digest(&round.node, now, effects);
         }
         // The round-trip time is valid only if the ack came directly from the member and was read in time.
         (!round.indirect_pings_sent && now < round.indirect_pings_at).then(|| ProbeOutcome {
@@ -520,12 +520,15 @@ impl Prober {
 
     /// Records a nack, with which a member reports that its indirect ping received no ack.
     pub fn handle_nack(&mut self, msg: &Nack, from: SocketAddr, members: &mut Members, now: Moment) {
-        let caution = self.stalls.caution(now);
+        let caution = self.stalls.required_failure_evidence(now);
         let Some(round) = self.find_round(msg.seq_no) else { return };
         let is_sender = |peer: &&mut IndirectPeer| peer.addr == from && peer.nacks;
         let Some(peer) = round.indirect_peers.iter_mut().find(is_sender) else { return };
         peer.has_nacked = true;
-        if round.kind == ProbeKind::Retry && caution == Caution::AfterOneStall && round.has_all_nacks() {
+        if round.kind == ProbeKind::Retry
+            && caution == RequiredEvidence::AfterOneStall
+            && round.has_all_nacks()
+        {
             // All nacks have arrived, so end the retry at the deadline of a regular probe, provided that deadline has
             // not passed.
             let regular_end = round.sent + ProbeKind::Regular.duration(members, Duration::ZERO);

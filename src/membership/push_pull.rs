@@ -272,7 +272,12 @@ impl Members {
     /// Requests a sync with a member whose ack has no digest. A native member omits the digest if it does not list this
     /// agent, for example after a restart without a snapshot and without seeds. Until a sync, the events of that member
     /// would reach nobody.
-    pub(super) fn sync_with_forgetful_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
+    pub(super) fn sync_after_ack_without_digest(
+        &mut self,
+        node: &NodeName,
+        now: Moment,
+        effects: &mut Effects,
+    ) {
         if let Some(row) = self.rows.get(node).filter(|row| row.is_active() && row.versions.supports_stamps())
             && self.name_reclaims.try_start_verification(node, now)
         {

@@ -14,7 +14,7 @@ use super::effects::Effects;
 use super::previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
 use super::row::{Row, State};
 use super::table::Members;
-use crate::model::{Incarnation, LamportTime, Moment, NodeName, Standing};
+use crate::model::{ClusterAttachment, Incarnation, LamportTime, Moment, NodeName};
 use crate::wire::departures::{Departure, Fate, LastKnown};
 use crate::wire::message::{PeerRow, PeerState};
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub const RESTORATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Entry that the snapshot needs for another member.
 #[derive(Debug)]
-pub enum Listing<'a> {
+pub enum SnapshotEntry<'a> {
     Active(&'a Row),
     Departed(DatedDeparture),
     Absent,
@@ -35,12 +35,12 @@ pub enum Listing<'a> {
 impl Members {
     /// Restores the members of the previous process. Call this right after [`Members::new`].
     ///
-    /// An agent whose `standing` is [`Standing::Alone`] despite its snapshot has probably moved to another cluster, and
+    /// An agent whose `attachment` is [`ClusterAttachment::Alone`] despite its snapshot has probably moved to another cluster, and
     /// restores nothing.
     pub fn restore(
         &mut self,
         previous: PreviousMembers,
-        standing: Standing,
+        attachment: ClusterAttachment,
         now: Moment,
         effects: &mut Effects,
     ) {
@@ -62,7 +62,7 @@ impl Members {
             self.merge_departure(departure, today.saturating_sub(date), now, effects);
         }
         self.restoration.awaited = active;
-        if standing == Standing::Alone {
+        if attachment == ClusterAttachment::Alone {
             self.forget_previous_cluster(now, effects);
         }
     }
@@ -73,7 +73,7 @@ impl Members {
     ///
     /// A member that was active may have failed or left at any time of the absence. If the cluster could have reaped
     /// such a member by now, this agent drops it too, and relies on the lists of the other members.
-    pub(crate) fn catch_up(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
+    pub(crate) fn age_restored_members(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
         self.restoration.start_date = self.restoration.start_date.saturating_add(absence);
         let may_have_missed_reaps = self.config.may_reap_within(absence);
         if may_have_missed_reaps {
@@ -128,7 +128,7 @@ impl Members {
     pub fn completeness(&self, now: Moment) -> Completeness {
         match self.restoration.completeness {
             Completeness::KeptSince(date)
-                if self.date(now).saturating_sub(date) >= self.config.listing_time() =>
+                if self.snapshot_time(now).saturating_sub(date) >= self.config.listing_time() =>
             {
                 Completeness::Complete
             }
@@ -149,7 +149,7 @@ impl Members {
 
     /// Marks the member list as incomplete: members that stopped before `now` may be missing from it.
     pub(crate) fn mark_incomplete(&mut self, now: Moment, effects: &mut Effects) {
-        self.set_completeness(Completeness::KeptSince(self.date(now)), effects);
+        self.set_completeness(Completeness::KeptSince(self.snapshot_time(now)), effects);
     }
 
     pub(crate) fn set_completeness(&mut self, completeness: Completeness, effects: &mut Effects) {
@@ -165,7 +165,7 @@ impl Members {
     pub(super) fn age_of_incomplete_list(&self, now: Moment) -> Option<Duration> {
         match self.completeness(now) {
             Completeness::Complete if self.restoration.awaited.is_empty() => None,
-            Completeness::KeptSince(date) => Some(self.date(now).saturating_sub(date)),
+            Completeness::KeptSince(date) => Some(self.snapshot_time(now).saturating_sub(date)),
             Completeness::Complete | Completeness::Unknown => Some(Duration::ZERO),
         }
     }
@@ -178,25 +178,25 @@ impl Members {
     /// Returns the current date for the snapshot, which continues from the last date of the previous process.
     ///
     /// The difference between two dates is therefore independent of the wall clock. Time during which the agent was
-    /// stopped is not counted until [`Members::catch_up`] adds it. A new snapshot starts at the Unix time, because
+    /// stopped is not counted until [`Members::age_restored_members`] adds it. A new snapshot starts at the Unix time, because
     /// release 1.3.0 reads dates as Unix times.
-    pub fn date(&self, now: Moment) -> Duration {
+    pub fn snapshot_time(&self, now: Moment) -> Duration {
         self.restoration.start_date.saturating_add(now.since(self.restoration.started_at))
     }
 
     /// Returns the entry that the snapshot has to store for a member. Returns `None` for the local member, and for a
     /// member from the snapshot that has not reappeared yet.
-    pub fn listing(&self, name: &NodeName, now: Moment) -> Option<Listing<'_>> {
+    pub fn snapshot_entry(&self, name: &NodeName, now: Moment) -> Option<SnapshotEntry<'_>> {
         if let Some((departure, since)) = self.departure(name) {
             // The snapshot stores whole milliseconds, and an unchanged date needs no new line.
-            let millis = self.date(now).saturating_sub(now.since(since)).as_millis();
+            let millis = self.snapshot_time(now).saturating_sub(now.since(since)).as_millis();
             let date = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
-            return Some(Listing::Departed(DatedDeparture { departure, date }));
+            return Some(SnapshotEntry::Departed(DatedDeparture { departure, date }));
         }
         if *name == self.me || self.restoration.awaited.contains_key(name) {
             return None;
         }
-        Some(self.row(name).map_or(Listing::Absent, Listing::Active))
+        Some(self.row(name).map_or(SnapshotEntry::Absent, SnapshotEntry::Active))
     }
 
     /// Records that another member has sent its list of failed and left members, or that no member is able to send one.

@@ -116,7 +116,7 @@ impl Seeds {
 
     /// Returns whether any configured seed may refer to another agent. A seed that has not been resolved yet counts as
     /// another agent.
-    pub fn names_other_agents(&self) -> bool {
+    pub fn may_include_other_agents(&self) -> bool {
         !self.malformed.is_empty()
             || self.known.iter().any(|seed| seed.origin == SeedOrigin::Configured && !seed.is_own)
     }
@@ -127,7 +127,7 @@ impl Seeds {
     }
 
     /// Makes the next check due at once.
-    pub fn hurry(&mut self) {
+    pub fn make_due_now(&mut self) {
         self.next = Moment::ZERO;
     }
 

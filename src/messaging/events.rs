@@ -8,7 +8,7 @@
 //! | `cluster_clocks` | the clocks that date events, and the time of this member's join |
 //! | `event_memory` | the state that outlives the process |
 //!
-//! Each sync compares the clocks before it merges anything (`node/stream_protocol/encounter.rs`), and acks carry their
+//! Each sync compares the clocks before it merges anything (`node/stream_protocol/peer_clocks.rs`), and acks carry their
 //! time.
 //!
 //! # The path of a user event

@@ -18,7 +18,7 @@ pub struct JobId(pub u32);
 
 impl JobId {
     /// Returns the id of the run, which is also the id of its job that runs the script.
-    pub fn run(self) -> JobId {
+    pub fn run_id(self) -> JobId {
         JobId(self.0 & !3)
     }
 }

@@ -170,7 +170,7 @@ pub const MAX_MAIN_CLOCKS: usize = 8;
 /// How firmly a member belongs to its cluster, from the weakest to the strongest. If members of two different clusters
 /// meet, the member with the lower value changes to the other cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum ClusterAttachment {
     /// The member has never synced with another member.
     Alone,
     /// The member belongs to a cluster, but shares no clock with it. It has met only agents that do not support stamps,
@@ -185,7 +185,7 @@ pub enum Standing {
 /// Clocks of a member's cluster, as the member reports them in a sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
-    pub standing: Standing,
+    pub attachment: ClusterAttachment,
     /// At most [`MAX_CLUSTER_CLOCKS`] readings.
     pub clocks: Vec<ClockReading>,
 }

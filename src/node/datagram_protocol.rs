@@ -74,7 +74,7 @@ impl DatagramProtocol {
 
     /// Returns the address that this agent advertised when it last received a ping while it listed other active members.
     /// Such a ping proves that the agent has joined a cluster, and that this address works.
-    pub fn reached_at(&self) -> Option<SocketAddr> {
+    pub fn last_pinged_address(&self) -> Option<SocketAddr> {
         self.reached_at
     }
 
@@ -196,8 +196,8 @@ impl DatagramProtocol {
         delivery: Delivery,
         now: Moment,
     ) -> Option<EventInput> {
-        let unknown_stamp = event.stamp.take_if(|stamp| !self.user_events.can_date(*stamp));
-        let verdict = self.user_events.judge(&event, Arrival::Datagram, now);
+        let unknown_stamp = event.stamp.take_if(|stamp| !self.user_events.has_running_clock_for(*stamp));
+        let verdict = self.user_events.check_deliverable(&event, Arrival::Datagram, now);
         if unknown_stamp.is_some() {
             self.clock_lookup.request(from);
             if delivery == Delivery::Repair || verdict.is_err() {
@@ -227,7 +227,7 @@ impl DatagramProtocol {
         });
         let Some(stamp) = stamp.filter(|_| members.active_row_at(from).is_some()) else { return };
         self.user_events.witness_stamp(stamp, now);
-        if !self.user_events.can_date(stamp) {
+        if !self.user_events.has_running_clock_for(stamp) {
             self.clock_lookup.request(from);
         }
     }
@@ -264,7 +264,7 @@ impl DatagramProtocol {
             members.record_ping(&name);
         }
         if updates.settles_name {
-            members.settle_name();
+            members.end_name_conflict();
         }
         for (seq_no, result) in updates.tcp_ping_results {
             self.prober.handle_tcp_ping_result(seq_no, result, members, now);

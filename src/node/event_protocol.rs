@@ -16,7 +16,7 @@ mod surveys;
 #[cfg(test)]
 mod tests;
 
-use crate::membership::{Listing, Members};
+use crate::membership::{Members, SnapshotEntry};
 use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::messaging::events::event_rule::{Arrival, SkipReason};
@@ -293,7 +293,7 @@ impl EventProtocol {
         // earlier release had written it.
         self.record_cluster(ctx);
         ctx.output.snapshot_lines.push(Line::Completeness(ctx.members.completeness(ctx.now)));
-        ctx.output.snapshot_lines.push(Line::Date(ctx.members.date(ctx.now)));
+        ctx.output.snapshot_lines.push(Line::Date(ctx.members.snapshot_time(ctx.now)));
         if let Some(claimant) = claimant {
             self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
         }
@@ -452,13 +452,15 @@ impl EventProtocol {
         let mut new_events = Vec::new();
         for event in events {
             match self.events.store_synced(&event, ctx.now) {
-                SyncedEvent::New(event) => match self.events.judge(&event, Arrival::Sync, ctx.now) {
-                    Ok(()) => {
-                        new_events.push(Message::from(UserEvent::clone(&event)));
-                        self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
+                SyncedEvent::New(event) => {
+                    match self.events.check_deliverable(&event, Arrival::Sync, ctx.now) {
+                        Ok(()) => {
+                            new_events.push(Message::from(UserEvent::clone(&event)));
+                            self.deliver_user_event(Arc::unwrap_or_clone(event), ctx);
+                        }
+                        Err(reason) => self.skipped.add(&event, reason, ctx.now),
                     }
-                    Err(reason) => self.skipped.add(&event, reason, ctx.now),
-                },
+                }
                 SyncedEvent::TooOld => self.skipped.add(&event, SkipReason::TooOld, ctx.now),
                 SyncedEvent::Ignored => {}
             }
@@ -494,14 +496,14 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
 
 /// Passes the present entry of a member to the snapshot.
 fn record_listing(name: &NodeName, ctx: &mut EventContext) {
-    let line = ctx.members.listing(name, ctx.now).map(|listing| match listing {
-        Listing::Active(row) => {
+    let line = ctx.members.snapshot_entry(name, ctx.now).map(|listing| match listing {
+        SnapshotEntry::Active(row) => {
             let description =
                 Description { meta: row.meta.clone(), versions: row.versions, ltime: row.status_ltime };
             Line::Active(name.clone(), row.addr, description)
         }
-        Listing::Departed(departure) => Line::Departed(Box::new(departure)),
-        Listing::Absent => Line::Unlisted(name.clone()),
+        SnapshotEntry::Departed(departure) => Line::Departed(Box::new(departure)),
+        SnapshotEntry::Absent => Line::Unlisted(name.clone()),
     });
     ctx.output.snapshot_lines.extend(line);
 }

@@ -8,13 +8,13 @@ mod delta_dispatch;
 mod delta_session;
 mod departures;
 mod effects;
-mod encounter;
 mod failures;
 mod join_state;
 mod join_target;
 mod joining;
 mod large_responses;
 mod merge;
+mod peer_clocks;
 mod sole_source;
 mod table_changes;
 #[cfg(test)]
@@ -36,7 +36,7 @@ use crate::membership::{
     LocalStatus, Members, PARTIAL_PUSH_PULL_ROWS, ProbeRecord, PushPullSchedule, ReconnectCause,
     ReconnectSchedule, Row, Seeds, StreamRequest, Target, TcpPingResult,
 };
-use crate::messaging::events::event_rule::Occasion;
+use crate::messaging::events::event_rule::SyncReason;
 use crate::messaging::events::user_events::UserEvents;
 use crate::model::{Moment, NodeName};
 use crate::node::inputs::{DatagramInput, HistorySource};
@@ -226,8 +226,8 @@ impl StreamProtocol {
         let sync =
             PendingSync::Respond { stream, join: remote_state.join, supports_delta_sync, supports_stamps };
         ctx.effects.push(StreamEffect::StartSync(sync));
-        let occasion = self.classify_request(&remote_state.rows, ctx);
-        self.merge_push_pull(remote_state, HistorySource::Request, occasion, ctx);
+        let sync_reason = self.classify_request(&remote_state.rows, ctx);
+        self.merge_push_pull(remote_state, HistorySource::Request, sync_reason, ctx);
     }
 
     /// Handles a message that is normally received in a datagram.
@@ -288,7 +288,7 @@ impl StreamProtocol {
                 StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose: StreamPurpose::JoinAddress(display_name) })
             }
             StreamRequest::Search => {
-                self.seeds.hurry();
+                self.seeds.make_due_now();
                 return self.reconnect.begin_search();
             }
             StreamRequest::QueryResponse(response) => return self.large_responses.send(response, effects),
@@ -408,12 +408,12 @@ impl StreamProtocol {
                 let is_unknown = ctx.table.members.rows_at(peer).next().is_none();
                 let is_first = is_unknown && join.is_some_and(|join| join.began_alone);
                 let source = if is_first { HistorySource::Join } else { HistorySource::Response };
-                let occasion = self.classify_join(peer, &remote_state.rows, ctx);
+                let sync_reason = self.classify_join(peer, &remote_state.rows, ctx);
                 let was_slow = join.is_some_and(|join| ctx.now.since(join.began) >= SLOW_JOIN_THRESHOLD);
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
                 self.is_departure_request_due = true;
-                self.merge_push_pull(remote_state, source, occasion, ctx);
+                self.merge_push_pull(remote_state, source, sync_reason, ctx);
                 self.handle_address_joined(id, peer, ctx);
                 let other_addr = if was_slow && was_alone { pick_other_member_addr(peer, ctx) } else { None };
                 self.continue_with_delta_sync(other_addr.unwrap_or(peer), was_alone, num_rows, ctx);
@@ -422,7 +422,7 @@ impl StreamProtocol {
                 self.handle_sync_message(DeltaSessionId::Outbound(id), peer, message, ctx);
             }
             (StreamPurpose::PushPull(node), StreamMessage::PushPull(remote_state)) => {
-                self.merge_push_pull(remote_state, HistorySource::Response, Occasion::Other, ctx);
+                self.merge_push_pull(remote_state, HistorySource::Response, SyncReason::Other, ctx);
                 self.push_pull_schedule.record_result(&mut ctx.table.members, &node, true, ctx.now);
             }
             (StreamPurpose::VerifyState { node, since }, StreamMessage::PushPull(remote_state)) => {
@@ -430,7 +430,7 @@ impl StreamProtocol {
                 change_table(ctx, |members, now, effects| {
                     members.handle_verified_state(&node, since, response, now, effects)
                 });
-                self.merge_push_pull(remote_state, HistorySource::Response, Occasion::Other, ctx);
+                self.merge_push_pull(remote_state, HistorySource::Response, SyncReason::Other, ctx);
             }
             (StreamPurpose::JoinAddress(display_name), StreamMessage::PushPull(remote_state)) => {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
@@ -438,13 +438,13 @@ impl StreamProtocol {
                 let num_rows = remote_state.rows.len();
                 // Classify the join only if this agent was alone. A seed behind NAT is contacted repeatedly although it
                 // is a member, and would count as a stranger each time.
-                let occasion = if was_alone {
+                let sync_reason = if was_alone {
                     self.classify_join(peer, &remote_state.rows, ctx)
                 } else {
-                    Occasion::Other
+                    SyncReason::Other
                 };
                 self.is_departure_request_due = true;
-                self.merge_push_pull(remote_state, HistorySource::Response, occasion, ctx);
+                self.merge_push_pull(remote_state, HistorySource::Response, sync_reason, ctx);
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
                 self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
             }

@@ -89,7 +89,7 @@ impl YieldingTable for &mut Table {
 }
 
 /// Returns how soon `EventProtocol` has to handle the events that a change has caused.
-fn fetch_urgency(effects: &Effects) -> FetchUrgency {
+fn urgency_of_events(effects: &Effects) -> FetchUrgency {
     let urgency = |event: &MemberEvent| {
         if event.kind.is_departure() || event.is_drain() { FetchUrgency::Now } else { FetchUrgency::Soon }
     };
@@ -113,7 +113,7 @@ impl Table {
     /// is set, it is attached to the last broadcast.
     pub fn queue_effects(&mut self, mut effects: Effects, notify_id: Option<NotifyId>) -> Outgoing {
         let out = Outgoing {
-            fetch_events: fetch_urgency(&effects),
+            fetch_events: urgency_of_events(&effects),
             transmits: effects.transmits,
             streams: effects.streams,
         };

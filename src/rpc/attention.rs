@@ -206,7 +206,7 @@ impl Concerns {
         let summary = format!("{election} cannot lose another voter");
         let advice = format!("{advice}. See: serf help elections");
         let concern = Concern::new(ConcernKind::NoSpareVoter, format!("{summary}: {reason}"), advice);
-        self.0.push(concern.recognised_by(summary));
+        self.0.push(concern.with_key(summary));
     }
 
     fn add_maintenance(&mut self, cluster: &ClusterSummary) {
@@ -243,7 +243,7 @@ impl Concerns {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
                 let advice = format!("Open the gossip port for {protocol} in both directions");
                 // The members behind one firewall are found one by one, so they share a key.
-                self.0.push(Concern::new(ConcernKind::Unreached, message, advice).recognised_by(protocol));
+                self.0.push(Concern::new(ConcernKind::Unreached, message, advice).with_key(protocol));
             }
         }
         if cluster.is_in_network && agent.requires_key == Some(false) {
@@ -294,7 +294,7 @@ impl Concerns {
             let message = format!("{summary} {} ago", describe_age(age.as_secs()));
             let concern =
                 Concern::new(ConcernKind::DroppedEvents, message, "The log of the agent names them");
-            self.0.push(concern.recognised_by(summary));
+            self.0.push(concern.with_key(summary));
         }
     }
 }

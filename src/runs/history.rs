@@ -187,11 +187,11 @@ impl History {
         now: Moment,
         change: impl FnOnce(&mut TargetPart) -> Activity,
     ) {
-        if let Some(entry) = self.own.entries.iter_mut().find(|entry| is_target_of(entry, id.run()))
+        if let Some(entry) = self.own.entries.iter_mut().find(|entry| is_target_of(entry, id.run_id()))
             && let RunPart::Target(part) = &mut entry.part
         {
             entry.is_running = change(part) == Activity::Running;
-            self.schedule_write_of_run(id.run(), now);
+            self.schedule_write_of_run(id.run_id(), now);
         }
     }
 

@@ -261,7 +261,7 @@ impl Jobs {
         now: Moment,
         out: &mut JobOutput,
     ) -> Option<Answer> {
-        let run = JobId(query.id).run();
+        let run = JobId(query.id).run_id();
         let has_handler = has_handler(handlers, &name);
         let needs = Needs { handler: name, drained: check.clone().filter(|_| drains) };
         let rival = self.find_conflicting_caller(run, &needs, now);

@@ -113,7 +113,7 @@ impl Rollout {
             if mode == Mode::AllAtOnce { Targets::default() } else { Targets::new(&targets, members) };
         let phase = if params.resume.is_some() { RolloutPhase::Resuming } else { RolloutPhase::Batch };
         let mut rollout = Rollout {
-            id: params.resume.unwrap_or(JobId(id)).run(),
+            id: params.resume.unwrap_or(JobId(id)).run_id(),
             params,
             ltime: LamportTime(u64::MAX),
             mode,
@@ -185,7 +185,7 @@ impl Rollout {
 
     /// Returns whether a response with this key may belong to this run.
     pub fn owns_query(&self, key: QueryKey) -> bool {
-        JobId(key.id).run() == self.id && key.ltime <= self.ltime
+        JobId(key.id).run_id() == self.id && key.ltime <= self.ltime
     }
 
     /// Returns when [`Rollout::tick`] has to be called next.

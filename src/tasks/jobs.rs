@@ -133,11 +133,11 @@ impl ScriptJobs {
         // Mark the job as successful, because the caller asks for the check only after the script and the reboot have
         // succeeded. This member may not have recorded the success itself: it may have no record of the job, or its
         // verdict was `AwaitsBoot` because only the agent restarted.
-        self.drains.record_success(id.run(), now);
-        self.drains.set_check_timeout(id.run(), deadline.since(now));
+        self.drains.record_success(id.run_id(), now);
+        self.drains.set_check_timeout(id.run_id(), deadline.since(now));
         // Use the same start time as the drain, so that the check execution that ends the drain also ends this job.
         // Otherwise a host could return to service although its job fails.
-        let since = self.drains.time_of_success(&check, id.run()).unwrap_or(now);
+        let since = self.drains.time_of_success(&check, id.run_id()).unwrap_or(now);
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }
 
@@ -369,7 +369,7 @@ impl ScriptJobs {
                 }
             };
             if outcome.result != JobResult::Ok {
-                self.drains.record_check_timeout(id.run());
+                self.drains.record_check_timeout(id.run_id());
             }
             reports.push(Action::Report(JobUpdate::Ended(*id, outcome)));
             false

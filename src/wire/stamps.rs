@@ -1,6 +1,6 @@
 //! Encoding of the clocks of a cluster, and of the stamps of the events in a sync.
 //!
-//! A [`ClusterView`] is encoded as one byte for its [`Standing`], followed by the clock readings. In the native
+//! A [`ClusterView`] is encoded as one byte for its [`ClusterAttachment`], followed by the clock readings. In the native
 //! dialect, each sync message has a second message type for receivers that support stamps. Its body begins with this
 //! prefix:
 //!
@@ -14,30 +14,36 @@ use super::delta::{Compare, DeltaMessage, Ids, Rows};
 use super::error::WireError;
 use super::message::EventHistory;
 use super::stream_message::StreamMessage;
-use crate::model::{ClockReading, ClusterView, MAX_CLUSTER_CLOCKS, Stamp, Standing};
+use crate::model::{ClockReading, ClusterAttachment, ClusterView, MAX_CLUSTER_CLOCKS, Stamp};
 use std::sync::Arc;
 
 /// Maximum size of the readings in a view, in bytes.
 pub(super) const MAX_READINGS_BYTES: usize = MAX_CLUSTER_CLOCKS * ClockReading::BYTES;
-/// All values of [`Standing`], indexed by their encoding.
-const STANDINGS: [Standing; 4] = [Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected];
+/// All values of [`ClusterAttachment`], indexed by their encoding.
+const STANDINGS: [ClusterAttachment; 4] = [
+    ClusterAttachment::Alone,
+    ClusterAttachment::Undated,
+    ClusterAttachment::Resumed,
+    ClusterAttachment::Connected,
+];
 
 pub(super) fn encode_view(view: &ClusterView) -> Vec<u8> {
-    let standing = STANDINGS.iter().position(|standing| *standing == view.standing).unwrap_or_default();
-    let mut bytes = vec![standing as u8];
+    let attachment =
+        STANDINGS.iter().position(|attachment| *attachment == view.attachment).unwrap_or_default();
+    let mut bytes = vec![attachment as u8];
     view.clocks.iter().take(MAX_CLUSTER_CLOCKS).for_each(|clock| clock.append_to(&mut bytes));
     bytes
 }
 
 /// Returns `None` if the bytes are not a valid view.
 pub(super) fn decode_view(bytes: &[u8]) -> Option<ClusterView> {
-    let (standing, readings) = bytes.split_first()?;
-    let standing = *STANDINGS.get(usize::from(*standing))?;
+    let (attachment, readings) = bytes.split_first()?;
+    let attachment = *STANDINGS.get(usize::from(*attachment))?;
     if readings.len() > MAX_READINGS_BYTES {
         return None;
     }
     let clocks = readings.chunks(ClockReading::BYTES).map(ClockReading::from_bytes).collect::<Option<_>>()?;
-    Some(ClusterView { standing, clocks })
+    Some(ClusterView { attachment, clocks })
 }
 
 /// Appends the prefix with the cluster clocks and the event stamps, if the message contains its sender's clocks.

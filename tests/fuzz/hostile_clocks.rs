@@ -3,8 +3,8 @@
 use super::{Choices, Liar};
 use serf::messaging::events::cluster_clocks::MAX_AGE;
 use serf::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Stamp,
-    Standing,
+    Accuracy, ClockReading, ClusterAttachment, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS,
+    MAX_MAIN_CLOCKS, Stamp,
 };
 use std::time::Duration;
 
@@ -28,12 +28,16 @@ impl<C: Choices> Liar<'_, C> {
         Stamp { cluster, time: self.cluster_time(known.map(|clock| clock.time).unwrap_or_default()) }
     }
 
-    /// Returns any standing with up to the maximum number of clocks, which may have the same id.
+    /// Returns any attachment with up to the maximum number of clocks, which may have the same id.
     pub(crate) fn cluster_view(&mut self) -> ClusterView {
-        let standing =
-            self.pick(&[Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected]);
+        let attachment = self.pick(&[
+            ClusterAttachment::Alone,
+            ClusterAttachment::Undated,
+            ClusterAttachment::Resumed,
+            ClusterAttachment::Connected,
+        ]);
         let num_clocks = self.pick(&[0, 1, 1, 1, 2, 2, MAX_MAIN_CLOCKS + 1, MAX_CLUSTER_CLOCKS]);
-        ClusterView { standing, clocks: (0..num_clocks).map(|_| self.clock_reading()).collect() }
+        ClusterView { attachment, clocks: (0..num_clocks).map(|_| self.clock_reading()).collect() }
     }
 
     fn clock_reading(&mut self) -> ClockReading {

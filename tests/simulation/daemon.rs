@@ -261,7 +261,7 @@ impl World {
                     self.note(at, || Fact::Queued(JobId(job.query.key.id)))
                 }
                 ScriptInput::Job(JobEvent::AwaitCheck { id, .. }) => {
-                    self.note(at, || Fact::AwaitsCheck(id.run()))
+                    self.note(at, || Fact::AwaitsCheck(id.run_id()))
                 }
                 ScriptInput::Job(JobEvent::Logged(id)) => self.hosts[at].logged_jobs.push(*id),
                 _ => {}

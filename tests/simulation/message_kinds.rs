@@ -4,7 +4,7 @@
 use crate::hostile::{Liar, Scene};
 use fastrand::Rng;
 use serf::messaging::events::cluster_clocks::MAX_AGE;
-use serf::model::{ClusterTime, ClusterView, JobOutcome, JobResult, MAX_CLUSTER_CLOCKS, Standing};
+use serf::model::{ClusterAttachment, ClusterTime, ClusterView, JobOutcome, JobResult, MAX_CLUSTER_CLOCKS};
 use serf::runs::RUN_QUERY;
 use serf::runs::payload::{Answer, JobKind, JobRequest, JobState, Purpose, RunMessage};
 use serf::wire::ballot::{BallotKind, Precedence};
@@ -179,8 +179,8 @@ impl Coverage {
     fn record_cluster_view(&mut self, view: Option<&ClusterView>) {
         cover! { self, view,
             None,
-            Some(ClusterView { standing, clocks }) => {
-                cover!(self, standing, Standing::Alone, Standing::Undated, Standing::Resumed, Standing::Connected);
+            Some(ClusterView { attachment, clocks }) => {
+                cover!(self, attachment, ClusterAttachment::Alone, ClusterAttachment::Undated, ClusterAttachment::Resumed, ClusterAttachment::Connected);
                 cover!(self, clocks.len(), 0, MAX_CLUSTER_CLOCKS, _);
                 let time = clocks.first().map(|clock| clock.time);
                 cover!(self, time, Some(ClusterTime::ZERO), Some(MAX_AGE), Some(ClusterTime::MAX), _);

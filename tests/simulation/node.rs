@@ -14,8 +14,8 @@ use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
 use serf::messaging::{Gossip, QueryParams};
 use serf::model::{
-    ClockReading, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey, Standing, Tags,
-    TagsError,
+    ClockReading, ClusterAttachment, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey,
+    Tags, TagsError,
 };
 use serf::node::choose_former_members;
 use serf::node::datagram_protocol::DatagramProtocol;
@@ -147,7 +147,7 @@ impl Node {
         let mut members = Members::new(settings.rules, me, now, &mut effects)?;
         members.restore_lamport_clock(known.clocks().member, now);
         let user_events = settings.events.user_events.clone();
-        members.restore(known.previous_members(), user_events.standing(), now, &mut effects);
+        members.restore(known.previous_members(), user_events.cluster_attachment(), now, &mut effects);
         let datagram_protocol = DatagramProtocol::new(&members, user_events.clone(), now, &mut rng);
         let mut stream_protocol = StreamProtocol::new(&members, user_events.clone(), now, &mut rng);
         stream_protocol.keyring = settings.events.keyring.clone();
@@ -181,8 +181,8 @@ impl Node {
         &self.table.members
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        self.user_events.standing()
+    pub(crate) fn cluster_attachment(&self) -> ClusterAttachment {
+        self.user_events.cluster_attachment()
     }
 
     /// Returns whether this member is leaving or has left.

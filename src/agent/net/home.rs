@@ -124,7 +124,7 @@ impl Home {
     ) -> Option<&'a InterfaceAddr> {
         let mut candidates = rank_addresses(around.host, around.wildcard, around.interface);
         if !self.is_final() {
-            self.reconsider(&candidates, around);
+            self.replace_with_better_address(&candidates, around);
         }
         let home = &self.addr;
         let may_replace = |it: &InterfaceAddr| {
@@ -165,7 +165,7 @@ impl Home {
     }
 
     /// Replaces a home that is not final by a clearly better address, if there is one.
-    fn reconsider(&mut self, candidates: &[&InterfaceAddr], around: &Surroundings) {
+    fn replace_with_better_address(&mut self, candidates: &[&InterfaceAddr], around: &Surroundings) {
         if let Some(better) = candidates.iter().find(|it| around.is_clearly_better(it, &self.addr)) {
             self.addr = (*better).clone();
         }

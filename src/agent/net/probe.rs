@@ -191,7 +191,7 @@ impl ProbeActor {
     /// Applies a batch of received messages and inputs. Most broadcasts do not change the membership table, so the
     /// table is first locked for reading only, and locked for writing only if the batch contains changes.
     fn process_batch(&mut self, packets: Vec<(SocketAddr, ReceivedPacket)>, inputs: Vec<DatagramInput>) {
-        let reached_before = self.datagram_protocol.reached_at();
+        let reached_before = self.datagram_protocol.last_pinged_address();
         let mut output = DatagramOutput::default();
         let (rest, has_more) = {
             let table = self.shared.table.read();
@@ -222,7 +222,9 @@ impl ProbeActor {
         }
         let unconfirmed = self.datagram_protocol.disseminator.num_unconfirmed();
         self.shared.gauges.unconfirmed.store(unconfirmed, Ordering::Relaxed);
-        if let Some(addr) = self.datagram_protocol.reached_at().filter(|addr| Some(*addr) != reached_before) {
+        if let Some(addr) =
+            self.datagram_protocol.last_pinged_address().filter(|addr| Some(*addr) != reached_before)
+        {
             self.shared.gauges.has_been_reached.store(true, Ordering::Relaxed);
             self.shared.channels.lifecycle.force_send(ToLifecycle::Reached(addr));
         }

@@ -29,7 +29,7 @@ const DISABLED_GUARD: &[u8] = b"##";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
     Everything,
-    /// See [`SnapshotState::minimum`].
+    /// See [`SnapshotState::reduce_to_fit`].
     Minimum,
 }
 
@@ -73,7 +73,11 @@ impl PaddedFile {
         let everything = state.to_bytes();
         self.length = self.length.min(everything.len() + MAX_PADDING_BYTES);
         let extent = if everything.len() <= room { Extent::Everything } else { Extent::Minimum };
-        text.extend(if extent == Extent::Everything { everything } else { state.minimum(room).to_bytes() });
+        text.extend(if extent == Extent::Everything {
+            everything
+        } else {
+            state.reduce_to_fit(room).to_bytes()
+        });
         let content_end = text.len();
         if content_end > self.capacity() {
             return Err(io::Error::other("the file is too small"));

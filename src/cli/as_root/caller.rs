@@ -6,7 +6,7 @@ use super::listener::MAX_PARALLEL_CALLS;
 use super::processes::read_ancestor_environments;
 use super::protocol::{Ending, Outputs, Reply, Request, SOCKET};
 use super::runner::{other_user_error, spawn_runner};
-use super::signals::{StopSignals, leave_signals};
+use super::signals::{StopSignals, block_signals_in_thread};
 use crate::cli::console::Failure;
 use crate::daemon::{EVENT_VARIABLE, is_script_variable, is_unprotected_handler};
 use crate::model::{Context, Problem, Text, problem};
@@ -49,7 +49,7 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
         signals.die_if_arrived();
         Failure::MessageWithStatus(why.to_string(), NOT_STARTED_STATUS)
     })?;
-    let Outcome { ending, input_error, output_error } = attend_program(&socket, pipes, signals)
+    let Outcome { ending, input_error, output_error } = copy_streams_until_exit(&socket, pipes, signals)
         .map_err(|why| problem!("'{name}' has started, but its result is unknown: {why}"))?;
     if let Some(why) = input_error {
         return Err(problem!("'{name}' has been ended. Error reading standard input: {why}").into());
@@ -106,7 +106,7 @@ fn start_own_runner() -> Result<UnixStream, Problem> {
     let (socket, mut runner) = start().context("Error starting a process for the call")?;
     // If the thread cannot start, the runner stays a zombie until this process exits, which is harmless.
     let _ = spawn_named("serf-reaper", move || {
-        leave_signals();
+        block_signals_in_thread();
         drop(runner.wait());
     });
     Ok(socket)
@@ -203,7 +203,11 @@ struct Outcome {
 }
 
 /// Copies the streams of a running program until it has ended.
-fn attend_program(socket: &UnixStream, pipes: Vec<OwnedFd>, signals: StopSignals) -> io::Result<Outcome> {
+fn copy_streams_until_exit(
+    socket: &UnixStream,
+    pipes: Vec<OwnedFd>,
+    signals: StopSignals,
+) -> io::Result<Outcome> {
     let mut pipes = pipes.into_iter().map(File::from);
     let (Some(input), Some(output)) = (pipes.next(), pipes.next()) else {
         return Err(io::Error::other("this process has too many open files"));

@@ -1,7 +1,7 @@
 //! Copies the standard input of the caller to the program. A read error must never look like the end of the input to
 //! the program.
 
-use super::signals::{StopSignals, leave_signals};
+use super::signals::{StopSignals, block_signals_in_thread};
 use crate::system::thread::spawn_named;
 use nix::sys::signal::SigSet;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -39,7 +39,7 @@ pub(super) fn start_input_copy(
 ) -> io::Result<Arc<OnceLock<io::Error>>> {
     let error = Arc::new(OnceLock::new());
     let shared_error = Arc::clone(&error);
-    leave_signals();
+    block_signals_in_thread();
     spawn_named("serf-input", move || {
         let _ = SigSet::all().thread_unblock();
         if let Err(why) = copy_input(&pipe) {

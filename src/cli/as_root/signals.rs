@@ -53,7 +53,7 @@ impl StopSignals {
     }
 
     /// Returns whether a signal has arrived. The result is up to date only on the one thread that has not called
-    /// [`leave_signals`], because the kernel runs a pending handler on that thread before its next system call returns.
+    /// [`block_signals_in_thread`], because the kernel runs a pending handler on that thread before its next system call returns.
     pub(super) fn have_arrived(&self) -> bool {
         self.arrived.load(Ordering::SeqCst) != 0
     }
@@ -67,6 +67,6 @@ impl StopSignals {
 }
 
 /// Blocks all signals in the calling thread, so that other threads receive them.
-pub(super) fn leave_signals() {
+pub(super) fn block_signals_in_thread() {
     let _ = SigSet::all().thread_block();
 }

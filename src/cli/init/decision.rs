@@ -153,7 +153,7 @@ pub(super) fn find_up_to_date_agent<'a>(
     let is_configured = *settings == facts.own_settings && config.bind == bind && config.rejoin_after_leave;
     facts.agent.as_ref().filter(|agent| {
         is_configured
-            && agent.follows(config)
+            && agent.matches_config(config)
             && agent.info.settings_checksum == Some(facts.settings_checksum)
             && agent.info.keys_checksum == Some(keys.checksum())
     })

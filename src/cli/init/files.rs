@@ -88,7 +88,7 @@ impl<'a> FileChange<'a> {
 }
 
 /// Adds "Nothing has been changed" to the error of a check that runs before any change.
-pub(super) fn unchanged(why: Problem) -> Failure {
+pub(super) fn add_nothing_changed_note(why: Problem) -> Failure {
     problem!("{why}\nNothing has been changed.").into()
 }
 

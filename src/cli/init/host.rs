@@ -254,7 +254,7 @@ impl RunningAgent {
 
     /// Returns whether the running agent uses the address from `config`, encryption and `rpc_users`. This needs a check
     /// because the command-line flags of the service can override the configuration files.
-    pub(super) fn follows(&self, config: &AgentConfig) -> bool {
+    pub(super) fn matches_config(&self, config: &AgentConfig) -> bool {
         let has_address = self.own_member().is_some_and(|own| own.gossip_addr() == announced_address(config));
         self.info.is_encrypted == Some(true) && self.info.has_rpc_users == Some(true) && has_address
     }

@@ -55,7 +55,7 @@ impl ExpectedMembers {
     }
 
     /// Returns whether the currently running agent already lists the expected members.
-    fn are_met(&self, facts: &InitFacts) -> bool {
+    fn are_all_listed(&self, facts: &InitFacts) -> bool {
         facts.agent.as_ref().is_some_and(|agent| self.check(agent).is_ok())
     }
 }
@@ -64,7 +64,7 @@ impl Plan {
     /// Returns the running agent if the plan would change nothing about it.
     pub(super) fn find_unaffected_agent<'a>(&self, facts: &'a InitFacts) -> Option<&'a RunningAgent> {
         find_up_to_date_agent(facts, &self.settings, self.bind)
-            .filter(|_| self.expected_members.are_met(facts))
+            .filter(|_| self.expected_members.are_all_listed(facts))
     }
 
     pub(super) fn new(facts: &InitFacts, decision: Decision, token: Option<&Token>) -> Result<Plan, Problem> {
@@ -89,7 +89,7 @@ impl Plan {
         if let ExpectedMembers::OneOf(members) = &expected_members
             && !(decision.action == Action::Repeat
                 && facts.config.has_seeds()
-                && expected_members.are_met(facts))
+                && expected_members.are_all_listed(facts))
         {
             settings.add_seeds(members);
         }

@@ -39,7 +39,7 @@ pub(super) fn examine_plan(facts: &InitFacts, sources: &ConfigSources, plan: &Pl
 }
 
 /// Checks that the restarted agent would keep its stored state, and its place in the cluster.
-pub(super) fn check_agent_would_return(facts: &InitFacts, plan: &Plan) -> Result<(), Problem> {
+pub(super) fn check_agent_can_restart(facts: &InitFacts, plan: &Plan) -> Result<(), Problem> {
     let Some(agent) = &facts.agent else { return Ok(()) };
     if facts.own_file.is_some() {
         check_files_stay(facts, agent)?;

@@ -20,7 +20,7 @@ mod retirement;
 
 use super::boot;
 use super::decision::InitRefusal;
-use super::files::{catch_signals, lock_host, remove_if_present, unchanged};
+use super::files::{add_nothing_changed_note, catch_signals, lock_host, remove_if_present};
 use super::host::{
     AgentState, POLL_INTERVAL, PeerHistory, RunningAgent, ask_agent, default_files, has_key_variable,
     load_config, load_config_with_sources,
@@ -58,12 +58,12 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         let _ = rustix::process::setsid();
     }
     if has_key_variable() {
-        return Err(unchanged(Problem::new(InitRefusal::KeyInEnvironment)));
+        return Err(add_nothing_changed_note(Problem::new(InitRefusal::KeyInEnvironment)));
     }
     let state_folder = service::state_folder();
-    let _lock = state_folder.exists().then(lock_host).transpose().map_err(unchanged)?;
+    let _lock = state_folder.exists().then(lock_host).transpose().map_err(add_nothing_changed_note)?;
     let loaded = load_config();
-    let config = loaded.clone().or_else(|_| load_own_config()).map_err(unchanged)?;
+    let config = loaded.clone().or_else(|_| load_own_config()).map_err(add_nothing_changed_note)?;
     let state = AgentState::find(&config);
     if let AgentState::Silent(why) = &state {
         console
@@ -76,12 +76,12 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         console.warn(warning.as_bytes());
     }
     if io::stdin().is_terminal() && !ask_user(&name, console) {
-        return Err(unchanged("Cancelled.".into()));
+        return Err(add_nothing_changed_note("Cancelled.".into()));
     }
     let namesake = retirement::find_namesake(&membership);
     // Catch signals, because leaving can move a floating address and thereby end the SSH session that runs this
     // command.
-    let is_interrupted = catch_signals().map_err(unchanged)?;
+    let is_interrupted = catch_signals().map_err(add_nothing_changed_note)?;
 
     let files = StoredFiles::from_config(&config);
     // Delete the keyring before the leave. A supervisor restarts an agent that has left, and with the key, that agent
@@ -120,7 +120,9 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
 /// Runs the reset in a process that outlives this one. The reset stops the agent, which then ends its scripts: by their
 /// process groups, and under systemd also by the unit of `serf as-root`.
 fn run_detached() -> Result<(), Failure> {
-    let own_program = env::current_exe().context("Error finding this program in /proc").map_err(unchanged)?;
+    let own_program = env::current_exe()
+        .context("Error finding this program in /proc")
+        .map_err(add_nothing_changed_note)?;
     let mut command = Command::new(&own_program);
     if Path::new("/run/systemd/system").exists() {
         command = Command::new("systemd-run");
@@ -128,7 +130,8 @@ fn run_detached() -> Result<(), Failure> {
     }
     let status =
         command.args(["init", "-reset"]).env_remove(EVENT_VARIABLE).env(DETACHED_VARIABLE, "1").status();
-    let status = status.context("Error starting a process for the reset").map_err(unchanged)?;
+    let status =
+        status.context("Error starting a process for the reset").map_err(add_nothing_changed_note)?;
     if status.success() { Ok(()) } else { Err(Failure::Status(1)) }
 }
 

@@ -83,7 +83,7 @@ impl Restart<'_> {
                 Ok(agent) if agent.info.uptime.is_none_or(|uptime| uptime > restarted_at.elapsed()) => {
                     "An agent is running that the service has not restarted. Stop it first.".into()
                 }
-                Ok(agent) if !agent.follows(self.config) => {
+                Ok(agent) if !agent.matches_config(self.config) => {
                     return Err(problem!("The agent does not use the settings in {CONFIG_FOLDER}."));
                 }
                 Ok(agent) => match self.expected_members.check(&agent) {

@@ -162,7 +162,7 @@ impl<'a> Output<'a> {
     /// Returns on any other error, which the caller reports.
     fn wait_for_agent(&mut self, console: &mut Console<'_>) {
         while let Some(why) =
-            Client::connect(&client_config(self.flags)).err().filter(ClientError::is_absence)
+            Client::connect(&client_config(self.flags)).err().filter(ClientError::is_agent_unavailable)
         {
             self.error_warning
                 .print_if_changed(format!("Waiting for the agent: {why}").into_bytes(), console);

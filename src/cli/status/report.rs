@@ -82,13 +82,13 @@ impl Report {
 
     /// Returns the report about an agent that cannot be asked.
     pub(super) fn without_agent(name: Text, why: &ClientError) -> Report {
-        let (summary, advice) = if why.is_absence() {
+        let (summary, advice) = if why.is_agent_unavailable() {
             ("The agent does not respond", "See: systemctl status serf")
         } else {
             ("The agent gives no report", "Correct -rpc-addr or the auth key, and restart this command")
         };
         let concern = Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), advice);
-        Report { name, time: None, overview: None, attention: vec![concern.recognised_by(summary)] }
+        Report { name, time: None, overview: None, attention: vec![concern.with_key(summary)] }
     }
 
     /// Returns the length of the agent's list of members.

@@ -39,7 +39,7 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
     let mut report = match source.fetch() {
         Ok(report) => report,
         // At boot, the agent may start later than this command. Other errors, such as a wrong auth key, would last.
-        Err(why) if why.is_absence() => Report::without_agent(source.name.clone(), &why),
+        Err(why) if why.is_agent_unavailable() => Report::without_agent(source.name.clone(), &why),
         Err(why) => return Err(Failure::from_request("Error querying agent", why)),
     };
     add_time(&mut report);

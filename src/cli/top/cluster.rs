@@ -151,7 +151,7 @@ impl Cluster {
                 let agent = self.agent.as_ref().unwrap_or(&unknown);
                 self.summary = ClusterSummary::new(&members.as_slice(), agent);
                 for mut info in members {
-                    for tag in self.summary.tags.outdated(&info) {
+                    for tag in self.summary.tags.stale_tag_names(&info) {
                         info.tags.remove(&tag);
                     }
                     let highlights = self.summary.tags.highlights(&info);

@@ -8,8 +8,8 @@ use crate::consistency_tests::UPDATE;
 use crate::membership::ring_position;
 use crate::membership::tests::{TestMember, name};
 use crate::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, HardwareAddress, Incarnation, LamportTime,
-    Stamp, Standing, Text, UserEvent, Versions,
+    Accuracy, ClockReading, ClusterAttachment, ClusterId, ClusterTime, ClusterView, HardwareAddress,
+    Incarnation, LamportTime, Stamp, Text, UserEvent, Versions,
 };
 use crate::node::snapshot::line::Clocks;
 use crate::node::snapshot::reader::SnapshotReader;
@@ -301,7 +301,7 @@ fn add_stamps(mut message: StreamMessage) -> Option<(&'static str, StreamMessage
         linked: ClusterTime::from_micros(60),
         accuracy: Accuracy::Borrowed,
     }];
-    let view = Some(ClusterView { standing: Standing::Resumed, clocks });
+    let view = Some(ClusterView { attachment: ClusterAttachment::Resumed, clocks });
     let events = vec![sample_event(15).into(), sample_stamped_event(16).into()];
     let history = EventHistory { events, cluster: view.clone(), ..EventHistory::default() };
     let name = match &mut message {

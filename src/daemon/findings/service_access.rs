@@ -109,13 +109,13 @@ impl ServiceUser {
     fn find_write_obstacle(&self, file: &Path) -> Option<PathBuf> {
         let file = links::resolve(file).ok()?;
         let path = if file.exists() { &file } else { file.parent()? };
-        let is_obstacle = path.exists() && self.is_refused("-w", path) && !self.gets_at_start(path);
+        let is_obstacle = path.exists() && self.is_refused("-w", path) && !self.will_own_after_start(path);
         is_obstacle.then(|| path.to_path_buf())
     }
 
     /// Returns whether the path is in a state folder that this user does not own yet, and that the service assigns to
     /// the user when it starts.
-    fn gets_at_start(&self, path: &Path) -> bool {
+    fn will_own_after_start(&self, path: &Path) -> bool {
         let names = read_property("StateDirectory").unwrap_or_default();
         let folders = names.split_whitespace().map(|name| Path::new("/var/lib").join(name));
         folders

@@ -76,7 +76,7 @@ impl LinkLocalPlaces {
 }
 
 /// Returns whether the network of one of the two addresses contains the other address.
-pub(super) fn is_near(own: &InterfaceAddress, address: &Network) -> bool {
+pub(super) fn shares_subnet(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
             ));
         }
         if config.named_interface(*ip).is_none()
-            && !all.iter().any(|own| !own.is_floating && is_near(own, address))
+            && !all.iter().any(|own| !own.is_floating && shares_subnet(own, address))
         {
             return Err(problem!(
                 "no interface is in the network of the floating address {ip}; correct it, or name its interface, as in \
@@ -116,7 +116,7 @@ pub(super) fn find_misplaced_address(
     placements.iter().find_map(|Placement { address, interface, .. }| {
         let is_intended = config.own_interface(address.ip).is_some()
             || address.is_ipv6_link_local()
-            || own().any(|own| own.interface == *interface && is_near(own, address));
+            || own().any(|own| own.interface == *interface && shares_subnet(own, address));
         let home = own().find(|own| !is_intended && own.network.contains(address.ip))?;
         let home = netlink.interface_name(home.interface)?;
         Some(crate::election::MisplacedAddress { address: address.ip, named: named.clone(), home })
@@ -135,7 +135,7 @@ pub(super) fn place_addresses(
         let named = config.named_interface(address.ip).map(find_interface).transpose()?;
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
-        let near = own.filter(|own| is_near(own, address));
+        let near = own.filter(|own| shares_subnet(own, address));
         let routed = near.clone().nth(1).and_then(|_| find_routed_interface(address.ip, netlink));
         let best = near.max_by_key(|own| {
             let has_link = netlink.has_link(own.interface).unwrap_or(false);

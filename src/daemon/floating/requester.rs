@@ -6,7 +6,7 @@
 
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
-use super::placement::{Placement, find_misplaced_address, is_near, place_addresses};
+use super::placement::{Placement, find_misplaced_address, place_addresses, shares_subnet};
 use crate::election::ArpAbility;
 use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
@@ -68,8 +68,9 @@ impl ArpRequester {
             self.listen(placement, rejoins)?;
         }
         self.expect_reply(interface, address.ip);
-        let mut near =
-            all.iter().filter(|own| own.interface == interface && !own.is_floating && is_near(own, address));
+        let mut near = all
+            .iter()
+            .filter(|own| own.interface == interface && !own.is_floating && shares_subnet(own, address));
         let ability = match (hardware, address.ip, near.next().map(|own| own.network.ip)) {
             (None, ..) => ArpAbility::NoArp,
             (Some(hardware), IpAddr::V4(target), Some(IpAddr::V4(source))) => {

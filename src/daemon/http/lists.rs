@@ -167,7 +167,7 @@ pub(super) fn status_page_json(
             name: &member.name.to_lossy(),
             addr: member.addr,
             highlights: classified.highlights(&info),
-            outdated: classified.outdated(&info),
+            outdated: classified.stale_tag_names(&info),
             tags: info.tags,
             status: member.status.as_str(),
             since: now.since(since).as_secs(),

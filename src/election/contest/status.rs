@@ -85,7 +85,7 @@ impl Election {
         };
         let has_won =
             self.stage == ContestStage::Leader && !matches!(self.candidacy.readiness, Readiness::Excluded(_));
-        let other = self.leader.as_ref().filter(|(_, until)| !has_won && !ctx.has_passed(*until));
+        let other = self.leader.as_ref().filter(|(_, until)| !has_won && !ctx.check_due_or_schedule(*until));
         let sighting = Sighting {
             leader: if leads { Some(ctx.members.local_name()) } else { other.map(|(name, _)| name) }.cloned(),
             is_taking_over: has_won && !leads,

@@ -22,7 +22,7 @@ const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 /// Additional evidence that this agent requires before it suspects a member whose probe has failed. It depends on the
 /// recent stalls of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Caution {
+pub(super) enum RequiredEvidence {
     /// This process has not stalled recently, so the failed probe is sufficient.
     None,
     /// This process has stalled once. A second, longer probe has to fail, unless all members that were asked for
@@ -37,8 +37,8 @@ pub(super) enum Caution {
 
 #[derive(Debug)]
 pub(super) struct Stalls {
-    /// Caution that applies until `cooldown_end`.
-    caution: Caution,
+    /// Evidence that is required until `cooldown_end`.
+    caution: RequiredEvidence,
     cooldown_end: Moment,
     retry_timeout: Duration,
 }
@@ -46,7 +46,7 @@ pub(super) struct Stalls {
 impl Stalls {
     pub(super) fn new(config: &Config) -> Self {
         Stalls {
-            caution: Caution::None,
+            caution: RequiredEvidence::None,
             cooldown_end: Moment::ZERO,
             retry_timeout: intervals_to_duration(MIN_RETRY_TIMEOUT, config),
         }
@@ -55,19 +55,19 @@ impl Stalls {
     /// Records that this process has stalled. Returns by how much the timeout of retried probes has increased.
     pub(super) fn record(&mut self, config: &Config, now: Moment) -> Duration {
         let before = self.retry_timeout;
-        if self.caution(now) == Caution::None {
-            self.caution = Caution::AfterOneStall;
+        if self.required_failure_evidence(now) == RequiredEvidence::None {
+            self.caution = RequiredEvidence::AfterOneStall;
             self.retry_timeout = intervals_to_duration(MIN_RETRY_TIMEOUT, config);
         } else {
-            self.caution = Caution::AfterRepeatedStalls;
+            self.caution = RequiredEvidence::AfterRepeatedStalls;
             self.retry_timeout = (before * 2).min(intervals_to_duration(MAX_RETRY_TIMEOUT, config));
         }
         self.cooldown_end = now + intervals_to_duration(STALL_COOLDOWN, config);
         self.retry_timeout.saturating_sub(before)
     }
 
-    pub(super) fn caution(&self, now: Moment) -> Caution {
-        if now < self.cooldown_end { self.caution } else { Caution::None }
+    pub(super) fn required_failure_evidence(&self, now: Moment) -> RequiredEvidence {
+        if now < self.cooldown_end { self.caution } else { RequiredEvidence::None }
     }
 
     /// Returns the minimum duration of a second probe.

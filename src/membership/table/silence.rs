@@ -16,7 +16,9 @@ impl Members {
         let Some(silence) = &self.silence else { return Contact::Connected };
         let lost = silence.reaped.len() + self.rows_failed_in_silence().take(2).count();
         let peers = self.num_active().saturating_sub(1);
-        Contact::after_losing(lost + if lost > 0 || silence.probes >= MAX_SILENT_PROBES { peers } else { 0 })
+        Contact::from_lost_peer_count(
+            lost + if lost > 0 || silence.probes >= MAX_SILENT_PROBES { peers } else { 0 },
+        )
     }
 
     fn rows_failed_in_silence(&self) -> impl Iterator<Item = &Row> {

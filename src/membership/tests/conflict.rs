@@ -275,7 +275,7 @@ fn agent_announces_no_leave_until_a_member_has_probed_it_after_a_conflict() {
         let mut me = TestMember::with(&["a"]);
         me.receive_message(Message::from(Alive { addr: addr("elsewhere"), ..alive("me", 1) }));
         if is_probed {
-            me.members.settle_name();
+            me.members.end_name_conflict();
         }
         me.clear_effects();
         me.apply_rule(|members, _, effects| members.begin_leave(effects));

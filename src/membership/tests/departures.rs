@@ -4,7 +4,7 @@ use super::*;
 use crate::membership::restoration::RESTORATION_TIMEOUT;
 use crate::membership::table::MAX_TOMBSTONES;
 use crate::membership::{ActiveMember, Completeness};
-use crate::model::{Standing, Status};
+use crate::model::{ClusterAttachment, Status};
 use crate::wire::departures::{Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -165,7 +165,7 @@ fn pages_transfer_a_full_table_and_keep_its_limit() {
 }
 
 /// Returns a member whose snapshot lists `a` as active and `b` as failed a minute before the stop.
-fn restored(standing: Standing, stopped_at: impl FnOnce(Duration) -> Duration) -> TestMember {
+fn restored(attachment: ClusterAttachment, stopped_at: impl FnOnce(Duration) -> Duration) -> TestMember {
     let mut me = TestMember::alone();
     let date = stopped_at(me.members.system_time(me.now));
     let departed = vec![DatedDeparture { departure: departure("b", 1, Fate::Failed), date: date - S(60) }];
@@ -174,7 +174,7 @@ fn restored(standing: Standing, stopped_at: impl FnOnce(Duration) -> Duration) -
     let previous =
         PreviousMembers { active, departed, date: Some(date), completeness: Completeness::Complete };
     let mut effects = Effects::default();
-    me.members.restore(previous, standing, me.now, &mut effects);
+    me.members.restore(previous, attachment, me.now, &mut effects);
     me.members.tick(me.now, &mut effects);
     assert_eq!(effects.events, []);
     me
@@ -188,15 +188,15 @@ fn ages_continue_across_a_restart_whatever_the_wall_clock_shows() {
         assert!(!me.members.is_restoring());
         me.members.failed_rows().map(|row| me.now.since(row.state_since).as_secs()).collect::<Vec<_>>()
     };
-    assert_eq!(ages(restored(Standing::Resumed, |today| today - DAY * 3)), [62, 2]);
-    assert_eq!(ages(restored(Standing::Resumed, |today| today + DAY)), [62, 2]);
+    assert_eq!(ages(restored(ClusterAttachment::Resumed, |today| today - DAY * 3)), [62, 2]);
+    assert_eq!(ages(restored(ClusterAttachment::Resumed, |today| today + DAY)), [62, 2]);
 }
 
 #[test]
 fn restored_members_age_by_the_absence_and_expire_without_a_removal() {
     for (absence, age) in [(S(100), Some(S(160))), (DAY - S(60), None), (DAY, None)] {
-        let mut me = restored(Standing::Resumed, |today| today);
-        me.members.catch_up(absence, me.now, &mut Effects::default());
+        let mut me = restored(ClusterAttachment::Resumed, |today| today);
+        me.members.age_restored_members(absence, me.now, &mut Effects::default());
         assert_eq!(me.members.row(name("b")).map(|row| me.now.since(row.state_since)), age);
         assert_eq!(me.members.completeness(me.now) == Completeness::Complete, absence < DAY);
         assert_eq!(learn(&mut me, departure("b", 1, Fate::Failed), S(1)), age.is_none());
@@ -205,15 +205,15 @@ fn restored_members_age_by_the_absence_and_expire_without_a_removal() {
 
 #[test]
 fn assumed_failure_does_not_age_by_the_absence() {
-    let mut me = restored(Standing::Resumed, |today| today);
+    let mut me = restored(ClusterAttachment::Resumed, |today| today);
     me.advance_table(RESTORATION_TIMEOUT);
-    me.members.catch_up(DAY - S(1), me.now, &mut Effects::default());
+    me.members.age_restored_members(DAY - S(1), me.now, &mut Effects::default());
     assert_eq!(me.members.row(name("a")).map(|row| me.now.since(row.state_since)), Some(RESTORATION_TIMEOUT));
 }
 
 #[test]
 fn nothing_is_restored_after_a_move_but_commands_wait_for_the_rejoin() {
-    let me = restored(Standing::Alone, |today| today);
+    let me = restored(ClusterAttachment::Alone, |today| today);
     assert_eq!((me.members.len(), me.members.is_restoring()), (1, true));
     assert_ne!(me.members.completeness(me.now), Completeness::Complete);
 }
@@ -232,7 +232,7 @@ fn first_page(me: &TestMember) -> DeparturePage {
 
 #[test]
 fn copy_of_a_list_is_incomplete_while_members_are_awaited() {
-    let mut me = restored(Standing::Resumed, |today| today);
+    let mut me = restored(ClusterAttachment::Resumed, |today| today);
     assert!(first_page(&me).loss_age_ms.is_some());
     me.advance_table(RESTORATION_TIMEOUT);
     assert_eq!(first_page(&me).loss_age_ms, None);
@@ -265,7 +265,7 @@ fn only_an_ack_or_a_newer_join_ends_a_removal() {
 
 #[test]
 fn row_of_an_earlier_release_shows_that_an_awaited_member_has_left() {
-    let mut me = restored(Standing::Undated, |today| today);
+    let mut me = restored(ClusterAttachment::Undated, |today| today);
     for (ltime, expected) in [(4, None), (6, Some(Status::Left))] {
         let row = PeerRow { status_ltime: LamportTime(ltime), ..peer_row("a", 5, PeerState::Left) };
         merge(&mut me.members, &push_pull(vec![row]), me.now, &mut Effects::default());
@@ -278,7 +278,7 @@ fn leave_or_prune_before_the_last_return_does_not_hide_a_failure() {
     let outdated = [departure("a", 4, Fate::Left), departure("a", 4, |_| Fate::Pruned)];
     for (departure, delay) in outdated.iter().flat_map(|it| [(it, Duration::ZERO), (it, RESTORATION_TIMEOUT)])
     {
-        let mut me = restored(Standing::Resumed, |today| today);
+        let mut me = restored(ClusterAttachment::Resumed, |today| today);
         me.advance_table(delay);
         me.members.merge_departure(departure.clone(), S(1), me.now, &mut Effects::default());
         me.advance_table(RESTORATION_TIMEOUT);
@@ -289,16 +289,21 @@ fn leave_or_prune_before_the_last_return_does_not_hide_a_failure() {
 #[test]
 fn list_is_complete_once_it_was_kept_for_as_long_as_members_stay_listed() {
     let mut first = TestMember::alone();
-    first.members.restore(PreviousMembers::default(), Standing::Alone, first.now, &mut Effects::default());
+    first.members.restore(
+        PreviousMembers::default(),
+        ClusterAttachment::Alone,
+        first.now,
+        &mut Effects::default(),
+    );
     first.now += DAY / 2;
-    let date = Some(first.members.date(first.now));
+    let date = Some(first.members.snapshot_time(first.now));
     let previous = PreviousMembers {
         date,
         completeness: first.members.completeness(first.now),
         ..PreviousMembers::default()
     };
     let mut me = TestMember::alone();
-    me.members.restore(previous, Standing::Resumed, me.now, &mut Effects::default());
+    me.members.restore(previous, ClusterAttachment::Resumed, me.now, &mut Effects::default());
     assert_ne!(me.members.completeness(me.now + (DAY / 2 - S(1))), Completeness::Complete);
     assert_eq!(me.members.completeness(me.now + DAY / 2), Completeness::Complete);
 }

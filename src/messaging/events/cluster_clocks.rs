@@ -1,17 +1,18 @@
-//! The clocks of a cluster, which date its user events, and the times at which this member joined.
+//! The clocks of a cluster, which give each user event a timestamp. A member compares that timestamp with the time of
+//! its own join, and runs only the later events.
 //!
-//! An agent that belongs to no cluster founds one: a clock with a random id, which starts at zero. Members advance the
+//! An agent that belongs to no cluster starts a new clock at zero, with a random id. Members advance the
 //! clock with their monotonic clocks, and adopt a later time from each other.
 //!
 //! **Only a running clock dates events.** A restarted member does not know for how long it was stopped, so the time from
 //! its snapshot is only a lower bound. Usually another member corrects it within milliseconds. If the member has to
-//! date an event or a join before that, it founds a further clock for its cluster.
+//! record the time of an event or a join before that, it starts a further clock for its cluster.
 //!
-//! **Members with a common clock belong to one cluster**, and exchange their other clocks. For each of them, a member
-//! works out since when it has been in one cluster with that clock.
+//! **Members with a common clock belong to one cluster**, and exchange their other clocks. A member calculates its own
+//! join time on each clock that it adopts.
 //!
-//! **Members without a common clock** merge their clusters if both have met others since their start. Otherwise only one
-//! host changes sides, which is the one with the weaker [`Standing`]. It gives up its clocks.
+//! **Members without a common clock** merge their clusters if both have met others since their start. Otherwise the
+//! member with the weaker [`ClusterAttachment`] gives up its clocks, and joins the cluster of the other member.
 //!
 //! A member stamps its events with its oldest running clock, so all members soon use the same one. The other clocks
 //! are still needed for the events that they have dated, so they travel with these events.
@@ -27,12 +28,12 @@ mod tests;
 use super::event_memory::Belonging;
 use crate::model::compact::{self, CollectSet};
 use crate::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS, MAX_MAIN_CLOCKS, Moment,
-    Stamp, Standing,
+    Accuracy, ClockReading, ClusterAttachment, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS,
+    MAX_MAIN_CLOCKS, Moment, Stamp,
 };
 use clock::{Clock, Joiner};
 use fastrand::Rng;
-use relation::{Relation, find_fellowship};
+use relation::{Relation, relation_from_shared_clock};
 use std::cmp::Ordering;
 use std::time::Duration;
 
@@ -61,13 +62,13 @@ pub enum Dating {
 
 /// Result of comparing this member's cluster clocks with the clocks of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Meeting {
+pub struct ClockComparison {
     pub had_common_clock: bool,
     pub has_new_clock: bool,
     /// Whether this member has received a clock that is older than all of its own.
     pub has_changed_cluster: bool,
     /// Time for which the cluster has run while this member was stopped, if that has become known since the last
-    /// meeting. Otherwise zero.
+    /// sync. Otherwise zero.
     pub lag: Duration,
 }
 
@@ -81,10 +82,10 @@ pub struct ClusterClocks {
     /// may meet a group of new hosts before it reaches its own cluster. When it returns, it needs the old clocks to run
     /// the events that it has missed.
     given_up: Vec<Clock>,
-    standing: Standing,
+    attachment: ClusterAttachment,
     /// Whether the clocks have changed since they were last passed to the snapshot.
     has_changed: bool,
-    /// Value of [`Meeting::lag`] for the next meeting. A datagram can correct a clock before the next sync does.
+    /// Value of [`ClockComparison::lag`] for the next sync. A datagram can correct a clock before the next sync does.
     lag: Duration,
     started_at: Moment,
     rng: Rng,
@@ -94,19 +95,19 @@ impl ClusterClocks {
     /// Restores the clocks from the snapshot. If the snapshot has none, starts the clock of a new cluster.
     pub fn new(belonging: &Belonging, now: Moment, rng: Rng) -> ClusterClocks {
         let mut current = Vec::new();
-        let standing = match belonging {
-            Belonging::Alone => Standing::Alone,
-            Belonging::Undated => Standing::Undated,
+        let attachment = match belonging {
+            Belonging::Alone => ClusterAttachment::Alone,
+            Belonging::Undated => ClusterAttachment::Undated,
             Belonging::Dated(readings) => {
                 current
                     .extend(readings.iter().take(MAX_MAIN_CLOCKS).map(|stored| Clock::resume(*stored, now)));
-                Standing::Resumed
+                ClusterAttachment::Resumed
             }
         };
         let mut clocks = ClusterClocks {
             current,
             given_up: Vec::new(),
-            standing,
+            attachment,
             has_changed: false,
             lag: Duration::ZERO,
             started_at: now,
@@ -116,15 +117,15 @@ impl ClusterClocks {
         clocks
     }
 
-    pub fn standing(&self) -> Standing {
-        self.standing
+    pub fn cluster_attachment(&self) -> ClusterAttachment {
+        self.attachment
     }
 
-    /// Resets this member to [`Standing::Alone`] with a new clock, because its host may have moved to another cluster.
+    /// Resets this member to [`ClusterAttachment::Alone`] with a new clock, because its host may have moved to another cluster.
     /// If the member meets its former cluster after all, it restores the old clocks and their join times.
     pub fn give_up_all(&mut self, now: Moment) {
         self.give_up_current();
-        self.standing = Standing::Alone;
+        self.attachment = ClusterAttachment::Alone;
         self.ensure_usable_clock(now);
     }
 
@@ -141,12 +142,14 @@ impl ClusterClocks {
 
     /// Returns the cluster membership and the main clocks, as the snapshot stores them.
     pub fn belonging(&self, now: Moment) -> Belonging {
-        match self.standing {
+        match self.attachment {
             // The clock is not stored, so that hosts that are cloned from an installed but unused image do not share a
             // clock.
-            Standing::Alone => Belonging::Alone,
-            Standing::Undated => Belonging::Undated,
-            Standing::Resumed | Standing::Connected => Belonging::Dated(self.main_readings(now)),
+            ClusterAttachment::Alone => Belonging::Alone,
+            ClusterAttachment::Undated => Belonging::Undated,
+            ClusterAttachment::Resumed | ClusterAttachment::Connected => {
+                Belonging::Dated(self.main_readings(now))
+            }
         }
     }
 
@@ -161,7 +164,7 @@ impl ClusterClocks {
             let needed = others.iter().filter(|clock| in_use.contains(&clock.id().number()));
             clocks.extend(needed.map(|clock| clock.reading(now)));
         }
-        ClusterView { standing: self.standing, clocks }
+        ClusterView { attachment: self.attachment, clocks }
     }
 
     fn main_readings(&self, now: Moment) -> Vec<ClockReading> {
@@ -174,10 +177,10 @@ impl ClusterClocks {
         self.present(now)
     }
 
-    /// Returns the current time on the oldest running clock. Returns `None` if this member is [`Standing::Undated`],
+    /// Returns the current time on the oldest running clock. Returns `None` if this member is [`ClusterAttachment::Undated`],
     /// because the other members do not share its clock and would attribute the stamp to another cluster.
     pub fn present(&self, now: Moment) -> Option<Stamp> {
-        let clock = self.oldest_running(now).filter(|_| self.standing != Standing::Undated)?;
+        let clock = self.oldest_running(now).filter(|_| self.attachment != ClusterAttachment::Undated)?;
         Some(clock.stamp(now))
     }
 
@@ -200,7 +203,7 @@ impl ClusterClocks {
 
     /// Returns whether this member has the clock that `stamp` refers to, and that clock is running. Only then may the
     /// member store the event, so that each sync that forwards the event also carries the clock's exact time.
-    pub fn can_date(&self, stamp: Stamp) -> bool {
+    pub fn has_running_clock_for(&self, stamp: Stamp) -> bool {
         self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() == Accuracy::Running)
     }
 
@@ -239,27 +242,32 @@ impl ClusterClocks {
         let is_outdated =
             |oldest: &Clock| oldest.id() == stamp.cluster && oldest.accuracy() != Accuracy::Running;
         if self.oldest(now).is_some_and(is_outdated) {
-            // Clocks of about the same age become the oldest one in turn, and each of them shows the same absence.
+            // Take the largest jump instead of the sum, because several clocks can jump for the same absence.
             self.lag = self.lag.max(jump);
         }
     }
 
     /// Records a sync with a member that has sent no cluster clocks, such as an agent of HashiCorp's Serf.
-    pub fn meet_undated_member(&mut self) {
-        if self.standing == Standing::Alone {
-            self.standing = Standing::Undated;
+    pub fn record_undated_peer(&mut self) {
+        if self.attachment == ClusterAttachment::Alone {
+            self.attachment = ClusterAttachment::Undated;
             self.has_changed = true;
         }
     }
 
     /// Compares this member's clocks with the clocks that another member has sent in a sync, and adopts later times and
     /// missing clocks. `known_for` is the time for which the membership table has listed the other member as active.
-    pub fn meet(&mut self, theirs: &ClusterView, known_for: Duration, now: Moment) -> Meeting {
+    pub fn merge_cluster_clocks(
+        &mut self,
+        theirs: &ClusterView,
+        known_for: Duration,
+        now: Moment,
+    ) -> ClockComparison {
         self.ensure_usable_clock(now);
         let readings: Vec<ClockReading> =
             theirs.clocks.iter().filter(|reading| reading.time <= MAX_AGE).copied().collect();
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
-            return Meeting::default();
+            return ClockComparison::default();
         };
         // If a clock has exceeded `MAX_AGE` here but the other member still uses it, this member's copy was advanced by
         // a false time. Forget that copy.
@@ -269,12 +277,12 @@ impl ClusterClocks {
             self.witness(Stamp { cluster: reading.cluster, time: reading.time }, now);
         }
         let before = self.current.clone();
-        let fellowship = find_fellowship(&self.current, &readings, now);
+        let shared_relation = relation_from_shared_clock(&self.current, &readings, now);
         // If this member returns to a cluster whose clocks it had given up, it keeps its original join time.
-        let former_fellowship = find_fellowship(&self.given_up, &readings, now);
-        let relation = fellowship.or_else(|| self.compare_ties(theirs.standing, their_age, now));
+        let former_relation = relation_from_shared_clock(&self.given_up, &readings, now);
+        let relation = shared_relation.or_else(|| self.compare_ties(theirs.attachment, their_age, now));
         for reading in readings.iter().filter(|reading| reading.accuracy == Accuracy::Running) {
-            self.confirm_clock(*reading, fellowship, known_for);
+            self.confirm_clock(*reading, shared_relation, known_for);
         }
         if let Some(relation) = relation {
             if let Relation::Newcomer = relation {
@@ -285,7 +293,7 @@ impl ClusterClocks {
                 // The clock continues from that copy, so `joined` and `linked` have to be calculated from its time.
                 theirs.time = self.find(theirs.cluster).map_or(theirs.time, |clock| clock.time(now));
                 let mut reading = relation.own_reading(theirs, known_for);
-                if let Some(former) = former_fellowship {
+                if let Some(former) = former_relation {
                     reading.joined = reading.joined.min(former.own_reading(theirs, known_for).joined);
                 }
                 self.add_clock(reading, known_for, now);
@@ -293,27 +301,37 @@ impl ClusterClocks {
         }
         let is_new = |clock: &Clock| before.iter().all(|old| old.id() != clock.id());
         let has_changed_cluster = self.oldest(now).is_some_and(is_new);
-        if fellowship.is_none() {
+        if shared_relation.is_none() {
             // Only a running clock records the time of this join exactly.
             self.ensure_running_clock(now);
         }
         self.enforce_limits(now);
         let has_new_clock = self.current.iter().any(is_new);
-        self.has_changed |= has_new_clock || self.standing < Standing::Resumed;
-        self.standing = Standing::Connected;
+        self.has_changed |= has_new_clock || self.attachment < ClusterAttachment::Resumed;
+        self.attachment = ClusterAttachment::Connected;
         let lag = std::mem::take(&mut self.lag);
-        Meeting { had_common_clock: fellowship.is_some(), has_new_clock, has_changed_cluster, lag }
+        ClockComparison {
+            had_common_clock: shared_relation.is_some(),
+            has_new_clock,
+            has_changed_cluster,
+            lag,
+        }
     }
 
     /// Marks this member's copy of a clock as running, after another member has reported the clock as running.
-    fn confirm_clock(&mut self, theirs: ClockReading, fellowship: Option<Relation>, known_for: Duration) {
+    fn confirm_clock(
+        &mut self,
+        theirs: ClockReading,
+        shared_relation: Option<Relation>,
+        known_for: Duration,
+    ) {
         let Some(clock) = self.find_mut(theirs.cluster) else { return };
         if clock.accuracy() == Accuracy::Borrowed
-            && let Some(relation) = fellowship
+            && let Some(relation) = shared_relation
         {
             // Each jump of a borrowed clock also advances its join time, possibly too far. Correct the join time from
             // the other clocks that both members share.
-            clock.lower_marks(relation.own_reading(theirs, known_for));
+            clock.keep_earlier_join_and_link_times(relation.own_reading(theirs, known_for));
         }
         if clock.confirm() {
             self.has_changed = true;
@@ -322,12 +340,17 @@ impl ClusterClocks {
 
     /// Decides what happens when this member meets a member of another cluster: the clusters merge, or this member
     /// changes to the other cluster. Returns `None` if the other member has to change instead.
-    fn compare_ties(&self, theirs: Standing, their_age: ClusterTime, now: Moment) -> Option<Relation> {
-        if self.standing == Standing::Connected && theirs == Standing::Connected {
+    fn compare_ties(
+        &self,
+        theirs: ClusterAttachment,
+        their_age: ClusterTime,
+        now: Moment,
+    ) -> Option<Relation> {
+        if self.attachment == ClusterAttachment::Connected && theirs == ClusterAttachment::Connected {
             return Some(Relation::Merge);
         }
         let age = self.oldest(now).map(|oldest| oldest.time(now)).unwrap_or_default();
-        match self.standing.cmp(&theirs).then(age.cmp(&their_age)) {
+        match self.attachment.cmp(&theirs).then(age.cmp(&their_age)) {
             Ordering::Less => Some(Relation::Newcomer),
             Ordering::Equal => Some(Relation::Merge),
             Ordering::Greater => None,
@@ -385,7 +408,7 @@ impl ClusterClocks {
     }
 
     fn found_clock(&mut self, now: Moment) {
-        self.current.push(Clock::found(ClusterId::random(&mut self.rng), now));
+        self.current.push(Clock::start_new(ClusterId::random(&mut self.rng), now));
         self.has_changed = true;
         self.enforce_limits(now);
     }

@@ -13,9 +13,9 @@
 #[cfg(test)]
 mod tests;
 
-use super::cluster_clocks::{ClusterClocks, Dating, Meeting};
+use super::cluster_clocks::{ClockComparison, ClusterClocks, Dating};
 use super::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
-use crate::model::{ClusterView, LamportTime, Moment, Stamp, Standing, UserEvent};
+use crate::model::{ClusterAttachment, ClusterView, LamportTime, Moment, Stamp, UserEvent};
 use fastrand::Rng;
 use std::fmt;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl PastEvents {
 
 /// Reason for a sync, as far as it matters for a member without a common clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occasion {
+pub enum SyncReason {
     /// This agent has joined an address that is neither in its membership table nor in its snapshot.
     JoinOfStranger,
     /// The other member has started the sync, and lists this lone agent as suspected or failed.
@@ -91,14 +91,14 @@ pub enum Occasion {
 
 /// Facts about a sync with another member.
 #[derive(Clone, Copy, Debug)]
-pub struct Encounter<'a> {
+pub struct PeerClocks<'a> {
     /// Clocks of the other member, or `None` if it has sent none.
     pub cluster: Option<&'a ClusterView>,
     /// Lamport clock of the other member.
     pub event_ltime: LamportTime,
     /// Time for which the membership table has listed the other member as active, or the other's table this one.
     pub known_for: Duration,
-    pub occasion: Occasion,
+    pub sync_reason: SyncReason,
     /// Whether the join that has caused this sync has requested a replay of past events.
     pub past_events: PastEvents,
 }
@@ -118,7 +118,7 @@ pub struct EventRule {
     /// member meets another member, because the new keys may be a configuration mistake.
     former_record: Option<ClusterRecord>,
     /// Time until which events that are stamped before the join are decided by their Lamport time instead. A member
-    /// that was [`Standing::Undated`] has belonged to its cluster for longer than its clocks show.
+    /// that was [`ClusterAttachment::Undated`] has belonged to its cluster for longer than its clocks show.
     undated_until: Moment,
     /// Time until which events from before the join are replayed. A large number of such events takes several syncs to
     /// arrive.
@@ -161,7 +161,12 @@ impl EventRule {
     }
 
     /// Decides whether to run an event that this process has received for the first time.
-    pub fn judge(&self, event: &UserEvent, arrival: Arrival, now: Moment) -> Result<(), SkipReason> {
+    pub fn check_deliverable(
+        &self,
+        event: &UserEvent,
+        arrival: Arrival,
+        now: Moment,
+    ) -> Result<(), SkipReason> {
         let dating = event.stamp.map(|stamp| self.clocks.date(stamp));
         if dating == Some(Dating::AfterJoinOfThisProcess) {
             return Ok(());
@@ -193,44 +198,49 @@ impl EventRule {
     }
 
     /// Handles the start of a sync. Call this before the events of the sync are judged.
-    pub fn meet(&mut self, encounter: Encounter<'_>, now: Moment) -> Meeting {
-        let standing = self.clocks.standing();
-        let meeting = match encounter.cluster {
-            Some(theirs) => self.clocks.meet(theirs, encounter.known_for, now),
+    pub fn merge_cluster_clocks(&mut self, peer_clocks: PeerClocks<'_>, now: Moment) -> ClockComparison {
+        let attachment = self.clocks.cluster_attachment();
+        let comparison = match peer_clocks.cluster {
+            Some(theirs) => self.clocks.merge_cluster_clocks(theirs, peer_clocks.known_for, now),
             None => {
-                self.clocks.meet_undated_member();
-                Meeting::default()
+                self.clocks.record_undated_peer();
+                ClockComparison::default()
             }
         };
-        if standing == Standing::Undated {
+        if attachment == ClusterAttachment::Undated {
             self.undated_until = now + SETTLING_TIME;
         }
-        let is_stranger = encounter.occasion == Occasion::JoinOfStranger;
-        if [encounter.past_events, self.past_events].contains(&PastEvents::Replay) {
-            let has_returned = standing == Standing::Resumed && meeting.had_common_clock;
-            if !has_returned && (standing == Standing::Alone || is_stranger || meeting.has_changed_cluster) {
+        let is_stranger = peer_clocks.sync_reason == SyncReason::JoinOfStranger;
+        if [peer_clocks.past_events, self.past_events].contains(&PastEvents::Replay) {
+            let has_returned = attachment == ClusterAttachment::Resumed && comparison.had_common_clock;
+            if !has_returned
+                && (attachment == ClusterAttachment::Alone || is_stranger || comparison.has_changed_cluster)
+            {
                 self.replay_until = now + SETTLING_TIME;
             }
-            return meeting;
+            return comparison;
         }
-        if meeting.has_new_clock || is_stranger || encounter.cluster.is_some() && !meeting.had_common_clock {
+        if comparison.has_new_clock
+            || is_stranger
+            || peer_clocks.cluster.is_some() && !comparison.had_common_clock
+        {
             // End any replay that an earlier join has requested, so that the past events of another cluster are not
             // run.
             self.replay_until = Moment::ZERO;
         }
-        let has_changed_cluster = if encounter.cluster.is_none() || now < self.undated_until {
+        let has_changed_cluster = if peer_clocks.cluster.is_none() || now < self.undated_until {
             // A member that has belonged to its cluster without a shared clock receives new clocks without changing
             // clusters. So only a member that was alone counts as having joined.
-            standing == Standing::Alone
+            attachment == ClusterAttachment::Alone
         } else {
-            meeting.has_changed_cluster
+            comparison.has_changed_cluster
         };
-        let has_joined_cluster = has_changed_cluster || is_stranger && !meeting.had_common_clock;
-        if has_joined_cluster && encounter.event_ltime > self.min_time {
-            self.min_time = encounter.event_ltime;
+        let has_joined_cluster = has_changed_cluster || is_stranger && !comparison.had_common_clock;
+        if has_joined_cluster && peer_clocks.event_ltime > self.min_time {
+            self.min_time = peer_clocks.event_ltime;
             self.is_recorded = false;
         }
-        meeting
+        comparison
     }
 
     pub fn set_primary_key(&mut self, fingerprint: Option<u32>) {
@@ -254,7 +264,7 @@ impl EventRule {
         let was_recorded = std::mem::replace(&mut self.is_recorded, true);
         let has_changed = self.clocks.take_change() || !was_recorded;
         has_changed.then(|| match &self.former_record {
-            Some(former) if self.clocks.standing() == Standing::Alone => former.clone(),
+            Some(former) if self.clocks.cluster_attachment() == ClusterAttachment::Alone => former.clone(),
             _ => ClusterRecord {
                 belonging: self.clocks.belonging(now),
                 min_time: self.min_time,

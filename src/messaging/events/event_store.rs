@@ -177,9 +177,9 @@ impl EventStore {
     }
 
     /// Gives back the stamps that were set aside, if they can be dated now.
-    pub(super) fn restore_stamps(&mut self, can_date: impl Fn(Stamp) -> bool) {
+    pub(super) fn restore_stamps(&mut self, has_running_clock_for: impl Fn(Stamp) -> bool) {
         for entry in &mut self.entries {
-            if let Some(stamp) = entry.unknown_stamp.take_if(|stamp| can_date(*stamp)) {
+            if let Some(stamp) = entry.unknown_stamp.take_if(|stamp| has_running_clock_for(*stamp)) {
                 Arc::make_mut(&mut entry.event).stamp.get_or_insert(stamp);
             }
         }

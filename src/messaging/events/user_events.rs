@@ -1,14 +1,16 @@
 //! The state of user events that several threads share: the Lamport clock, the recent events in `event_store`, and
 //! `event_rule`, which decides which of the new events are delivered.
 
-use super::cluster_clocks::Meeting;
+use super::cluster_clocks::ClockComparison;
 use super::event_memory::{ClusterRecord, EventMemory};
-use super::event_rule::{Arrival, Encounter, EventRule, PastEvents, SkipReason};
+use super::event_rule::{Arrival, EventRule, PastEvents, PeerClocks, SkipReason};
 #[cfg(any(test, feature = "internals"))]
 pub use super::event_store::MAX_BYTES;
 pub use super::event_store::{EVENT_BUFFER_SIZE, MAX_EVENTS};
 use super::event_store::{EventStore, Refusal};
-use crate::model::{Ceilings, LamportClock, LamportTime, Lock, Moment, Stamp, Standing, Text, UserEvent};
+use crate::model::{
+    Ceilings, ClusterAttachment, LamportClock, LamportTime, Lock, Moment, Stamp, Text, UserEvent,
+};
 use crate::telemetry::counters;
 use crate::wire::message::EventHistory;
 use crate::wire::serf_encoded_size;
@@ -116,7 +118,7 @@ impl UserEvents {
     /// Returns the stored events and all clocks, to send to another member. `query_ltime` is the query clock.
     pub fn history(&self, query_ltime: LamportTime, now: Moment) -> EventHistory {
         let state = &mut *self.0.lock();
-        state.store.restore_stamps(|stamp| state.rule.clocks.can_date(stamp));
+        state.store.restore_stamps(|stamp| state.rule.clocks.has_running_clock_for(stamp));
         let events = state.store.to_vec();
         let cluster = Some(state.rule.view(&events, now));
         EventHistory { event_ltime: state.clock.time(), query_ltime, events, cluster }
@@ -184,23 +186,28 @@ impl UserEvents {
     }
 
     /// Decides whether a new event has to be delivered, or only stored for other members.
-    pub fn judge(&self, event: &UserEvent, arrival: Arrival, now: Moment) -> Result<(), SkipReason> {
-        self.0.lock().rule.judge(event, arrival, now)
+    pub fn check_deliverable(
+        &self,
+        event: &UserEvent,
+        arrival: Arrival,
+        now: Moment,
+    ) -> Result<(), SkipReason> {
+        self.0.lock().rule.check_deliverable(event, arrival, now)
     }
 
     /// Handles the clocks of another member at the start of a sync.
-    pub fn meet(&self, mut encounter: Encounter<'_>, now: Moment) -> Meeting {
+    pub fn merge_cluster_clocks(&self, mut peer_clocks: PeerClocks<'_>, now: Moment) -> ClockComparison {
         let mut state = self.0.lock();
         // Advance the Lamport clock first. The sync may raise the minimum Lamport time of events, and this agent's own
         // events must not fall below that minimum.
-        if !state.clock.witness(encounter.event_ltime.previous(), now) {
-            encounter.event_ltime = LamportTime::ZERO;
+        if !state.clock.witness(peer_clocks.event_ltime.previous(), now) {
+            peer_clocks.event_ltime = LamportTime::ZERO;
         }
-        state.rule.meet(encounter, now)
+        state.rule.merge_cluster_clocks(peer_clocks, now)
     }
 
-    pub fn standing(&self) -> Standing {
-        self.0.lock().rule.clocks.standing()
+    pub fn cluster_attachment(&self) -> ClusterAttachment {
+        self.0.lock().rule.clocks.cluster_attachment()
     }
 
     /// Records the fingerprint of the primary key after a change of the keyring.
@@ -215,8 +222,8 @@ impl UserEvents {
 
     /// Returns whether this agent has the running clock that `stamp` refers to. Otherwise it needs a sync before it can
     /// decide about the event.
-    pub fn can_date(&self, stamp: Stamp) -> bool {
-        self.0.lock().rule.clocks.can_date(stamp)
+    pub fn has_running_clock_for(&self, stamp: Stamp) -> bool {
+        self.0.lock().rule.clocks.has_running_clock_for(stamp)
     }
 
     /// Updates the clock of the cluster with the time of another member.
@@ -292,7 +299,7 @@ impl UserEvents {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messaging::events::event_rule::Occasion;
+    use crate::messaging::events::event_rule::SyncReason;
     use crate::messaging::events::event_store::{EVENT_RETENTION, EXPIRY_DELAY, MAX_STALE_BYTES};
     use crate::model::Footprint;
     use proptest::prelude::{prop_assert, prop_assert_eq, proptest};
@@ -318,7 +325,7 @@ mod tests {
     fn is_delivered(events: &UserEvents, event: &UserEvent, now: Moment) -> bool {
         events
             .store_received(Cow::Borrowed(event), now)
-            .is_some_and(|event| events.judge(&event, Arrival::Sync, now).is_ok())
+            .is_some_and(|event| events.check_deliverable(&event, Arrival::Sync, now).is_ok())
     }
 
     /// Returns the number of stored events.
@@ -338,14 +345,14 @@ mod tests {
         assert_eq!(offered(), None);
 
         let theirs = sender.history(LamportTime::ZERO, NOW);
-        let encounter = Encounter {
+        let peer_clocks = PeerClocks {
             cluster: theirs.cluster.as_ref(),
             event_ltime: theirs.event_ltime,
             known_for: Duration::ZERO,
-            occasion: Occasion::Other,
+            sync_reason: SyncReason::Other,
             past_events: PastEvents::Skip,
         };
-        receiver.meet(encounter, NOW);
+        receiver.merge_cluster_clocks(peer_clocks, NOW);
         assert_eq!(offered(), Some(stamp));
     }
 
@@ -471,14 +478,14 @@ mod tests {
     }
 
     fn join(events: &UserEvents, event_ltime: LamportTime) {
-        let encounter = Encounter {
+        let peer_clocks = PeerClocks {
             cluster: None,
             event_ltime,
             known_for: Duration::ZERO,
-            occasion: Occasion::JoinOfStranger,
+            sync_reason: SyncReason::JoinOfStranger,
             past_events: PastEvents::Skip,
         };
-        events.meet(encounter, NOW);
+        events.merge_cluster_clocks(peer_clocks, NOW);
     }
 
     #[test]

@@ -65,7 +65,8 @@ impl TestEventProtocol {
     fn receive(&mut self, message: impl Into<SerfMessage>) -> EventOutput {
         match message.into() {
             SerfMessage::UserEvent(event) => {
-                let verdict = self.protocol.events.judge(&event, Arrival::Datagram, self.member.now);
+                let verdict =
+                    self.protocol.events.check_deliverable(&event, Arrival::Datagram, self.member.now);
                 match self.protocol.events.store_received(Cow::Owned(event), self.member.now) {
                     Some(event) => self.handle(EventInput::UserEvent(event, verdict)),
                     None => EventOutput::default(),

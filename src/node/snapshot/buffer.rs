@@ -20,7 +20,7 @@ const MAX_WAITING_BYTES: usize = 64 * 1024;
 /// Interval after which the line with the cluster clocks is written again, if other lines are being written anyway.
 const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum interval between two date lines. After a power failure, the ages of failed and left members continue from
-/// the last one.
+/// the last stored date.
 const DATE_INTERVAL: Duration = Duration::from_secs(3600);
 /// Minimum interval between two writes of changed tags. A tag can change far more often than flash memory tolerates.
 const TAGS_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ enum ClusterWrite {
     WithFirstLines,
     /// The line is written immediately, because the record has changed or this agent has left.
     Required,
-    /// Only the cluster time has advanced. From this moment on, the line is written whenever other lines are written.
+    /// Only the cluster time has advanced. The line is added to the first write after this moment.
     WithLinesFrom(Moment),
     /// Only the cluster time has advanced, but the line is written because the process is stopping.
     AtStop,
@@ -308,11 +308,11 @@ impl SnapshotBuffer {
             return None;
         }
         self.cluster_write = ClusterWrite::WithLinesFrom(now + CLUSTER_REFRESH_INTERVAL);
-        self.advance_cluster(now);
+        self.advance_cluster_clocks(now);
         Some(Line::Cluster(self.state.cluster()))
     }
 
-    fn advance_cluster(&mut self, now: Moment) {
+    fn advance_cluster_clocks(&mut self, now: Moment) {
         if let Some((record, arrived_at)) = &self.reported_cluster {
             self.state.record_change(&Line::Cluster(record.advanced(now.since(*arrived_at))));
         }
@@ -320,7 +320,7 @@ impl SnapshotBuffer {
 
     /// Returns the current state, which is about to replace the content of the file.
     pub fn state_to_compact(&mut self, now: Moment) -> &SnapshotState {
-        self.advance_cluster(now);
+        self.advance_cluster_clocks(now);
         self.unwritten_waiting.record_compaction();
         &self.state
     }

@@ -45,13 +45,13 @@ impl SnapshotState {
         self.members.alive()
     }
 
-    /// Returns the members that the agent has listed.
+    /// Returns the stored members, from which the next process restores its table.
     pub fn previous_members(&self) -> PreviousMembers {
         let completeness = self.completeness.unwrap_or_default();
         PreviousMembers { date: self.date, completeness, ..self.members.to_previous() }
     }
 
-    /// Forgets the members because of a leave.
+    /// Forgets all members, because this agent has left the cluster.
     fn forget_members(&mut self) {
         if std::mem::take(&mut self.members).has_list() || self.has_undated_members {
             self.completeness = Some(Completeness::Unknown);
@@ -224,9 +224,9 @@ impl SnapshotState {
         self.handled.keys().next_back().map_or(self.handled.floor(), |key| key.ltime.next())
     }
 
-    /// Returns a reduced state for a full disk. It has the clocks, the cluster record, the leave, a floor instead of
-    /// the list of handled events, and as many member addresses as fit into `room` bytes in total.
-    pub fn minimum(&self, room: usize) -> SnapshotState {
+    /// Returns a reduced state for a full disk. It keeps the clocks, the cluster record and the leave. One Lamport time
+    /// replaces the list of handled events. Member addresses fill the rest of the `room` bytes.
+    pub fn reduce_to_fit(&self, room: usize) -> SnapshotState {
         let SnapshotState { clocks, rejoin, left, .. } = *self;
         let cluster = self.cluster.clone();
         let completeness = Some(Completeness::Unknown);

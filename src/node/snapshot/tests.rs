@@ -261,9 +261,9 @@ fn minimum_fits_repeats_no_event_and_is_no_complete_list() {
     ["a", "b", "c"].into_iter().for_each(|name| process.record(alive(name)));
     (1..=20).for_each(|ltime| process.queue(waiting(ltime, &[1])));
     process.record(Line::Leave);
-    let size = process.buffer.state().minimum(usize::MAX).to_bytes().len();
+    let size = process.buffer.state().reduce_to_fit(usize::MAX).to_bytes().len();
     for (room, members) in [(size, 3), (size - 1, 2)] {
-        process.file = process.buffer.state().minimum(room).to_bytes();
+        process.file = process.buffer.state().reduce_to_fit(room).to_bytes();
         assert!(process.file.len() <= room && process.file.ends_with(b"\nleave\n"));
         let stored = process.stored(true);
         let memory = stored.event_memory();

@@ -6,7 +6,7 @@ use super::effects::{
 };
 use super::{PendingSync, StreamProtocol};
 use crate::membership::Members;
-use crate::messaging::events::event_rule::Occasion;
+use crate::messaging::events::event_rule::SyncReason;
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::telemetry::counters;
 use crate::wire::delta::{Compare, DeltaMessage, Hello};
@@ -21,7 +21,7 @@ impl StreamProtocol {
     pub(super) fn handle_sync_hello(&mut self, stream: StreamId, hello: Hello, ctx: &mut StreamContext) {
         ctx.table.members.witness_time(hello.ltime, ctx.now);
         let clocks = hello.event_clocks();
-        self.meet(Some(&hello.node), &clocks, Occasion::Other, ctx);
+        self.handle_peer_clocks(Some(&hello.node), &clocks, SyncReason::Other, ctx);
         ctx.output.event_inputs.extend(EventInput::from_remote_history(clocks, HistorySource::Request));
         ctx.effects
             .push(StreamEffect::StartSync(PendingSync::RespondToHello { stream, hello: Box::new(hello) }));
@@ -37,7 +37,7 @@ impl StreamProtocol {
         if let (DeltaSessionId::Outbound(_), DeltaMessage::Compare(Compare { hello, .. })) =
             (session_id, &message)
         {
-            self.meet(Some(&hello.node), &hello.event_clocks(), Occasion::Other, ctx);
+            self.handle_peer_clocks(Some(&hello.node), &hello.event_clocks(), SyncReason::Other, ctx);
             self.compare_departures(&hello.node, ctx);
         }
         let action = match self.sessions.get_mut(&session_id) {

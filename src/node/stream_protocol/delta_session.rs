@@ -401,7 +401,7 @@ fn hash_events(history: &EventHistory) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{ClusterId, ClusterTime, ClusterView, Stamp, Standing};
+    use crate::model::{ClusterAttachment, ClusterId, ClusterTime, ClusterView, Stamp};
     use std::sync::Arc;
 
     /// Returns the digest of events that differ only in the times of their stamps.
@@ -423,7 +423,7 @@ mod tests {
 
     #[test]
     fn digest_covers_stamps_if_the_sync_carries_them() {
-        let view = ClusterView { standing: Standing::Connected, clocks: Vec::new() };
+        let view = ClusterView { attachment: ClusterAttachment::Connected, clocks: Vec::new() };
         let digests = BTreeSet::from(STORES.map(|times| digest(times, Some(view.clone()))));
         assert_eq!(digests.len(), STORES.len());
     }

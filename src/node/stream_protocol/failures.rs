@@ -85,7 +85,7 @@ impl StreamProtocol {
                 log::debug!(target: "serf", "{peer} has not accepted a query response yet: {error}");
                 self.large_responses.schedule_retry(id, now);
                 if matches!(error, StreamFailure::ConnectionRefused | StreamFailure::NotConnected(_)) {
-                    ctx.output.outgoing.transmits.extend(self.large_responses.substitute(id, now));
+                    ctx.output.outgoing.transmits.extend(self.large_responses.due_fallback_datagram(id, now));
                 }
             }
         }

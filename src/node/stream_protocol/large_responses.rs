@@ -66,7 +66,7 @@ impl LargeResponses {
     }
 
     /// Returns the datagram to send after a failed attempt to connect, if the response has a substitute that is due.
-    pub(super) fn substitute(&self, id: LargeResponseId, now: Moment) -> Option<Transmit> {
+    pub(super) fn due_fallback_datagram(&self, id: LargeResponseId, now: Moment) -> Option<Transmit> {
         let LargeResponse { to, response, substitute, .. } = &self.waiting.get(&id)?.large;
         let payload = substitute.as_ref().filter(|it| now >= it.not_before)?.payload.clone();
         Some(Transmit::new(*to, vec![Message::from(QueryResponse { payload, ..response.clone() })]))

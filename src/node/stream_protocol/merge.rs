@@ -4,8 +4,8 @@ use super::StreamProtocol;
 use super::effects::StreamContext;
 use super::table_changes::{change_table, merge_in_chunks};
 use crate::membership::PARTIAL_PUSH_PULL_ROWS;
-use crate::messaging::events::event_rule::Occasion;
-use crate::model::Standing;
+use crate::messaging::events::event_rule::SyncReason;
+use crate::model::ClusterAttachment;
 use crate::node::inputs::{EventInput, HistorySource};
 use crate::wire::message::{PeerRow, PushPull};
 
@@ -14,7 +14,7 @@ impl StreamProtocol {
         &mut self,
         remote_state: PushPull,
         source: HistorySource,
-        occasion: Occasion,
+        sync_reason: SyncReason,
         ctx: &mut StreamContext,
     ) {
         let PushPull { ltime, rows, intents, event_history, .. } = remote_state;
@@ -27,11 +27,12 @@ impl StreamProtocol {
         let is_from_myself = sender.is_some_and(is_own) || matches!(&rows[..], [only] if is_own(only));
         if !is_from_myself {
             let is_lone = rows.len() == 1
-                && event_history.cluster.as_ref().is_none_or(|it| it.standing == Standing::Alone);
-            let founds_cluster =
-                is_lone && source == HistorySource::Request && self.user_events.standing() == Standing::Alone;
+                && event_history.cluster.as_ref().is_none_or(|it| it.attachment == ClusterAttachment::Alone);
+            let founds_cluster = is_lone
+                && source == HistorySource::Request
+                && self.user_events.cluster_attachment() == ClusterAttachment::Alone;
             let completeness = ctx.table.members.completeness(ctx.now);
-            self.meet(sender.map(|row| &row.node), &event_history, occasion, ctx);
+            self.handle_peer_clocks(sender.map(|row| &row.node), &event_history, sync_reason, ctx);
             // If two lone agents meet, they found a new cluster, which has no stopped members that this agent could
             // lack. So restore the completeness that `meet` may have reset.
             if founds_cluster {

@@ -171,12 +171,12 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
 fn join_is_a_return_if_the_table_or_the_snapshot_lists_the_cluster() {
     let rows = [peer_row("a", 1, PeerState::Alive), peer_row("b", 1, PeerState::Alive)];
     for (in_table, in_snapshot, expected) in [
-        (None, "x", Occasion::JoinOfStranger),
-        (Some("a"), "x", Occasion::Other),
-        (None, "a", Occasion::Other),
-        (None, "b", Occasion::Other),
+        (None, "x", SyncReason::JoinOfStranger),
+        (Some("a"), "x", SyncReason::Other),
+        (None, "a", SyncReason::Other),
+        (None, "b", SyncReason::Other),
         // The response only repeats the row of this member.
-        (Some("b"), "b", Occasion::JoinOfStranger),
+        (Some("b"), "b", SyncReason::JoinOfStranger),
     ] {
         let mut peer = Peer::with(in_table.as_slice());
         peer.protocol.former_addrs = [addr(in_snapshot)].into();

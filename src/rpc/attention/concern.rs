@@ -99,11 +99,11 @@ impl Concern {
     pub(crate) fn new(kind: ConcernKind, message: impl Into<String>, advice: impl Into<String>) -> Concern {
         let message: String = message.into();
         Concern { kind, keys: Vec::new(), message: message.clone(), advice: advice.into(), tag: None }
-            .recognised_by(message)
+            .with_key(message)
     }
 
     /// Returns the concern with this text as its only key.
-    pub(crate) fn recognised_by(self, text: impl Into<String>) -> Concern {
+    pub(crate) fn with_key(self, text: impl Into<String>) -> Concern {
         let key = if self.kind.is_about_agent() { ConcernKey::OneHost } else { ConcernKey::Shared };
         self.with_keys(vec![key(text.into())])
     }

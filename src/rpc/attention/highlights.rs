@@ -74,7 +74,7 @@ impl ClassifiedTags {
     }
 
     /// Returns the names of the tags that would show a member as healthy or as a leader after it has failed or left.
-    pub(crate) fn outdated(&self, member: &MemberInfo) -> Vec<Text> {
+    pub(crate) fn stale_tag_names(&self, member: &MemberInfo) -> Vec<Text> {
         let is_outdated = |(name, value): &(&Text, &Text)| match ResultTag::parse(value) {
             Some(ResultTag::PASSING) => true,
             Some(ResultTag::ACTIVE) => self.kind(name) == TagKind::Election,
@@ -127,7 +127,7 @@ mod tests {
             let classified = classify(&members);
             let describe = |member: &MemberInfo| match classified.highlights(member).values().next() {
                 Some(highlight) => format!("{highlight:?}"),
-                None if classified.outdated(member).is_empty() => "-".into(),
+                None if classified.stale_tag_names(member).is_empty() => "-".into(),
                 None => "outdated".into(),
             };
             assert_eq!(members.iter().map(describe).collect::<Vec<_>>().join(" "), expected, "{values}");

@@ -65,7 +65,7 @@ pub enum ClientError {
 impl ClientError {
     /// Returns whether the error can mean that the agent has not started yet, is restarting, or hangs.
     #[cfg(feature = "programs")]
-    pub(crate) fn is_absence(&self) -> bool {
+    pub(crate) fn is_agent_unavailable(&self) -> bool {
         use ClientError::{Closed, Connect, Io, Resolve, TimedOut};
         matches!(self, Resolve { .. } | Connect { .. } | Closed | TimedOut(_) | Io(_))
     }

@@ -277,7 +277,7 @@ impl AgentInfo {
     fn estimate_contact(&self) -> Option<Contact> {
         let members = self.members?;
         Some(if members.running() <= 1 {
-            Contact::after_losing(usize::try_from(members.failed).unwrap_or(usize::MAX))
+            Contact::from_lost_peer_count(usize::try_from(members.failed).unwrap_or(usize::MAX))
         } else if self.reports_bad_health() {
             Contact::Isolated
         } else {

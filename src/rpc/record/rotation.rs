@@ -83,7 +83,7 @@ impl RotateKeyCall {
 
 impl MemberGroup {
     /// Creates an empty group for the members that have the same status and response as `member`.
-    fn like(member: &MemberReport) -> MemberGroup {
+    fn empty_for_report(member: &MemberReport) -> MemberGroup {
         let group =
             MemberGroup { responded: true, status: member.status.as_str().into(), ..MemberGroup::default() };
         match &member.response {
@@ -114,7 +114,7 @@ impl From<RotationReport> for RotateKeyReply {
         let runs = report.members.chunk_by(|a, b| a.status == b.status && a.response == b.response);
         let group = |run: &[MemberReport]| {
             let names = run.iter().map(|member| member.name.clone()).collect();
-            Some(MemberGroup { names, ..MemberGroup::like(run.first()?) })
+            Some(MemberGroup { names, ..MemberGroup::empty_for_report(run.first()?) })
         };
         RotateKeyReply { groups: runs.filter_map(group).collect(), keys: report.keys }
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::membership::{DatedDeparture, PreviousMembers};
-use crate::model::{Incarnation, Standing, Versions};
+use crate::model::{ClusterAttachment, Incarnation, Versions};
 use crate::wire::departures::{Departure, Fate, LastKnown};
 
 /// Returns the reason why a run on these targets does not start, or an empty text.
@@ -65,7 +65,9 @@ fn run_is_not_resumed_before_the_restarted_agent_has_reached_its_cluster() {
         date: Some(S(1)),
         ..PreviousMembers::default()
     };
-    table.apply_rule(|members, now, effects| members.restore(previous, Standing::Resumed, now, effects));
+    table.apply_rule(|members, now, effects| {
+        members.restore(previous, ClusterAttachment::Resumed, now, effects)
+    });
     let resume = |params: &mut RunParams| params.resume = Some(JobId(8));
     assert_eq!(refusal(&table, "a me", resume), "this agent has not reached its cluster since its restart");
     table.alive("a", 2);

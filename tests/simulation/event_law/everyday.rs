@@ -18,7 +18,7 @@ use crate::seeds::runs;
 use crate::setup::by_effort;
 use fastrand::Rng;
 use serf::messaging::events::event_rule::CLOCK_TOLERANCE;
-use serf::model::{Moment, Standing};
+use serf::model::{ClusterAttachment, Moment};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -108,7 +108,8 @@ impl Everyday {
         };
         self.note_fellows();
         let node = self.fleet.world.node(sender);
-        let is_alone = node.members().num_active() == 1 || node.standing() == Standing::Alone;
+        let is_alone =
+            node.members().num_active() == 1 || node.cluster_attachment() == ClusterAttachment::Alone;
         let mut due = BTreeSet::from([sender]);
         let mut unjoined = BTreeSet::new();
         for other in self.fleet.running().into_iter().filter(|_| !is_alone) {

@@ -97,7 +97,7 @@ impl Fleet {
         let previous = self.pids.get(host).map(|pid| &self.world.processes[*pid]);
         let snapshot = match (files, previous) {
             (Files::Kept, Some(process)) => process.snapshot.clone(),
-            (Files::Minimum, Some(process)) => process.replay_snapshot().minimum(usize::MAX).to_bytes(),
+            (Files::Minimum, Some(process)) => process.replay_snapshot().reduce_to_fit(usize::MAX).to_bytes(),
             _ => Vec::new(),
         };
         if files != Files::Kept {

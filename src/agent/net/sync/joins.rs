@@ -42,7 +42,7 @@ impl SyncActor {
     }
 
     pub(super) fn publish_seeds(&self) {
-        self.shared.has_other_seeds.store(self.stream_protocol.seeds.names_other_agents(), Relaxed);
+        self.shared.has_other_seeds.store(self.stream_protocol.seeds.may_include_other_agents(), Relaxed);
     }
 
     pub(super) fn handle_seed_resolved(&mut self, seed: &str, targets: Vec<JoinTarget>) {

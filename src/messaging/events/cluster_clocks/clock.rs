@@ -3,7 +3,7 @@
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, Moment, Stamp};
 use std::time::Duration;
 
-/// Which process of this agent has joined the cluster that a clock belongs to.
+/// Process of this agent that has joined the cluster of a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Joiner {
     /// The current process has joined, so no earlier process can have received an event that was sent after the join.
@@ -26,8 +26,7 @@ impl Clock {
         Clock { last: ClockReading { joined, linked, ..reading }, read_at: now, joiner }
     }
 
-    /// Starts a new clock.
-    pub(super) fn found(cluster: ClusterId, now: Moment) -> Clock {
+    pub(super) fn start_new(cluster: ClusterId, now: Moment) -> Clock {
         let zero = ClusterTime::ZERO;
         let start =
             ClockReading { cluster, time: zero, joined: zero, linked: zero, accuracy: Accuracy::Running };
@@ -90,8 +89,7 @@ impl Clock {
         std::mem::replace(&mut self.last.accuracy, Accuracy::Running) != Accuracy::Running
     }
 
-    /// Replaces `joined` and `linked` with the values from `other` if those are earlier.
-    pub(super) fn lower_marks(&mut self, other: ClockReading) {
+    pub(super) fn keep_earlier_join_and_link_times(&mut self, other: ClockReading) {
         self.last.joined = self.last.joined.min(other.joined);
         self.last.linked = self.last.linked.min(other.linked);
     }

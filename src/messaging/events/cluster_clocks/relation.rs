@@ -12,7 +12,7 @@ pub(super) enum Relation {
     /// The clusters merge.
     Merge,
     /// Both members already belong to the same cluster.
-    Fellow {
+    SharedClock {
         /// Time for which this member has been in the same cluster as the other member.
         joined_for: Duration,
         /// Time since the parts of the cluster to which the two members belong have merged.
@@ -35,7 +35,7 @@ impl Relation {
         match self {
             Relation::Newcomer => reading,
             Relation::Merge => ClockReading { linked: met, ..reading },
-            Relation::Fellow { joined_for, linked_for } => ClockReading {
+            Relation::SharedClock { joined_for, linked_for } => ClockReading {
                 joined: theirs.time.minus(joined_for).max(theirs.linked).min(met),
                 linked: theirs.time.minus(linked_for).max(theirs.linked),
                 ..reading
@@ -44,9 +44,13 @@ impl Relation {
     }
 }
 
-/// Returns [`Relation::Fellow`] if the other member's `readings` include one of the clocks in `own`, and otherwise
+/// Returns [`Relation::SharedClock`] if the other member's `readings` include one of the clocks in `own`, and otherwise
 /// `None`. The durations in the result are lower bounds unless a shared clock is running.
-pub(super) fn find_fellowship(own: &[Clock], readings: &[ClockReading], now: Moment) -> Option<Relation> {
+pub(super) fn relation_from_shared_clock(
+    own: &[Clock],
+    readings: &[ClockReading],
+    now: Moment,
+) -> Option<Relation> {
     let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
         let common = readings.iter().filter_map(|theirs| {
             let mine = own.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
@@ -58,7 +62,7 @@ pub(super) fn find_fellowship(own: &[Clock], readings: &[ClockReading], now: Mom
         });
         common.max()
     };
-    Some(Relation::Fellow {
+    Some(Relation::SharedClock {
         joined_for: longest(|mine| mine.joined)?,
         linked_for: longest(|mine| mine.linked)?,
     })

@@ -18,8 +18,8 @@ fn restart(clocks: &ClusterClocks, stopped: u64, started: u64) -> ClusterClocks 
 /// Runs a sync between two members that have listed each other for `known_for` seconds.
 fn sync_known(from: &mut ClusterClocks, to: &mut ClusterClocks, known_for: u64, seconds: u64) {
     let now = at(seconds);
-    to.meet(&from.view(std::iter::empty(), now), S(known_for), now);
-    from.meet(&to.view(std::iter::empty(), now), S(known_for), now);
+    to.merge_cluster_clocks(&from.view(std::iter::empty(), now), S(known_for), now);
+    from.merge_cluster_clocks(&to.view(std::iter::empty(), now), S(known_for), now);
 }
 
 fn sync(from: &mut ClusterClocks, to: &mut ClusterClocks, seconds: u64) {
@@ -135,12 +135,12 @@ fn host_that_joins_a_cut_off_restarted_member_dates_the_events_of_both_sides() {
         let mut new = found(1000);
         sync(&mut new, &mut cut_off, 1001);
         let due = [stamp(&mut member, 1010), stamp(&mut cut_off, 1002)];
-        assert!(!new.can_date(past));
+        assert!(!new.has_running_clock_for(past));
         if restarts {
             new = restart(&new, 1020, 1021);
         }
         sync(&mut new, &mut member, 9000);
-        assert!(new.can_date(past) && !is_due(&new, past));
+        assert!(new.has_running_clock_for(past) && !is_due(&new, past));
         assert!(due.iter().all(|stamp| is_due(&new, *stamp)));
     }
 }
@@ -236,11 +236,11 @@ fn clocks_of_many_restarted_members_travel_with_their_events() {
     let mut hosts: Vec<ClusterClocks> = (0..100).map(|host| restart(&other, 10, 20 + host)).collect();
     let stamps: Vec<Stamp> = hosts.iter_mut().map(|host| stamp(host, 200)).collect();
     hosts.iter_mut().for_each(|host| sync(host, &mut seed, 300));
-    other.meet(&seed.view(stamps.iter().copied(), at(310)), S(300), at(310));
+    other.merge_cluster_clocks(&seed.view(stamps.iter().copied(), at(310)), S(300), at(310));
     assert!(stamps.iter().all(|stamp| is_due(&seed, *stamp) && is_due(&other, *stamp)));
 
     let mut new = found(400);
-    new.meet(&other.view(stamps.iter().copied(), at(400)), S(0), at(400));
+    new.merge_cluster_clocks(&other.view(stamps.iter().copied(), at(400)), S(0), at(400));
     assert!(stamps.iter().all(|stamp| matches!(new.date(*stamp), Dating::BeforeJoin(_))));
 }
 

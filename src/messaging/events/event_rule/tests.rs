@@ -12,12 +12,12 @@ fn event(ltime: u64, stamp: Option<Stamp>) -> UserEvent {
     UserEvent { ltime: LamportTime(ltime), name: "e".into(), payload: Vec::new(), coalesce: false, stamp }
 }
 
-fn encounter(cluster: Option<&ClusterView>, event_ltime: u64, occasion: Occasion) -> Encounter<'_> {
-    Encounter {
+fn peer_clocks(cluster: Option<&ClusterView>, event_ltime: u64, sync_reason: SyncReason) -> PeerClocks<'_> {
+    PeerClocks {
         cluster,
         event_ltime: LamportTime(event_ltime),
         known_for: Duration::ZERO,
-        occasion,
+        sync_reason,
         past_events: PastEvents::Skip,
     }
 }
@@ -26,7 +26,7 @@ fn encounter(cluster: Option<&ClusterView>, event_ltime: u64, occasion: Occasion
 fn member() -> EventRule {
     let mut founder = start(EventMemory::default(), 0);
     let second = start(EventMemory::default(), 1).view(&[], at(1));
-    founder.meet(encounter(Some(&second), 1, Occasion::Other), at(1));
+    founder.merge_cluster_clocks(peer_clocks(Some(&second), 1, SyncReason::Other), at(1));
     founder
 }
 
@@ -49,8 +49,8 @@ fn stamp_decides_whatever_the_lamport_time_is() {
     let mut member = member();
     let mut new = start(EventMemory::default(), 5);
     let foreign = start(EventMemory::default(), 6).clocks.stamp_event(at(30));
-    new.meet(encounter(Some(&member.view(&[], at(20))), 10, Occasion::Other), at(20));
-    let judge = |ltime, stamp| new.judge(&event(ltime, stamp), Arrival::Sync, at(30));
+    new.merge_cluster_clocks(peer_clocks(Some(&member.view(&[], at(20))), 10, SyncReason::Other), at(20));
+    let judge = |ltime, stamp| new.check_deliverable(&event(ltime, stamp), Arrival::Sync, at(30));
     assert_eq!(judge(99, member.clocks.stamp_event(at(19))), Err(SkipReason::BeforeJoin));
     assert_eq!(judge(1, member.clocks.stamp_event(at(21))), Ok(()));
     assert_eq!(judge(99, foreign), Err(SkipReason::OtherCluster));
@@ -67,7 +67,8 @@ fn handled_event_is_skipped_with_and_without_its_stamp() {
     memory.handled.insert(event(7, stamp).key());
     let restarted = start(memory, 30);
     for stamp in [stamp, None] {
-        let verdicts = [2, 6, 7, 8].map(|ltime| restarted.judge(&event(ltime, stamp), Arrival::Sync, at(30)));
+        let verdicts = [2, 6, 7, 8]
+            .map(|ltime| restarted.check_deliverable(&event(ltime, stamp), Arrival::Sync, at(30)));
         assert_eq!(verdicts, [Err(SkipReason::PossiblyHandled), Ok(()), Err(SkipReason::Handled), Ok(())]);
     }
 }
@@ -77,39 +78,44 @@ fn replay_runs_past_events_only_for_a_new_cluster() {
     let mut member = member();
     let past = event(1, member.clocks.stamp_event(at(10)));
     let view = member.view(&[], at(20));
-    let skipping = encounter(Some(&view), 10, Occasion::Other);
-    let replaying = Encounter { past_events: PastEvents::Replay, ..skipping };
+    let skipping = peer_clocks(Some(&view), 10, SyncReason::Other);
+    let replaying = PeerClocks { past_events: PastEvents::Replay, ..skipping };
     let mut new = start(EventMemory::default(), 15);
-    new.meet(replaying, at(20));
+    new.merge_cluster_clocks(replaying, at(20));
     assert_eq!(
-        [new.judge(&past, Arrival::Sync, at(20)), new.judge(&event(1, None), Arrival::Sync, at(20))],
+        [
+            new.check_deliverable(&past, Arrival::Sync, at(20)),
+            new.check_deliverable(&event(1, None), Arrival::Sync, at(20))
+        ],
         [Ok(()), Ok(())]
     );
     let mut stranger = start(EventMemory::default(), 2);
-    stranger
-        .meet(encounter(Some(&start(EventMemory::default(), 3).view(&[], at(3))), 1, Occasion::Other), at(3));
+    stranger.merge_cluster_clocks(
+        peer_clocks(Some(&start(EventMemory::default(), 3).view(&[], at(3))), 1, SyncReason::Other),
+        at(3),
+    );
     let foreign = event(1, stranger.clocks.stamp_event(at(10)));
-    new.meet(encounter(Some(&stranger.view(&[], at(30))), 10, Occasion::Other), at(30));
-    assert_eq!(new.judge(&foreign, Arrival::Sync, at(30)), Err(SkipReason::BeforeJoin));
+    new.merge_cluster_clocks(peer_clocks(Some(&stranger.view(&[], at(30))), 10, SyncReason::Other), at(30));
+    assert_eq!(new.check_deliverable(&foreign, Arrival::Sync, at(30)), Err(SkipReason::BeforeJoin));
 
     let mut joined = start(EventMemory::default(), 15);
-    joined.meet(skipping, at(20));
-    joined.meet(replaying, at(21));
-    assert_eq!(joined.judge(&past, Arrival::Sync, at(21)), Err(SkipReason::BeforeJoin));
+    joined.merge_cluster_clocks(skipping, at(20));
+    joined.merge_cluster_clocks(replaying, at(21));
+    assert_eq!(joined.check_deliverable(&past, Arrival::Sync, at(21)), Err(SkipReason::BeforeJoin));
 }
 
 #[test]
 fn without_clocks_only_the_first_sync_and_a_join_of_a_stranger_exclude_events() {
-    for (memory, occasion, first_due) in [
-        (EventMemory::default(), Occasion::Other, 20),
-        (upgraded(), Occasion::Other, 10),
-        (upgraded(), Occasion::JoinOfStranger, 20),
+    for (memory, sync_reason, first_due) in [
+        (EventMemory::default(), SyncReason::Other, 20),
+        (upgraded(), SyncReason::Other, 10),
+        (upgraded(), SyncReason::JoinOfStranger, 20),
     ] {
         let mut rule = start(memory, 0);
-        rule.meet(encounter(None, 20, occasion), at(1));
-        rule.meet(encounter(None, 30, Occasion::Other), at(2));
+        rule.merge_cluster_clocks(peer_clocks(None, 20, sync_reason), at(1));
+        rule.merge_cluster_clocks(peer_clocks(None, 30, SyncReason::Other), at(2));
         assert_eq!(
-            (0..40).find(|ltime| rule.judge(&event(*ltime, None), Arrival::Sync, at(3)).is_ok()),
+            (0..40).find(|ltime| rule.check_deliverable(&event(*ltime, None), Arrival::Sync, at(3)).is_ok()),
             Some(first_due)
         );
         assert_eq!(rule.clocks.stamp_event(at(3)), None);
@@ -128,11 +134,14 @@ fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade
     let mut member = member();
     let stamp = member.clocks.stamp_event(at(10));
     let mut rule = start(upgraded(), 20);
-    rule.meet(encounter(Some(&member.view(&[], at(20))), 15, Occasion::Other), at(20));
-    assert_eq!(rule.judge(&event(9, stamp), Arrival::Sync, at(20)), Err(SkipReason::PossiblyHandled));
-    assert_eq!(rule.judge(&event(10, stamp), Arrival::Sync, at(20)), Ok(()));
+    rule.merge_cluster_clocks(peer_clocks(Some(&member.view(&[], at(20))), 15, SyncReason::Other), at(20));
     assert_eq!(
-        rule.judge(&event(10, stamp), Arrival::Sync, at(20) + SETTLING_TIME),
+        rule.check_deliverable(&event(9, stamp), Arrival::Sync, at(20)),
+        Err(SkipReason::PossiblyHandled)
+    );
+    assert_eq!(rule.check_deliverable(&event(10, stamp), Arrival::Sync, at(20)), Ok(()));
+    assert_eq!(
+        rule.check_deliverable(&event(10, stamp), Arrival::Sync, at(20) + SETTLING_TIME),
         Err(SkipReason::BeforeJoin)
     );
     assert_eq!(rule.clocks.stamp_event(at(21)), member.clocks.stamp_event(at(21)));
@@ -144,8 +153,14 @@ fn memory_of(rule: &mut EventRule, seconds: u64) -> EventMemory {
 }
 
 fn sync(from: &mut EventRule, to: &mut EventRule, seconds: u64) {
-    to.meet(encounter(Some(&from.view(&[], at(seconds))), 1, Occasion::Other), at(seconds));
-    from.meet(encounter(Some(&to.view(&[], at(seconds))), 1, Occasion::Other), at(seconds));
+    to.merge_cluster_clocks(
+        peer_clocks(Some(&from.view(&[], at(seconds))), 1, SyncReason::Other),
+        at(seconds),
+    );
+    from.merge_cluster_clocks(
+        peer_clocks(Some(&to.view(&[], at(seconds))), 1, SyncReason::Other),
+        at(seconds),
+    );
 }
 
 /// Returns the memory of a member whose primary key had this fingerprint.
@@ -157,14 +172,14 @@ fn memory_with_key(fingerprint: u32) -> EventMemory {
 
 #[test]
 fn only_a_replaced_key_counts_as_a_move() {
-    let standing = |memory, keys: &[u32]| {
-        EventRule::new(memory, keys, PastEvents::Skip, at(20), Rng::with_seed(20)).clocks.standing()
+    let attachment = |memory, keys: &[u32]| {
+        EventRule::new(memory, keys, PastEvents::Skip, at(20), Rng::with_seed(20)).clocks.cluster_attachment()
     };
     for keys in [&[6, 7][..], &[7, 6], &[]] {
-        assert_eq!(standing(memory_with_key(6), keys), Standing::Resumed, "{keys:?}");
+        assert_eq!(attachment(memory_with_key(6), keys), ClusterAttachment::Resumed, "{keys:?}");
     }
-    assert_eq!(standing(memory_of(&mut member(), 10), &[7]), Standing::Resumed);
-    assert_eq!(standing(memory_with_key(6), &[7]), Standing::Alone);
+    assert_eq!(attachment(memory_of(&mut member(), 10), &[7]), ClusterAttachment::Resumed);
+    assert_eq!(attachment(memory_with_key(6), &[7]), ClusterAttachment::Alone);
 }
 
 #[test]
@@ -181,7 +196,7 @@ fn hosts_with_other_keys_bring_no_clock_into_a_new_cluster() {
     let past = event(5, seed.clocks.stamp_event(at(30)));
     let mut second = start_moved(40);
     sync(&mut second, &mut first, 40);
-    assert_eq!(second.judge(&past, Arrival::Sync, at(40)), Err(SkipReason::BeforeJoin));
+    assert_eq!(second.check_deliverable(&past, Arrival::Sync, at(40)), Err(SkipReason::BeforeJoin));
 }
 
 #[test]
@@ -191,7 +206,7 @@ fn host_with_other_keys_runs_what_it_has_missed_if_its_cluster_has_them_too() {
     let missed = event(5, restarted.clocks.stamp_event(at(21)));
     let mut returned = EventRule::new(memory, &[7], PastEvents::Skip, at(30), Rng::with_seed(30));
     sync(&mut returned, &mut restarted, 30);
-    assert_eq!(returned.judge(&missed, Arrival::Sync, at(30)), Ok(()));
+    assert_eq!(returned.check_deliverable(&missed, Arrival::Sync, at(30)), Ok(()));
 }
 
 #[test]
@@ -201,8 +216,9 @@ fn event_from_after_the_start_runs_although_its_lamport_time_is_below_the_floor(
     memory.handled.raise_floor(LamportTime(2000));
     let mut restarted = start(memory, 20);
     sync(&mut restarted, &mut member, 20);
-    let verdicts = [9, 30]
-        .map(|sent| restarted.judge(&event(5, member.clocks.stamp_event(at(sent))), Arrival::Sync, at(40)));
+    let verdicts = [9, 30].map(|sent| {
+        restarted.check_deliverable(&event(5, member.clocks.stamp_event(at(sent))), Arrival::Sync, at(40))
+    });
     assert_eq!(verdicts, [Err(SkipReason::PossiblyHandled), Ok(())]);
 }
 
@@ -214,17 +230,21 @@ fn member_that_returns_through_a_new_seed_replays_nothing() {
     sync(&mut joined, &mut member, 10);
     let mut restarted =
         EventRule::new(memory_of(&mut joined, 11), &[], PastEvents::Replay, at(20), Rng::with_seed(20));
-    restarted.meet(encounter(Some(&member.view(&[], at(20))), 5, Occasion::JoinOfStranger), at(20));
-    assert_eq!(restarted.judge(&past, Arrival::Sync, at(20)), Err(SkipReason::BeforeJoin));
+    restarted.merge_cluster_clocks(
+        peer_clocks(Some(&member.view(&[], at(20))), 5, SyncReason::JoinOfStranger),
+        at(20),
+    );
+    assert_eq!(restarted.check_deliverable(&past, Arrival::Sync, at(20)), Err(SkipReason::BeforeJoin));
 }
 
 #[test]
 fn lamport_time_decides_about_a_datagram_from_just_before_the_join() {
     let mut member = member();
     let mut new = start(EventMemory::default(), 5);
-    new.meet(encounter(Some(&member.view(&[], at(20))), 10, Occasion::Other), at(20));
-    let mut judge =
-        |ltime, sent, arrival| new.judge(&event(ltime, member.clocks.stamp_event(at(sent))), arrival, at(21));
+    new.merge_cluster_clocks(peer_clocks(Some(&member.view(&[], at(20))), 10, SyncReason::Other), at(20));
+    let mut judge = |ltime, sent, arrival| {
+        new.check_deliverable(&event(ltime, member.clocks.stamp_event(at(sent))), arrival, at(21))
+    };
     assert_eq!(judge(10, 16, Arrival::Datagram), Ok(()));
     assert_eq!(judge(9, 16, Arrival::Datagram), Err(SkipReason::BeforeJoinByLamportTime));
     assert_eq!(judge(10, 15, Arrival::Datagram), Err(SkipReason::BeforeJoin));
