@@ -4,10 +4,10 @@
 mod release;
 
 use crate::harness::netns::Hosts;
-use crate::harness::notes::skip;
-use crate::harness::{Scratch, check_exact_members, run, soon, wait_until};
+use crate::harness::peers::tool;
+use crate::harness::{Scratch, check_exact_members, run, show_stderr_after_failure, soon, wait_until};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 /// Number of the virtual host that runs the name server.
 const SERVER: u8 = 4;
@@ -19,11 +19,7 @@ struct NameServer(Child);
 
 impl NameServer {
     fn start(lan: &Hosts, host: u8, records: &[String]) -> Option<NameServer> {
-        let found = Command::new("dnsmasq").arg("--version").stdout(Stdio::null()).status();
-        if !found.is_ok_and(|status| status.success()) {
-            return skip("dnsmasq is not installed (Debian: apt install dnsmasq-base)");
-        }
-        let mut command = lan.command("dnsmasq", host);
+        let mut command = lan.command(&tool("dnsmasq")?.to_string_lossy(), host);
         command.args([
             "--keep-in-foreground",
             "--conf-file=/dev/null",
@@ -32,7 +28,9 @@ impl NameServer {
             "--pid-file=",
         ]);
         command.args(["--user=root", "--log-facility=-", "--local=/test/"]).args(records);
-        Some(NameServer(command.spawn().expect("dnsmasq starts")))
+        let mut child = command.stderr(Stdio::piped()).spawn().expect("dnsmasq starts");
+        show_stderr_after_failure(&mut child);
+        Some(NameServer(child))
     }
 }
 

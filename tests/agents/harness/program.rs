@@ -185,13 +185,7 @@ impl RunningCommand {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap_or_else(|e| panic!("cannot run {}: {e}", program.display()));
-        let stderr = BufReader::new(child.stderr.take().expect("standard error is piped"));
-        // The test runner shows the output of `eprintln!` only if the test fails.
-        thread::spawn(move || {
-            for line in stderr.split(b'\n').map_while(Result::ok) {
-                eprintln!("{}", String::from_utf8_lossy(&line));
-            }
-        });
+        show_stderr_after_failure(&mut child);
         let printed = Arc::<Mutex<Vec<Chunk>>>::default();
         let mut stdout = child.stdout.take().expect("standard output is piped");
         let collected = printed.clone();
@@ -249,4 +243,14 @@ fn read_all(source: Option<impl Read>) -> Vec<u8> {
         let _ = source.read_to_end(&mut bytes);
     }
     bytes
+}
+
+/// Passes the piped standard error of a program to the test runner, which shows it only if the test fails.
+pub(crate) fn show_stderr_after_failure(child: &mut Child) {
+    let stderr = BufReader::new(child.stderr.take().expect("standard error is piped"));
+    thread::spawn(move || {
+        for line in stderr.split(b'\n').map_while(Result::ok) {
+            eprintln!("{}", String::from_utf8_lossy(&line));
+        }
+    });
 }
