@@ -66,7 +66,7 @@
 // `.clippy.toml` sets the maximum length of a function. Tests are exempt, because they read best as one sequence.
 #![cfg_attr(not(test), warn(clippy::too_many_lines))]
 // Items are `pub` if the tests outside the crate need them. Without `internals`, the lint for dead code checks them all.
-#![cfg_attr(not(feature = "internals"), allow(unreachable_pub))]
+#![cfg_attr(not(any(test, feature = "internals")), allow(unreachable_pub))]
 // Parts of the shared modules serve only the programs.
 #![cfg_attr(not(feature = "programs"), allow(dead_code, unused_imports))]
 
@@ -89,64 +89,64 @@ pub mod rpc;
 mod system;
 
 // The simulator, the fuzz targets and the benchmarks import these modules.
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod agent;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod agent;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod config;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod config;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod dns;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod dns;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod election;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod election;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod membership;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod membership;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod messaging;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod messaging;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod model;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod model;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod node;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod node;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod runs;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod runs;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod tasks;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod tasks;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod telemetry;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod telemetry;
-#[cfg(not(feature = "internals"))]
+#[cfg(not(any(test, feature = "internals")))]
 mod wire;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod wire;
 

@@ -80,15 +80,15 @@ pub use probe::Prober;
 pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};
 pub use receive::{handle_batch, handle_ping};
 pub use reconnect::{ReconnectCause, ReconnectSchedule};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use removed_members::{MAX_INTENTS, MAX_REMOVALS};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use restoration::RESTORATION_TIMEOUT;
 pub use restoration::SnapshotEntry;
 pub use retry_join::RetryJoin;
 pub use rings::{Direction, REPAIR_RING, TREE_RING, members_between, neighbours, ring_position};
 pub use row::{ProbeRecord, Row, State};
 pub use seeds::{SeedOrigin, Seeds};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use table::MAX_TOMBSTONES;
 pub use table::{LocalStatus, Members, SelfDescription};

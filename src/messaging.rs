@@ -16,6 +16,6 @@ mod tests;
 
 pub use gossip::{Datagram, Gossip};
 pub use query_params::{QueryParams, QueryProgress};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use queue::BroadcastQueue;
 pub use queue::{BroadcastKind, NotifyId};

@@ -33,7 +33,7 @@ mod waiting_event;
 pub use address::{HostPort, SeedAddress, canonical_addr, is_unicast};
 pub(crate) use address::{invalid_host_error, is_dns_name, is_valid_host};
 pub use clocks::{Ceilings, Incarnation, LamportClock, LamportTime};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use coordinate::MAX_EXTENT;
 pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT, Point};
 pub use duration::{format_duration, parse_duration};

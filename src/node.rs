@@ -35,6 +35,6 @@ pub mod table;
 pub use event_protocol::EventProtocol;
 pub use leave::GracefulLeave;
 pub use rejoin::{Rejoin, choose_former_members};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use stream_protocol::StreamProtocol;
 pub use table::Table;

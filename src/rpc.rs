@@ -21,9 +21,9 @@ mod client;
 pub(crate) mod codec;
 mod commands;
 pub mod record;
-#[cfg(all(feature = "programs", not(feature = "internals")))]
+#[cfg(all(feature = "programs", not(any(test, feature = "internals"))))]
 pub(crate) mod server;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 #[doc(hidden)]
 pub mod server;
 

@@ -48,10 +48,10 @@ mod turn;
 mod voters;
 mod waits;
 
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use claims::CLAIM_TIME;
 pub use history::outline::choose_runs;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use history::outline::outline_entries;
 pub use history::summary::{
     ReceivedHistory, RunState, RunSummary, TargetState, TargetSummary, summarize_runs,

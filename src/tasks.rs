@@ -56,7 +56,7 @@ pub(crate) use execution::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
 use fastrand::Rng;
 use floating::{AddressResult, AddressTask, ArpBudget, ArpResult, ArpTask, next_arp_tasks};
 use handlers::HandlerQueues;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use handlers::MAX_QUEUED_BYTES;
 pub use handlers::{EventScript, MAX_QUEUED_EVENTS};
 use jobs::ScriptJobs;

@@ -46,7 +46,7 @@ mod stream_message;
 mod tags;
 
 pub use bounded::MAX_EVENT_BYTES;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use bounded::MAX_ROW_BYTES;
 pub use datagram::{
     Dialect, EncodedMessage, MessageSelection, broadcast_id, decode, decode_datagram, encode,
@@ -54,5 +54,5 @@ pub use datagram::{
 };
 pub use error::WireError;
 pub use hashicorp::serf_encoded_size;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use stream_message::MAX_DECOMPRESSED;

@@ -97,7 +97,7 @@ impl NameReclaims {
         self.names.get(&(name.clone(), addr)).map(|claim| claim.alive.versions)
     }
 
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub(super) fn len(&self) -> usize {
         self.names.len()
     }

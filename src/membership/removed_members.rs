@@ -139,7 +139,7 @@ impl RemovedMembers {
     }
 
     /// Panics if an index does not match its values, or if the entries do not fit the rows of the table.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub(super) fn check_invariants<'a>(&self, row: impl Fn(&NodeName) -> Option<&'a Row>) {
         self.removals.check_invariants();
         self.pending.check_invariants();

@@ -97,7 +97,7 @@ impl Rings {
     }
 
     /// Returns whether no member supports tree broadcast.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn is_empty(&self) -> bool {
         self.tree_ring.is_empty()
     }

@@ -154,7 +154,7 @@ impl Rows {
     }
 
     /// Panics if the index by name does not match the rows.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub(super) fn check_invariants(&self) {
         assert!(self.cursor <= self.rows.len() && self.positions.len() == self.rows.len());
         for (at, row) in self.rows.iter().enumerate() {

@@ -4,7 +4,7 @@
 mod addresses;
 mod changes;
 mod index;
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 mod invariants;
 mod silence;
 mod timers;

@@ -80,7 +80,7 @@ impl<T> TimeIndexedMap<T> {
     }
 
     /// Panics if the index by time does not match the values.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub(super) fn check_invariants(&self) {
         assert_eq!(self.values.len(), self.by_moment.len());
         for (name, (at, _)) in &self.values {

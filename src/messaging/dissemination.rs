@@ -45,7 +45,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use store::{Confirmer, ReceivedVia, Store, StoredBroadcast, broadcast_id_of};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use store::{MAX_BYTES, MAX_SEEN_BYTES};
 use tree::{TreeChild, all_ring_members, split_range};
 

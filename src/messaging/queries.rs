@@ -9,10 +9,10 @@ mod inbound;
 mod limits;
 mod outbound;
 
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use inbound::MAX_INBOUND_BYTES;
 pub use limits::{IgnoredResponse, MAX_OUTBOUND_QUERIES, QueryError, QueryLimits};
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use outbound::MAX_NAME_BYTES;
 pub use outbound::MAX_UNKNOWN_BYTES;
 
@@ -44,7 +44,7 @@ const MAX_PER_TIME: usize = 256;
 /// Maximum number of stored queries. If there are more, those with the earliest Lamport times are removed.
 const MAX_SEEN_QUERIES: usize = 8 * QUERY_BUFFER_SIZE;
 /// Maximum memory for stored queries, in bytes.
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN_QUERIES * 16;
 /// The default timeout of a query is this multiple of the gossip interval, scaled by the logarithm of the cluster size
 /// (Serf's `QueryTimeoutMult`).
@@ -123,7 +123,7 @@ impl Queries {
     }
 
     /// Returns the number of queries of this agent that still collect responses.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn num_outbound(&self) -> usize {
         self.outbound.len()
     }

@@ -241,7 +241,7 @@ impl BroadcastQueue {
     }
 
     /// Panics if the indexes do not match the entries. For tests and the simulator.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn check_invariants(&self, members: usize) {
         assert!(self.entries.len() <= MIN_DEPTH.max(2 * members), "the queue exceeds its capacity");
         let with_subject = self.entries.values().filter(|b| subject_of(&b.message).is_some()).count();

@@ -224,7 +224,7 @@ impl EventProtocol {
     }
 
     /// Returns the number of queries of this agent that are still waiting for responses.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn num_outbound_queries(&self) -> usize {
         self.queries.num_outbound()
     }

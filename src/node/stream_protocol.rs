@@ -20,7 +20,7 @@ mod table_changes;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub use effects::MAX_SESSION_BYTES;
 pub use effects::{
     DeltaSessionId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure, StreamId,

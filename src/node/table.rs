@@ -51,7 +51,7 @@ impl BroadcastOutbox {
         std::mem::take(self).queue
     }
 
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn len(&self) -> usize {
         self.queue.len()
     }

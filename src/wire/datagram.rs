@@ -317,7 +317,7 @@ impl Packer {
     }
 
     /// Returns the datagram with a checksum and without compression.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn finish(self) -> Vec<u8> {
         self.finish_with(DatagramOptions { checksum: true, compress: false })
     }

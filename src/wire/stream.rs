@@ -143,7 +143,7 @@ impl StreamReader {
 }
 
 /// Decodes a message, or returns `None` if it is incomplete. See [`StreamReader::read_message`].
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub fn decode(buffer: &[u8]) -> Result<Option<StreamMessage>, WireError> {
     StreamReader::default().read_message(buffer)
 }

@@ -86,7 +86,7 @@ impl Members {
     }
 
     /// Returns whether the table has no rows. Always false, because the row of this agent is never removed.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn is_empty(&self) -> bool {
         self.rows.len() == 0
     }
@@ -156,21 +156,21 @@ impl Members {
     }
 
     /// Returns the number of stored intents about unknown members.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn num_recent_intents(&self) -> usize {
         self.removed.intents.len()
     }
 
     /// Returns the total number of entries in the containers of the table, to detect unlimited growth. Claims to member
     /// names and removals are not counted, because their numbers have fixed limits.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn num_stored_entries(&self) -> usize {
         let rows = self.rows.len() + self.index.suspects.len() + self.num_failed() + self.num_left();
         rows + self.removed.pending.len() + self.removed.tombstones.len() + self.removed.intents.len()
     }
 
     /// Returns the number of reaped and pruned members whose tombstones still hold back outdated messages.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn num_reaped_and_pruned(&self) -> usize {
         self.removed.tombstones.len()
     }

@@ -36,7 +36,7 @@ const MAX_SEEN: usize = SEEN_TIMES + 4096;
 const FEW_SEEN: usize = 1024;
 /// Maximum memory for the stored event ids, and likewise for the query ids, in bytes. Each list entry takes 16 bytes,
 /// and each hash table slot takes 9.
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN * 16 + MAX_SEEN.next_power_of_two() * 9;
 /// Time resolution of `Store::settling`: ids that arrive within this interval share one entry.
 const SETTLING_STEP: Duration = Duration::from_millis(50);

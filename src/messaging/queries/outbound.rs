@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Maximum number of responders in all active queries together. If there are more, the oldest query ends.
 pub(crate) const MAX_NAMES: usize = 180_000;
 /// Maximum memory for responders, in bytes. The names share their memory with the membership table.
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub const MAX_NAME_BYTES: usize = MAX_NAMES * 14;
 /// Maximum memory that all active queries together use for responders that are not in the membership table, in bytes.
 /// Most such responders have just joined, but an attacker can forge responses under any number of names.

@@ -132,7 +132,7 @@ fn encode_outline_group(group: &OutlineGroup) -> Vec<u8> {
     )
 }
 
-#[cfg(feature = "internals")]
+#[cfg(any(test, feature = "internals"))]
 pub fn encode_response(history: &MemberHistory) -> Vec<u8> {
     encode_response_with(&history.entries.iter().map(encode_entry).collect::<Vec<_>>(), history)
 }

@@ -162,7 +162,7 @@ impl Connection {
     }
 
     /// Replies to a request with an error.
-    #[cfg(feature = "internals")]
+    #[cfg(any(test, feature = "internals"))]
     pub fn reply_error(&mut self, call_id: CallId, error: &str) -> bool {
         self.reply(call_id, &RpcReply::from_error(error))
     }
