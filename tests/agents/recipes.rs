@@ -73,7 +73,9 @@ fn load_balancers_and_name_server_follow_healthy_members() {
 
     let [prepare, script] = steps("haproxy");
     balancer.run(&format!("chmod 640 /etc/haproxy/haproxy.cfg\n{prepare}\nservice haproxy start"));
-    let haproxy_recipe = balancer.start_recipe(&script.replace("-tag=role=web", "-tag=web=passing"));
+    // Without `exec`, dropping the recipe would end only its shell.
+    let script = format!("exec {}", script.replace("-tag=role=web", "-tag=web=passing"));
+    let haproxy_recipe = balancer.start_recipe(&script);
     let [config, prepare, script] = steps("nginx");
     balancer.write("etc/nginx/conf.d/web.conf", &config);
     balancer.run(&format!("{prepare}\nservice nginx start"));
