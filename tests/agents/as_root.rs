@@ -17,7 +17,6 @@ const SETUP: &str = r#"
     touch /usr/local/bin/serf; mount --bind "$(command -v serf)" /usr/local/bin/serf
     [ ! -S /dev/log ] || mount --bind /dev/null /dev/log
     chmod 755 /etc /run; rm -r /etc/serf; mkdir -m 755 /etc/serf /etc/serf/root
-    sed -i '/^serf:/d' /etc/passwd
     printf 'serf:x:64990:64990::/:\nother:x:64991:64991::/:\n' >> /etc/passwd
     chown serf /var/lib/serf"#;
 

@@ -11,8 +11,7 @@ use std::time::Duration;
 const SETUP: &str = r#"
     touch /usr/local/bin/serf; mount --bind "$(command -v serf)" /usr/local/bin/serf
     [ ! -S /dev/log ] || mount --bind /dev/null /dev/log
-    chmod 755 /etc /etc/serf /etc/init.d/serf; chmod 644 /etc/serf/*; rm -f /etc/default/serf
-    sed -i '/^_*serf:/d' /etc/passwd /etc/group
+    chmod 755 /etc /etc/serf /etc/init.d/serf; chmod 644 /etc/serf/*
     echo serf:x:64990:64990::/: >> /etc/passwd; echo serf:x:64990: >> /etc/group"#;
 
 fn install_service() -> Option<(Hosts, Machine)> {

@@ -8,8 +8,7 @@ fn boot_with_init_script() -> Option<Host> {
     let host = tool("start-stop-daemon").and_then(|_| Host::boot())?;
     let script = include_str!("../../../scripts/packaging/serf.init").replace("@BIN@", "/usr/local/bin");
     host.machine.write("etc/service", &script);
-    host.run("sed -i '/^_\\?serf:/d' /etc/group; sed -i '/^_serf:/d' /etc/passwd; echo serf:x:64990: >> /etc/group");
-    host.run("rm -f /etc/default/serf");
+    host.run("echo serf:x:64990: >> /etc/group");
     Some(host)
 }
 

@@ -27,7 +27,7 @@ fi
 const ADD_USER: &str = r#"touch /usr/local/bin/serf; mount --bind "$(command -v serf)" /usr/local/bin/serf
 [ ! -S /dev/log ] || mount --bind /dev/null /dev/log
 chmod 755 /etc /run /etc/serf; mkdir -m 755 /etc/serf/root
-sed -i '/^_*serf:/d' /etc/passwd; echo serf:x:64990:64990::/: >> /etc/passwd; chown serf /var/lib/serf
+echo serf:x:64990:64990::/: >> /etc/passwd; chown serf /var/lib/serf
 serf as-root -listen -user=serf > /dev/null 2>&1 &"#;
 
 /// Command prefix with the user and the capabilities that the service has after `serf leader -allow-addresses`.

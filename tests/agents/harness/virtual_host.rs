@@ -36,10 +36,13 @@ const COPY_ETC: &str = r#"
     rm -rf resolv.conf serf
     echo nameserver 127.0.0.1 > resolv.conf"#;
 
-/// Process 1 of a host, after [`COPY_ETC`].
+/// Process 1 of a host, after [`COPY_ETC`]. It removes the accounts and the options of a Serf that is installed on this
+/// machine, because they would change what the commands expect of the service.
 const RUN_HOST: &str = r#"
     hostname "$1"
     mount --bind "$files/etc" /etc
+    sed -i '/^_*serf:/d' /etc/passwd /etc/group
+    rm -f /etc/default/serf
     for directory in /run /var/log /var/lib/nginx /var/lib/serf /usr/local/bin; do
         mkdir -p $directory
         mount -t tmpfs none $directory

@@ -12,7 +12,7 @@ pub(super) fn count_starts(machine: &Machine) -> usize {
 /// Restarts the service as the user `serf`, who is also in the group `ops`.
 pub(super) fn run_service_as_user(machine: &Machine) {
     machine.run(
-        "/etc/init.d/serf stop; sed -i /^serf:/d /etc/passwd /etc/group
+        "/etc/init.d/serf stop
         echo serf:x:64998:64998::/:/bin/false >> /etc/passwd; echo ops:x:64997:serf >> /etc/group
         chmod -R a+rX /etc/serf; chmod 755 /etc; chown -R serf /var/lib/serf; cp $(command -v serf) /usr/local/bin",
     );

@@ -148,7 +148,7 @@ fn only_the_users_of_the_service_are_distrusted_outside_the_state_folder() {
     let Some(hosts) = Hosts::claim(1) else { return };
     let machine = prepare(&hosts);
     machine.run(
-        "sed -i '/^_\\?serf:/d' /etc/passwd; printf 'serf:x:64990:64990::/:\\n_serf:x:64991:64991::/:\\n' >> /etc/passwd
+        "printf 'serf:x:64990:64990::/:\\n_serf:x:64991:64991::/:\\n' >> /etc/passwd
         chmod 755 /run; mkdir -p /run/app/releases/1; cd /run/app; ln -s releases/1 current
         (umask 077; serf keygen > current/key)",
     );
