@@ -45,8 +45,11 @@ SECTIONS {
         *(.text.*8election*9Elections* .text.*8election*15SharedElections*)
     }
 
-    /* Decompression of HashiCorp's messages. Many agents run it now and then, so it follows the common code. */
+    /* Decompression of HashiCorp's messages, and filters. Many agents run them now and then, so they follow the common
+       code. */
     .text.lzw : { *(.text.*5weezl6decode*) }
+    .text.expression : { *(.text.*5model10expression*) }
+    .text.regex : { *(.text.*10regex_lite[0-9]*) }
 
     /* Commands, and the manual. */
     .text.cli : { *(.text.*4serf3cli*) }
@@ -81,7 +84,6 @@ SECTIONS {
     .text.snapshot : { *(.text.*5agent8snapshot*) }
     .text.lines : { *(.text.*4node8snapshot*) }
     .text.keys : { *(.text.*9messaging4keys*) }
-    .text.expression : { *(.text.*5model10expression*) }
     .text.files : { *(.text.*6config4json* .text.*6config9text_file* .text.*6system5links*) }
     .text.hashicorp : { *(.text.*9hashicorp4serf*) }
 
@@ -90,7 +92,6 @@ SECTIONS {
     .text.aes : { *(.text.*3aes* .text.*7polyval*) }
     .text.dns : { *(.text.*10simple_dns[0-9]*) }
     .text.json : { *(.text.*10serde_json[0-9]*) }
-    .text.regex : { *(.text.*10regex_lite[0-9]*) }
     .text.inflate : { *(.text.*11miniz_oxide[0-9]*) }
     .text.floats : { *(.text.*3num7flt2dec* .text.*3num7dec2flt* .text.fmt_fp .text.printf_core) }
     .text.resolver : { *(.text.__res_msend_rc .text.__lookup_name .text.getaddrinfo) }
