@@ -110,7 +110,7 @@ fn release_of_each_member_is_listed() {
     } else if version == ours {
         format!("new1, new2, old: {ours}")
     } else {
-        format!("new1, new2: {ours}\nold: {version}")
+        format!("old: {version}\nnew1, new2: {ours}")
     };
     let expected = format!("{releases}\ntheirs: HashiCorp's Serf\nnew3: unknown (down)\n");
     wait_until(soon(), &expected, || match agents[0].ctl(&["version", "-all"]) {
