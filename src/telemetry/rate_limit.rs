@@ -59,16 +59,8 @@ impl<P: Hash + Eq> RateLimit<P> {
         RateLimit { limit, interval, ends: Moment::ZERO, counts: HashMap::new(), others: Count::default() }
     }
 
-    /// Returns a permit if a message of the type `kind` about `peer` may be logged at the time `now`.
-    ///
-    /// ```
-    /// # use serf::{model::Moment, telemetry::RateLimit};
-    /// # let (addr, now) = ("10.0.0.9:7946", Moment::ZERO);
-    /// let mut limit = RateLimit::new(5, std::time::Duration::from_secs(60));
-    /// if let Some(permit) = limit.allow(addr, "checksum", now) {
-    ///     log::warn!(target: "memberlist", "bad checksum from {addr}{permit}");
-    /// }
-    /// ```
+    /// Returns a permit if a message of the type `kind` about `peer` may be logged at the time `now`. Print the permit
+    /// at the end of the message, as in `"bad checksum from {addr}{permit}"`.
     pub fn allow(&mut self, peer: P, kind: &'static str, now: Moment) -> Option<LogPermit> {
         if now >= self.ends {
             self.ends = now + self.interval;
