@@ -15,6 +15,7 @@
 //! 6. **Release.** A leader releases its votes after `stop` has ended, and a candidate releases them if it gets no
 //!    majority. The release is repeated. Voters ignore the release of an earlier round.
 //! 7. **Turns.** When their own votes become free, candidates begin one after the other, in the order of their names.
+//!    A successor that the release names has a head start of a quarter of the lease, because it may be far away.
 //!
 //! A *pair* gives up this guarantee, so that one of two hosts can lead alone.
 //!

@@ -39,6 +39,15 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 /// [`HANDOVER_INTERVAL`], because the clients of such a leader get errors.
 const LAST_RESORT_HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Returns the time for which the other candidates wait for a named successor, before their turns begin.
+///
+/// The release has to reach the successor, and its requests have to come back, which takes a round trip. A member
+/// therefore yields only to an offer that has arrived within this time. Otherwise a nearer candidate would win, and yield
+/// to the same offer again.
+fn successor_head_start(lease: Duration) -> Duration {
+    lease / 4
+}
+
 /// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be
 /// `starting`.
 fn is_waiting(peer: &Peer) -> bool {
@@ -459,7 +468,7 @@ impl Election {
         let rank = self.candidate_rank(ctx, vote.map(|vote| &vote.holder));
         let delay = match vote.and_then(|vote| vote.released) {
             Some(Precedence::First) => return ctx.check_due_or_schedule(free_at + TURN_MARGIN),
-            Some(Precedence::Later) => TURN_DELAY * (rank + 1),
+            Some(Precedence::Later) => successor_head_start(ctx.lease) + TURN_DELAY * (rank + 1),
             Some(Precedence::ByName) | None => TURN_DELAY * rank,
         };
         ctx.check_due_or_schedule(self.next_try.max(free_at.max(vacant_since) + delay + TURN_MARGIN))
@@ -478,7 +487,9 @@ impl Election {
         } else {
             (Reason::HigherPriority, must_be_steady, HANDOVER_INTERVAL)
         };
-        let (_, priority) = self.group.highest_priority_offer(self.last_requests, must_be_steady)?;
+        // The response of a distant member can arrive after the next request has been sent.
+        let since = self.last_requests.min(ctx.now.minus(successor_head_start(ctx.lease)));
+        let (_, priority) = self.group.highest_priority_offer(since, must_be_steady)?;
         if !self.is_outranked_by(priority) || self.yielded.is_some_and(|at| ctx.now < at + interval) {
             return None;
         }
@@ -523,8 +534,15 @@ impl Election {
             }
             return if has_won { ContestStage::Leader } else { ContestStage::Candidate };
         }
-        let has_lost = ctx.check_due_or_schedule(self.round_since + MIN_CANDIDACY_TIME.max(ctx.lease / 4));
+        let has_lost = ctx.check_due_or_schedule(self.round_since + self.candidacy_time(ctx.lease));
         if has_lost { ContestStage::Standby } else { self.stage }
+    }
+
+    /// Returns the time for which a candidate waits for its votes. Distant voters need two round trips if a rival has to
+    /// withdraw first. A candidate to which no majority responds gives up sooner, because it may be unable to receive,
+    /// and ties up the votes meanwhile. If the responses were only late, its next candidacy is a long one.
+    fn candidacy_time(&self, lease: Duration) -> Duration {
+        MIN_CANDIDACY_TIME.max(if self.contact_since.is_some() { lease / 2 } else { lease / 4 })
     }
 
     /// Extends the leader's lease based on the votes received so far, and returns the next stage.
