@@ -212,6 +212,13 @@ impl Config {
         self.probe_timeout / 5
     }
 
+    /// Returns the time by which a probe postpones its TCP ping and its end, if the member's last ack took `round_trip`.
+    /// Without it, each probe of a distant member would open a connection. The round trip counts twice, because it
+    /// varies on mobile links. The TCP ping is never later than the probe timeout.
+    pub fn distance_allowance(&self, round_trip: Duration) -> Duration {
+        (round_trip * 2).min(self.probe_timeout - self.tcp_ping_delay())
+    }
+
     /// Returns how often each broadcast is sent in a cluster with `members` members (memberlist's `retransmitLimit`,
     /// with the minimum from `retransmit_min_scale`).
     pub fn retransmit_limit(&self, members: usize) -> u32 {

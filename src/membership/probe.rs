@@ -4,7 +4,8 @@
 //! A probe starts with a ping over UDP. If the ack is late, a TCP ping follows. After the probe timeout, or when the
 //! host refuses the TCP connection, other members receive requests for indirect pings. If no ack arrives within the
 //! probe interval (scaled by the local health), the member becomes a suspect. If this agent has stalled recently, a
-//! second, longer probe may have to fail first.
+//! second, longer probe may have to fail first. A distant member gets more time for its ack, according to its last
+//! round trip.
 //!
 //! Each nack confirms the suspicion, because it shows that another member received no ack either. A single failed probe
 //! can therefore reduce the suspicion timeout to its minimum. A refused TCP connection reduces the timeout further.
@@ -273,7 +274,8 @@ impl Prober {
         let degraded = members.awareness().score() > 0 && kind.uses_local_health();
         // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
         let delays_tcp_ping = degraded || config.crash_patience.is_zero();
-        let tcp_ping_delay = if delays_tcp_ping { timeout } else { config.tcp_ping_delay() };
+        let allowance = config.distance_allowance(Duration::from_millis(row.probes.round_trip_ms.into()));
+        let tcp_ping_delay = if delays_tcp_ping { timeout } else { config.tcp_ping_delay() + allowance };
         let seq_no = self.relay.random_seq_no(rng);
         let ping = Message::from(Ping { seq_no, node: row.name.clone(), source: source.clone() });
         let mut messages = vec![ping];
@@ -303,7 +305,8 @@ impl Prober {
             tcp_ping_sent: false,
             indirect_pings_at: now + timeout,
             indirect_pings_sent: false,
-            deadline: now + length,
+            // A TCP ping takes two round trips, so postponing it must not shorten its time.
+            deadline: now + length + allowance,
             tcp: None,
             indirect_peers: Vec::new(),
         });
@@ -367,7 +370,8 @@ impl Prober {
             counters::PROBES_TCP_ONLY.inc();
             members.warn_rate_limited(&round.node, "udp", now, |_| {
                 format!(
-                    "Was able to connect to {} over TCP but UDP probes failed, network may be misconfigured",
+                    "Was able to connect to {} over TCP but UDP probes failed, network may be misconfigured \
+                     or too slow for the profile",
                     round.node
                 )
             });
@@ -499,6 +503,7 @@ impl Prober {
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
             members.update_probe_record(&round.node, |r| {
                 r.last_ping_acked = true;
+                r.round_trip_ms = u16::try_from(now.since(round.sent).as_millis()).unwrap_or(u16::MAX);
                 r.udp_misses = 0;
                 r.is_tcp_blocked = r.tcp_failed > r.udp_failed;
                 r.udp_ok = r.udp_ok.saturating_add(1);

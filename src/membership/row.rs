@@ -81,6 +81,8 @@ pub struct ProbeRecord {
     pub udp_misses: u8,
     /// Number of syncs in a row that have failed.
     pub sync_misses: u8,
+    /// Time that the last direct ack took, in milliseconds. Zero if there has been none.
+    pub round_trip_ms: u16,
     /// Number of probes that the member itself has acked over UDP.
     pub udp_ok: u32,
     /// Number of UDP pings that were not acked in time or could not be sent.
