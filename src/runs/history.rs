@@ -20,6 +20,7 @@ pub(super) mod survey;
 
 use super::known_jobs::{JobNote, JobResponse, MAX_DATAGRAM_STATE};
 use super::params::{RunParams, RunProgress};
+use crate::membership::Config;
 use crate::model::{
     Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, HostFacts, JobId, JobOutcome,
     JobResult, JobUpdate, MemberHistory, Moment, NodeName, QueryKey, RebootEvidence, RebootVerdict,
@@ -30,7 +31,7 @@ use outline::outline_entries;
 use payload::{decode_request, encode_entry, encode_file, encode_response_with};
 use std::borrow::Cow;
 use std::time::Duration;
-use survey::RESPONSE_TIME;
+use survey::response_time;
 
 /// Maximum number of entries.
 const MAX_HISTORY_ENTRIES: usize = 256;
@@ -321,7 +322,7 @@ impl History {
     // ---- responses ----
 
     /// Handles the query `_serf_jobs`. An invalid request gets no response.
-    pub fn handle_request(&mut self, query: &Query, now: Moment) -> Option<JobResponse> {
+    pub fn handle_request(&mut self, query: &Query, config: &Config, now: Moment) -> Option<JobResponse> {
         let key = query.key();
         self.recent_streams.retain(|stream| now < stream.sent + STREAM_PAUSE);
         if self.recent_streams.len() >= MAX_RECENT_STREAMS
@@ -333,7 +334,7 @@ impl History {
         let mut stream_deadline = None;
         if payload.len() > MAX_DATAGRAM_STATE {
             self.recent_streams.push(RecentStream { key, sent: now });
-            stream_deadline = Some(now + RESPONSE_TIME);
+            stream_deadline = Some(now + response_time(config));
         }
         Some(JobResponse { key, to: query.source.clone(), payload, stream_deadline, substitute: None })
     }

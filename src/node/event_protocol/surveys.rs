@@ -78,7 +78,7 @@ impl EventProtocol {
     /// changes nothing.
     pub(super) fn handle_history_request(&mut self, query: &Query, ctx: &mut EventContext) {
         if Self::is_direct_query_of_member(query, ctx)
-            && let Some(response) = self.runs.history.handle_request(query, ctx.now)
+            && let Some(response) = self.runs.history.handle_request(query, ctx.members.config(), ctx.now)
         {
             self.send_job_response(response, ctx);
         }

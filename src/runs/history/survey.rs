@@ -4,7 +4,7 @@
 //! because most responses need TCP, and a thousand simultaneous connections would overflow the listener of this agent.
 
 use super::payload::encode_request;
-use crate::membership::Members;
+use crate::membership::{Config, Members};
 use crate::model::{Audience, HistoryRequest, Moment, NodeName, QueryKey, Status};
 use crate::wire::message::{Query, QueryFilter};
 use std::collections::{BTreeSet, VecDeque};
@@ -12,13 +12,22 @@ use std::time::Duration;
 
 /// Name of the internal query that asks a member for its history.
 pub const JOBS_QUERY: &str = "_serf_jobs";
-/// Time that a member has for its response, from the first query to that member.
-pub(super) const RESPONSE_TIME: Duration = Duration::from_secs(3);
-/// Time after which a query counts as lost. It is then queued for a retry, which frees its slot for the next member.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Minimum of [`response_time`]. A short probe timeout does not make a busy member respond sooner.
+const MIN_RESPONSE_TIME: Duration = Duration::from_secs(3);
+/// Maximum of [`response_time`]. The commands give up after a minute without a record from their agent.
+const MAX_RESPONSE_TIME: Duration = Duration::from_secs(30);
+/// Number of queries that a silent member gets within its response time. Between two of them, it waits in the queue,
+/// which frees its slot for the next member.
+const ATTEMPTS: u32 = 12;
 /// Maximum number of queries that await their responses. It is below the limit of inbound streams, so that syncs and
 /// joins continue.
 const MAX_OPEN_QUERIES: usize = 96;
+
+/// Returns the time that a member has for its response, from the first query to that member. The probe timeout stands for
+/// the longest round trip, and a long response over TCP needs several.
+pub(super) fn response_time(config: &Config) -> Duration {
+    (config.probe_timeout * 6).clamp(MIN_RESPONSE_TIME, MAX_RESPONSE_TIME)
+}
 
 /// Parameters of a survey.
 #[derive(Clone, Debug)]
@@ -50,7 +59,7 @@ pub struct SurveyPlan {
 #[derive(Debug)]
 struct Respondent {
     name: NodeName,
-    /// Time at which the survey stops waiting for this member: [`RESPONSE_TIME`] after the first query, and
+    /// Time at which the survey stops waiting for this member: [`response_time`] after the first query, and
     /// [`Moment::NEVER`] until that query is sent.
     give_up_at: Moment,
     retry_at: Moment,
@@ -141,14 +150,19 @@ impl Survey {
                 self.missing.remove(&respondent.name);
             }
         }
+        let response_time = response_time(members.config());
         let mut queries = Vec::new();
         while self.open.len() < MAX_OPEN_QUERIES
             && let Some(Respondent { name, give_up_at, .. }) = self.queue.pop_front()
         {
             if self.missing.contains(&name) {
                 queries.push((name.clone(), self.build_query(&name, members)));
-                let give_up_at = give_up_at.min(now + RESPONSE_TIME);
-                self.open.push_back(Respondent { name, give_up_at, retry_at: now + RETRY_INTERVAL });
+                let give_up_at = give_up_at.min(now + response_time);
+                self.open.push_back(Respondent {
+                    name,
+                    give_up_at,
+                    retry_at: now + response_time / ATTEMPTS,
+                });
             }
         }
         queries
@@ -163,7 +177,7 @@ impl Survey {
             ack: false,
             no_broadcast: true,
             relay_factor: 0,
-            timeout_ms: RESPONSE_TIME.as_millis() as u64,
+            timeout_ms: response_time(members.config()).as_millis() as u64,
             name: JOBS_QUERY.into(),
             payload: encode_request(&self.request),
         }

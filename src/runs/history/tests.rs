@@ -345,12 +345,21 @@ fn large_response_is_not_repeated_while_its_stream_may_be_under_way() {
     let (_, query) = Survey::new(params, KEY, &member.members).0.tick(&member.members, member.now).remove(0);
     let mut history = empty();
     for _ in 0..2 {
-        assert_eq!(history.handle_request(&query, member.now).unwrap().stream_deadline, None);
+        assert_eq!(
+            history.handle_request(&query, member.members.config(), member.now).unwrap().stream_deadline,
+            None
+        );
     }
     (0..20).for_each(|number| accept(&mut history, JobId(4 * number), JobOptions::default()));
-    assert!(history.handle_request(&query, member.now).unwrap().stream_deadline.is_some());
-    assert!(history.handle_request(&query, member.now + MS(500)).is_none());
-    assert!(history.handle_request(&query, member.now + STREAM_PAUSE).is_some());
+    assert!(
+        history
+            .handle_request(&query, member.members.config(), member.now)
+            .unwrap()
+            .stream_deadline
+            .is_some()
+    );
+    assert!(history.handle_request(&query, member.members.config(), member.now + MS(500)).is_none());
+    assert!(history.handle_request(&query, member.members.config(), member.now + STREAM_PAUSE).is_some());
 }
 
 /// A tenth of the members is silent, and the first query to another tenth is lost.
