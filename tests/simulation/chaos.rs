@@ -4,6 +4,7 @@ use crate::agreement::settling_bound;
 use crate::scenario::{Kind, MAX_DELAY, Scenario, bridge};
 use crate::seeds::{SERIES_LENGTH, Selection, runs};
 use crate::setup::by_effort;
+use crate::sites::Sites;
 use crate::tally::Tally;
 use crate::world::World;
 use serf::model::NodeName;
@@ -82,6 +83,7 @@ fn map_on_all_cores<T: Send>(seeds: &[u64], run_seed: impl Fn(u64) -> T + Sync) 
 fn run_one(seed: u64, sizes: RangeInclusive<usize>) -> (Tally, Duration) {
     let mut scenario = Scenario::from_seed(seed, sizes);
     let mut world = World::new(seed, scenario.config.clone());
+    world.set_sites(Sites::from_seed(seed, &scenario.config));
     world.trace(|| format!("{scenario:?}"));
     scenario.start_members(&mut world);
     scenario.run(&mut world);

@@ -36,7 +36,7 @@ pub(crate) enum Signal {
 
 #[derive(Debug)]
 pub(crate) struct Daemon {
-    scripts: Scripts,
+    pub scripts: Scripts,
     tags: OwnTags,
     drain_file: DrainFile,
     /// Signal that is stopping the agent.

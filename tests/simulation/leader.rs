@@ -1,6 +1,7 @@
 //! Elections in single situations. Each step of a [`Contest`] checks that there is at most one leader.
 
 pub(crate) mod contest;
+mod distance;
 mod last_resort;
 mod pair;
 mod pauses;

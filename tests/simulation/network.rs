@@ -1,5 +1,6 @@
 //! Simulated UDP network: a LAN without faults, and a wrapper that adds faults.
 
+use crate::sites::Sites;
 use fastrand::Rng;
 use serf::model::Moment;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +25,9 @@ pub(crate) trait Network {
 /// A network without faults. The latency between two sites depends on their distance.
 #[derive(Debug, Default)]
 pub(crate) struct Lan {
-    /// One-way latency between the first site and the site of an address. Addresses without an entry are at the first
-    /// site.
+    pub sites: Sites,
+    /// Positions of single addresses on a line, as one-way latencies from its start. They add to the distances of the
+    /// sites. Addresses without an entry are at the start.
     pub places: BTreeMap<SocketAddr, Duration>,
 }
 
@@ -38,7 +40,7 @@ impl Lan {
     /// Returns the one-way latency between the sites of two addresses.
     pub(crate) fn distance(&self, a: SocketAddr, b: SocketAddr) -> Duration {
         let place = |addr| self.places.get(addr).copied().unwrap_or_default();
-        place(&a).abs_diff(place(&b))
+        place(&a).abs_diff(place(&b)) + self.sites.round_trip(a, b) / 2
     }
 }
 

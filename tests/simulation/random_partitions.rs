@@ -14,7 +14,8 @@ use crate::process::{Pid, QueryBehaviour};
 use crate::restarts::restart;
 use crate::scenario::bridge;
 use crate::seeds::runs;
-use crate::setup::{by_effort, cluster};
+use crate::setup::{by_effort, cluster, cluster_at_sites};
+use crate::sites::Sites;
 use crate::tally::Tally;
 use crate::world::{Start, World};
 use fastrand::Rng;
@@ -39,6 +40,7 @@ const NOT_VACUOUS: &[&str] = &[
     "restarts at another address",
     "partitions in both directions",
     "partitions in one direction",
+    "setups with several sites",
 ];
 
 /// A cluster with random partitions.
@@ -144,7 +146,7 @@ impl Splits {
         let profile = [Profile::Lan, Profile::Lan, Profile::Local, Profile::Wan][rng.usize(0..4)];
         let config = Config::for_profile(profile);
         let size = if rng.bool() { rng.usize(3..=8) } else { rng.usize(8..=20) };
-        let mut world = cluster(size, seed, config.clone());
+        let mut world = cluster_at_sites(size, seed, config.clone(), Sites::from_seed(seed, &config));
         world.delivery_log = Some(DeliveryLog::default());
         let loss = [0.0, 0.0, 0.05, 0.1, 0.2][rng.usize(0..5)];
         world.network.faults = NetworkFaults { loss, ..NetworkFaults::default() };

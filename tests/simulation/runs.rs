@@ -15,8 +15,10 @@ use crate::host::{CHECK, Host, exit_with, killed_by};
 use crate::network::NetworkFaults;
 use crate::releases::Release;
 use crate::seeds::runs;
-use crate::setup::by_effort;
+use crate::setup::{by_effort, lan};
+use crate::sites::Sites;
 use crate::tally::Tally;
+use crate::world::World;
 use fastrand::Rng;
 use serf::messaging::QueryParams;
 use serf::runs::{BatchSize, RunParams};
@@ -31,6 +33,13 @@ const SIGNALS: [Signal; 3] = [Signal::Interrupt, Signal::Terminate, Signal::Kill
 
 fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
     values[rng.usize(..values.len())]
+}
+
+/// Returns an empty world with up to three sites.
+fn random_world(seed: u64) -> World {
+    let mut world = World::new(seed, lan());
+    world.set_sites(Sites::from_seed(seed, &lan()));
+    world
 }
 
 /// Returns random options of a run.
@@ -93,8 +102,12 @@ fn every_result_arrives_despite_lost_repeated_and_late_datagrams() {
             }
             script
         };
-        let mut trial =
-            Trial::new(N, seed, |at, host| host.has_snapshot = at != CALLER && rng.bool(), script);
+        let mut trial = Trial::in_world(
+            random_world(seed),
+            N,
+            |at, host| host.has_snapshot = at != CALLER && rng.bool(),
+            script,
+        );
         let faults = NetworkFaults {
             loss: 0.1,
             duplicate: 0.2,
@@ -179,8 +192,9 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
             host.release = old;
         }
     };
-    let mut trial =
-        Trial::new(n, seed, prepare, move |rng, host| random_script(rng, host, failure_rate, restart_rate));
+    let mut trial = Trial::in_world(random_world(seed), n, prepare, move |rng, host| {
+        random_script(rng, host, failure_rate, restart_rate)
+    });
     trial.max_downtime = S(pick(&mut rng, &[1, 8]));
     let loss = pick(&mut rng, &[0.1, 0.5]) * rng.f64();
     let delay = MS(pick(&mut rng, &[300, 5000]));
@@ -243,6 +257,7 @@ fn laws_hold_under_all_faults() {
         "ordinary queries",
         "rollouts that met another",
         "scripts that waited",
+        "setups with several sites",
         "withdrawals of waiting jobs",
     ];
     let faults = ["cancelled runs", "maintenance", "pause", "reboot", "reload", "signal", "split"];

@@ -2,6 +2,7 @@
 
 use crate::agreement::settling_bound;
 use crate::process::Pid;
+use crate::sites::Sites;
 use crate::world::World;
 use serf::membership::{Config, Profile};
 use serf::model::{MemberEventKind, Moment, NodeName, Tags};
@@ -30,8 +31,14 @@ pub(crate) fn start_unjoined(n: usize, seed: u64, config: Config) -> World {
 
 /// Starts a cluster of `n` members, waits until their tables agree, and enables the log of member events.
 pub(crate) fn cluster(n: usize, seed: u64, config: Config) -> World {
+    cluster_at_sites(n, seed, config, Sites::default())
+}
+
+/// Works like [`cluster`], with distances between the members.
+pub(crate) fn cluster_at_sites(n: usize, seed: u64, config: Config, sites: Sites) -> World {
     let bound = settling_bound(&config, n);
     let mut world = start_unjoined(n, seed, config);
+    world.set_sites(sites);
     for pid in 0..n {
         world.join_somewhere(pid);
         world.run_for(Duration::from_millis(20));

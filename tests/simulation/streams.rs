@@ -124,7 +124,7 @@ impl World {
     fn travel(&mut self, from: SocketAddr, to: SocketAddr, len: usize, crossings: u32) -> Option<Moment> {
         let mut time = Duration::from_secs_f64(len as f64 / BANDWIDTH);
         for _ in 0..crossings {
-            time += self.network.segment(from, to, &mut self.rng)?;
+            time += self.network.segment(from, to, &mut self.rng)? + self.network.inner.distance(from, to);
         }
         Some(self.now + time)
     }

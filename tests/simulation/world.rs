@@ -15,6 +15,7 @@ use crate::node::{Outbox, OutgoingDatagram};
 use crate::process::{Pid, Process};
 use crate::releases::Release;
 use crate::script_checks::ClusterRecord;
+use crate::sites::Sites;
 use crate::streams::{Stream, StreamEvent};
 use crate::tally::Tally;
 use fastrand::Rng;
@@ -175,6 +176,17 @@ impl World {
             next_id: 0,
             trace: std::env::var_os("SERF_SIM_SEED").is_some(),
         }
+    }
+
+    pub(crate) fn set_sites(&mut self, sites: Sites) {
+        self.trace(|| format!("{sites:?}"));
+        self.tally.add("setups with several sites", u64::from(!sites.longest_round_trip().is_zero()));
+        self.network.inner.sites = sites;
+    }
+
+    /// Returns the round trip between the two sites that are farthest apart.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        self.network.inner.sites.longest_round_trip()
     }
 
     /// Prints a line of the trace. The trace is enabled when a single seed is replayed.

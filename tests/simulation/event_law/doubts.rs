@@ -87,10 +87,8 @@ fn event_that_crosses_a_slow_link_just_after_a_join_runs() {
         let far = Site::Home.addr(3);
         cluster.fleet.world.network.inner.places.insert(far, MS(400));
         let sender = cluster.add_host(vec![0], true);
-        // Places delay only datagrams, so a pause stands in for the slow reply to the join.
-        cluster.fleet.world.run_for(MS(1));
-        cluster.fleet.world.pause(cluster.fleet.pid(sender).expect("the agent runs"), MS(400));
-        cluster.fleet.world.run_for(S(1));
+        // The join takes two round trips.
+        cluster.fleet.world.run_for(MS(2200));
         let new = cluster.add_host(vec![0], true);
         // The clock of the sender is behind by the delay of its link.
         cluster.fleet.world.run_for(MS(50));

@@ -81,13 +81,17 @@ pub(crate) struct Contest {
     pub world: World,
     /// Time without a leader.
     pub vacant: Duration,
+    /// Number of times that a host has begun to lead. Unlike [`Contest::terms`], it needs no `start` script.
+    pub takeovers: u64,
+    /// Leader after the last step.
+    last_leader: Option<usize>,
 }
 
 impl Contest {
     pub(crate) fn new(seed: u64, config: Config) -> Contest {
         let mut world = World::new(seed, config);
         world.expects_false_failures = true;
-        Contest { world, vacant: Duration::ZERO }
+        Contest { world, vacant: Duration::ZERO, takeovers: 0, last_leader: None }
     }
 
     /// Creates a cluster of `n` members with a leader.
@@ -191,6 +195,13 @@ impl Contest {
             .pop()
     }
 
+    /// Returns the priority of a healthy candidate. After a failed `start`, it is lower than the configured one.
+    pub(crate) fn offered_priority(&self, at: usize) -> Option<u32> {
+        let host = &self.world.hosts[at];
+        let candidacy = host.daemon.as_ref()?.scripts.candidacies().pop()?;
+        host.is_healthy().then_some(candidacy.rules.priority)
+    }
+
     pub(crate) fn leader(&self) -> usize {
         self.leaders()[0]
     }
@@ -225,6 +236,9 @@ impl Contest {
         }
         let leaders = self.leaders();
         assert!(leaders.len() < 2, "two leaders at {}: {}", self.world.now, self.describe());
+        let leader = leaders.first().copied();
+        self.takeovers += u64::from(leader.is_some() && leader != self.last_leader);
+        self.last_leader = leader;
         if !leaders.iter().any(|at| self.world.is_running(*at)) {
             self.vacant += STEP;
         }

@@ -1,8 +1,9 @@
-//! Elections with `voters` under random faults that overlap. Three laws have to hold:
+//! Elections with `voters` under random faults that overlap, at up to three sites. Four laws have to hold:
 //!
 //! * There are never two leaders, and never two hosts with the address ([`Contest::step`]).
 //! * A leader steps down only for a member that then leads, unless a further fault occurs ([`Run::check_handover`]).
 //! * There is a leader within [`MAX_VACANCY`] whenever a majority is connected and one of its members is healthy.
+//! * After the faults, the leader stops changing, and no candidate offers a higher priority ([`Run::check_final_leader`]).
 //!
 //! In a third of the runs, some agents behave like release 1.2.0. In half of them, most hosts have `last_resort`, and the
 //! others behave like release 1.5.0. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
@@ -15,6 +16,7 @@ use crate::network::NetworkFaults;
 use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
+use crate::sites::Sites;
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::Reason;
@@ -22,7 +24,16 @@ use serf::model::{Moment, Role, Status};
 use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::time::Duration;
 
+/// Maximum time without a leader at one site. Several sites get [`VACANCY_ROUND_TRIPS`] in addition.
 const MAX_VACANCY: Duration = Duration::from_secs(6);
+/// One round trip each for the last request of the former leader, a test of the connectivity, a split vote, and the vote
+/// that succeeds.
+const VACANCY_ROUND_TRIPS: u32 = 4;
+/// Time after the last fault within which the final leader has taken over. A member makes no offer for 30 s after a
+/// failure of its scripts, and each of two handovers then needs an offer that has been steady for 5 s.
+const SETTLING_TIME: Duration = Duration::from_secs(50);
+/// Time for which the final leader is watched. It exceeds the pause of 30 s after a handover that has failed.
+const FINAL_TERM: Duration = Duration::from_secs(35);
 /// Time after which the members have noticed a fault. A handover that begins earlier can still suffer from it.
 const NOTICE_TIME: Duration = Duration::from_millis(2200);
 const FAULTS_PER_RUN: usize = 24;
@@ -55,9 +66,12 @@ impl Run {
         let mut rng = Rng::with_seed(seed);
         let n = pick(&mut rng, &[2, 3, 3, 3, 4, 5, 5, 7]);
         let mut contest = Contest::new(seed, lan());
+        contest.world.set_sites(Sites::from_seed(seed, &lan()));
         let mut elections = vec![];
         // A lease plus `stop_time` above three seconds has to be the same on all hosts.
         let has_long_stop_time = rng.u8(..8) == 0;
+        // A short `detection_time` is only for one site.
+        let has_default_lease = has_long_stop_time || !contest.world.longest_round_trip().is_zero();
         let has_address = rng.bool();
         let has_scripts = rng.bool();
         let is_upgrading = rng.u8(..3) == 0;
@@ -72,7 +86,7 @@ impl Run {
             config.rules.stop_time =
                 MS(if has_long_stop_time { 1500 } else { pick(&mut rng, &[300, 1000, 1000]) });
             config.is_witness = number > 0 && rng.u8(..8) == 0;
-            let detection_time = S(if has_long_stop_time { 5 } else { pick(&mut rng, &[1, 3, 5, 5]) });
+            let detection_time = S(if has_default_lease { 5 } else { pick(&mut rng, &[1, 3, 5, 5]) });
             let longest_stop = config.rules.stop_time - INTERRUPT_TIME - STEP * 4;
             if has_address && !config.is_witness {
                 let stop_time = config.rules.stop_time;
@@ -237,6 +251,21 @@ impl Run {
         self.handover = None;
     }
 
+    fn end_faults(&mut self) {
+        self.heal_links();
+        self.set_network(NetworkFaults::default());
+        self.contest.world.calm();
+        for at in self.contest.all_but(&[]) {
+            self.contest.reload(at, |host| repair(host, &self.elections[at]));
+            if !self.contest.world.has_agent(at) {
+                self.contest.boot(at, true);
+            }
+        }
+        self.vacancy = Duration::ZERO;
+        self.last_fault = self.contest.world.now;
+        self.handover = None;
+    }
+
     /// Checks that the successor of a leader that steps down has a higher priority, and comes without delay.
     fn check_handover(&mut self) {
         let contest = &self.contest;
@@ -246,7 +275,8 @@ impl Run {
             (0..world.hosts.len()).find(|at| contest.status(*at).is_some_and(|it| is_it(it.role, it.reason)))
         };
         // Loss, delays, pauses and scripts that fail are faults that go on.
-        let is_calm = world.now >= self.last_fault.max(self.delays_end) + NOTICE_TIME
+        let is_calm = world.now
+            >= self.last_fault.max(self.delays_end) + NOTICE_TIME + world.longest_round_trip()
             && world.network.faults.loss == 0.0
             && world.network.faults.late == 0.0
             && world.hosts.iter().all(|host| {
@@ -263,13 +293,51 @@ impl Run {
             return;
         };
         let new = find(|role, _| role == Role::Active);
-        // A leader whose `start` has failed earlier counts its own priority as 0.
-        let is_in_order = new.map_or(world.now < since + S(4), |new| new != old && priority(new) > Some(0));
+        // A leader whose `start` has failed earlier counts its own priority as 0. A member that the leader does not list
+        // yet gets no release, and therefore does not wait for the successor.
+        let may_follow = |new| new != old && (priority(new) > Some(0) || !self.lists_as_voter(old, new));
+        let deadline = since + S(4) + world.longest_round_trip() * 2;
+        let is_in_order = new.map_or(world.now < deadline, may_follow);
         assert!(is_in_order, "at {}, m{old} has stepped down in vain: {}", world.now, contest.describe());
         if new.is_some() {
             self.handover = None;
             self.contest.world.tally.count("handovers");
         }
+    }
+
+    /// Checks that the leader stays, and that no other candidate offers a higher priority.
+    fn check_final_leader(&mut self) {
+        let takeovers = self.contest.takeovers;
+        self.run_for(FINAL_TERM);
+        let contest = &self.contest;
+        assert_eq!(contest.takeovers, takeovers, "the leader keeps changing: {}", contest.describe());
+        let leader = contest.leaders().first().copied();
+        // The imitation of release 1.2.0 sends no ARP requests, so the current code passes it over.
+        let makes_offers = |at: &usize| {
+            contest.world.hosts[*at].release == Release::Current || self.elections[*at].address.is_none()
+        };
+        let highest = contest
+            .all_but(&[])
+            .into_iter()
+            .filter(makes_offers)
+            .filter_map(|at| contest.offered_priority(at))
+            .max();
+        let actual = leader.and_then(|at| contest.offered_priority(at));
+        assert!(
+            actual.is_some() && actual >= highest,
+            "the highest priority does not lead: {}",
+            contest.describe()
+        );
+    }
+
+    /// Returns whether the agent of one host lists another host as a voter.
+    fn lists_as_voter(&self, at: usize, other: usize) -> bool {
+        let world = &self.contest.world;
+        let row = world.node(world.hosts[at].pid).members().row(&world.hosts[other].name);
+        // A process has not joined a member that it knows only from its snapshot or from a list of failures.
+        row.is_some_and(|row| {
+            !row.is_secondhand && row.status() != Status::Left && row.meta.tags().value("vip").is_some()
+        })
     }
 
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
@@ -280,11 +348,7 @@ impl Run {
             self.contest.world.is_running(at) && hosts[at].election.is_some() && !hosts[at].is_stopping()
         };
         let reaches = |a: usize, b: usize| {
-            // A process has not joined a member that it knows only from its snapshot or from a list of failures.
-            let row = world.node(hosts[a].pid).members().row(&hosts[b].name).filter(|row| !row.is_secondhand);
-            let is_known =
-                row.is_some_and(|row| row.status() != Status::Left && row.meta.tags().value("vip").is_some());
-            is_known && (a == b || world.network.loss(hosts[a].addr, hosts[b].addr) == 0.0)
+            self.lists_as_voter(a, b) && (a == b || world.network.loss(hosts[a].addr, hosts[b].addr) == 0.0)
         };
         let is_connected = |set: u32| {
             let members = || (0..hosts.len()).filter(move |at| set >> at & 1 == 1);
@@ -317,7 +381,7 @@ impl Run {
             }
             self.longest_vacancy = self.longest_vacancy.max(self.vacancy);
             assert!(
-                self.vacancy <= MAX_VACANCY,
+                self.vacancy <= MAX_VACANCY + self.contest.world.longest_round_trip() * VACANCY_ROUND_TRIPS,
                 "no leader at {}: {}",
                 self.contest.world.now,
                 self.contest.describe()
@@ -347,19 +411,14 @@ fn run_one(seed: u64) -> (Tally, Duration) {
         let length = pick(&mut run.rng, &[50, 50, 500, 2000, 4000, 8000]);
         run.run_for(MS(length));
     }
-    run.heal_links();
-    run.set_network(NetworkFaults::default());
-    run.contest.world.calm();
-    for at in run.contest.all_but(&[]) {
-        run.contest.reload(at, |host| repair(host, &run.elections[at]));
-        if !run.contest.world.has_agent(at) {
-            run.contest.boot(at, true);
-        }
+    run.end_faults();
+    // An agent that is still stopping can only be started afterwards.
+    if run.contest.world.hosts.iter().any(Host::is_stopping) {
+        run.run_for(S(15));
+        run.end_faults();
     }
-    run.vacancy = Duration::ZERO;
-    run.last_fault = run.contest.world.now;
-    run.handover = None;
-    run.run_for(S(15));
+    run.run_for(SETTLING_TIME);
+    run.check_final_leader();
     (run.contest.world.tally, run.longest_vacancy)
 }
 
@@ -380,6 +439,7 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
         "scripts that could not be launched",
         "stop hangs",
         "handovers",
+        "setups with several sites",
     ];
     run("leader::random_faults", 0..runs(by_effort(20, 60)), &expected, run_one);
 }

@@ -1,7 +1,10 @@
 //! `serf jobs` after the runs of a [`Trial`].
 
-use super::trial::{S, Trial};
+use super::trial::{MS, S, Script, Trial};
 use crate::host::HostId;
+use crate::sites::{MAX_ROUND_TRIP, Sites};
+use crate::world::World;
+use serf::membership::{Config, Profile};
 use serf::messaging::QueryProgress;
 use serf::model::{Audience, HistoryRequest, JobResult, RunSelection, Text};
 use serf::node::inputs::{EventInput, EventRequest};
@@ -26,7 +29,7 @@ impl Trial {
             && self.world.is_running(at)
             && self.world.hosts[at].pid == pid
         {
-            assert!(self.world.now < began + S(4), "the survey does not end");
+            assert!(self.world.now < began + self.world.config.probe_timeout * 8, "the survey does not end");
             self.step();
         }
         let decode = |progress| match progress {
@@ -78,5 +81,22 @@ impl Trial {
                 self.world.tally.count("successes that only the target has recorded");
             }
         }
+    }
+}
+
+#[test]
+fn history_of_a_distant_member_arrives() {
+    for (profile, round_trip) in [(Profile::Lan, MAX_ROUND_TRIP), (Profile::Wan, S(2))] {
+        let mut world = World::new(0, Config::for_profile(profile));
+        world.set_sites(Sites::equidistant(&[0, 0, 1], round_trip));
+        let mut trial = Trial::in_world(world, 3, |_, _| (), |_, _| Script::succeeding(MS(100)));
+        // So many runs do not fit into a datagram.
+        for _ in 0..15 {
+            let index = trial.start_run(0, trial.params());
+            assert!(trial.finish(index).has_succeeded(), "{profile:?}");
+        }
+        let streams = trial.world.tally.get("responses over TCP");
+        assert_eq!(trial.collect_histories(0).len(), 3, "{profile:?}");
+        assert!(trial.world.tally.get("responses over TCP") > streams, "{profile:?}");
     }
 }

@@ -105,10 +105,19 @@ impl Trial {
     pub(crate) fn new(
         n: usize,
         seed: u64,
+        prepare: impl FnMut(HostId, &mut Host),
+        script: impl Fn(&mut Rng, &Host) -> Script + 'static,
+    ) -> Trial {
+        Trial::in_world(World::new(seed, lan()), n, prepare, script)
+    }
+
+    /// Works like [`Trial::new`], in an empty world with any settings and sites.
+    pub(crate) fn in_world(
+        mut world: World,
+        n: usize,
         mut prepare: impl FnMut(HostId, &mut Host),
         script: impl Fn(&mut Rng, &Host) -> Script + 'static,
     ) -> Trial {
-        let mut world = World::new(seed, lan());
         world.expects_false_failures = true;
         world.journal = Some(Vec::new());
         for at in 0..n {
@@ -120,7 +129,7 @@ impl Trial {
             });
             world.run_for(MS(20));
         }
-        world.settle_within(settling_bound(&lan(), n));
+        world.settle_within(settling_bound(&world.config, n));
         let pause = MS(world.rng.u64(500..2500));
         world.run_for(pause);
         let mut trial = Trial {
