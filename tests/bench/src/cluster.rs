@@ -185,3 +185,14 @@ pub fn time_to_start(program: &Program) -> Outcome<Duration> {
     agent.client()?;
     Ok(start.elapsed())
 }
+
+/// Returns the bytes that the loopback interface has carried, with their headers. In a network namespace of its own,
+/// all of them are from or to the agents.
+pub fn loopback_bytes() -> Outcome<f64> {
+    let devices = fs::read_to_string("/proc/net/dev")?;
+    let counters = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
+    Ok(counters
+        .and_then(|counters| counters.split_whitespace().next())
+        .ok_or("no loopback interface")?
+        .parse()?)
+}

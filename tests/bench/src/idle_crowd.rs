@@ -1,6 +1,6 @@
 //! Measures the memory and the traffic of an idle agent with a snapshot, in a large cluster in which members have failed.
 
-use crate::cluster::{Outcome, Program, TIMEOUT};
+use crate::cluster::{Outcome, Program, TIMEOUT, loopback_bytes};
 use crate::crowd::{Crowd, HOST, PORT};
 use crate::scenarios::Figure;
 use std::time::{Duration, Instant};
@@ -49,15 +49,4 @@ fn count_failed(crowd: &Crowd) -> Outcome<u32> {
     let count =
         stats.get("serf").and_then(|serf| serf.get(&b"failed"[..])).ok_or("no count of failed members")?;
     Ok(count.to_lossy().parse()?)
-}
-
-/// Returns the bytes that the loopback interface has carried, with their headers. In a network namespace of its own,
-/// all of them are from or to the agent.
-fn loopback_bytes() -> Outcome<f64> {
-    let devices = fs::read_to_string("/proc/net/dev")?;
-    let counters = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
-    Ok(counters
-        .and_then(|counters| counters.split_whitespace().next())
-        .ok_or("no loopback interface")?
-        .parse()?)
 }

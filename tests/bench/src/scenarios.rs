@@ -1,6 +1,6 @@
 //! The measurements. Lower figures are better unless their name states otherwise.
 
-use crate::cluster::{Agent, Cluster, Outcome, Program, TIMEOUT, time_to_start};
+use crate::cluster::{Agent, Cluster, Outcome, Program, TIMEOUT, loopback_bytes, time_to_start};
 use serf::rpc::record::QueryCall;
 use serf::rpc::{Client, ClientError, QueryAnswer, Record};
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("start", start),
     ("join", join),
     ("idle", idle),
+    ("traffic", traffic),
     ("event", event),
     ("burst", burst),
     ("rate", rate),
@@ -90,6 +91,23 @@ fn idle(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
         ("idle agent: CPU time per minute (ms)", cpu * 1e3),
         ("idle agent: memory (MB)", median_megabytes(&cluster)?),
     ])
+}
+
+/// Measures the IP bytes of an idle member. The cluster has a key, because encryption makes each packet longer.
+fn traffic(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
+    const KEY_FLAG: &str = "-encrypt=MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+    /// Time in which the gossip about the joins ends.
+    const WARM_UP: Duration = Duration::from_secs(30);
+    const MEASURED: Duration = Duration::from_secs(60);
+    let flags = program.flags.iter().cloned().chain([KEY_FLAG.into()]).collect();
+    let mut cluster = Cluster::start(&Program { path: program.path.clone(), flags }, members)?;
+    cluster.clients.clear();
+    thread::sleep(WARM_UP);
+    let before = loopback_bytes()?;
+    thread::sleep(MEASURED);
+    // Each byte is sent by one member, and received by another.
+    let rate = 2.0 * (loopback_bytes()? - before) / MEASURED.as_secs_f64() / members as f64;
+    Ok(vec![("idle agent with a key: sent and received (bytes per second)", rate)])
 }
 
 /// Receives user events from all agents over RPC.
