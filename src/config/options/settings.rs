@@ -295,8 +295,8 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Choice(&["lan", "wan", "local"]),
         "--profile",
-        "Choose the timeouts that fit the network between the members: 'lan' for one site, 'wan' for several \
-         sites, and 'local' for a single host or rack. Use the same profile for all members.",
+        "Choose the timeouts that fit the network between the members: 'lan' for most networks, 'wan' for very \
+         slow links, and 'local' for a single host or rack. Use the same profile for all members.",
     )
     .with_key("profile")
     .default(DefaultValue::Text("lan")),

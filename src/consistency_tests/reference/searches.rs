@@ -67,6 +67,8 @@ fn everyday_searches_print_their_section() {
         ("environment variables", "What a script receives: input and environment variables"),
         ("validate config", "Check (validate) a configuration"),
         ("Firewall", "Open the firewall"),
+        ("several sites", "Several sites, VPNs and LTE"),
+        ("lte", "Several sites, VPNs and LTE"),
         ("recipes haproxy", "haproxy"),
         ("patch", "Patch and reboot: upgrade the packages of all hosts"),
         ("maintenance", "Maintenance: take a host out of service"),
