@@ -26,6 +26,10 @@ use std::time::Duration;
 /// Maximum time for a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Second cause for the errors that advise opening a firewall, because a late packet looks like a blocked one.
+pub(crate) const SLOW_LINK_HINT: &str =
+    "If the port is open, the link may be too slow, and need the profile wan. See: serf help several sites";
+
 /// Condition on which [`Newcomer::ask_seeds`] stops asking further seeds. It always stops at a refusal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AskUntil {

@@ -49,6 +49,7 @@ What to check:
 * Do advertised addresses lead to the address that the member binds to?
 * If a member runs in a container with published ports, is its port published for both UDP and TCP?
 * Do firewalls allow both UDP and TCP in both directions?
+* Is a link too slow for the profile (serf help several sites)?
 * Does the network equipment work?";
 
 /// Result of the test.

@@ -126,7 +126,9 @@ impl Silence {
         };
         match self {
             Silence::ConnectionRefused => describe_connection("is refused"),
-            Silence::NoConnection => describe_connection("gets no response"),
+            Silence::NoConnection => {
+                problem!("{} The link may also be too slow.", describe_connection("gets no response"))
+            }
             Silence::NoResponse => {
                 problem!("The agent at {seed} accepts a connection, but does not respond.")
             }

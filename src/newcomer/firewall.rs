@@ -1,7 +1,7 @@
 //! Checks that this host and a member reach each other over TCP and UDP.
 
-use super::Newcomer;
 use super::answer::firewall_commands;
+use super::{Newcomer, SLOW_LINK_HINT};
 use crate::model::{NodeName, Problem, problem};
 use crate::wire::message::{Message, Ping, ProbeMessage, Source};
 use crate::wire::{Dialect, decode_datagram, encode};
@@ -45,12 +45,13 @@ impl Newcomer {
     /// Waits for the pings of a seed that has accepted this host, and then pings the seed. In the opposite order, a
     /// stateful firewall would treat the seed's datagram as a response and let it pass.
     pub(crate) fn check_firewalls(&self, seed: SocketAddr, ports: &GossipPorts) -> Result<(), Problem> {
-        let seed_name = self.wait_for_pings(seed, ports)?;
+        let seed_name =
+            self.wait_for_pings(seed, ports).map_err(|why| problem!("{why}\n{SLOW_LINK_HINT}"))?;
         if self.responds_to_ping(seed, seed_name).map_err(Problem::new)? {
             return Ok(());
         }
         Err(problem!(
-            "This host does not reach {seed} by UDP. Allow it on that host, for example with {}.",
+            "This host does not reach {seed} by UDP. Allow it on that host, for example with {}.\n{SLOW_LINK_HINT}",
             firewall_commands(self.source.addr.ip(), seed, "udp")
         ))
     }

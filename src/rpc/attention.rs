@@ -241,7 +241,14 @@ impl Concerns {
             agent.unreached_members(transport).for_each(|name| members.add(name));
             if members.count > 0 {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
-                let advice = format!("Open the gossip port for {protocol} in both directions");
+                let advice = match transport {
+                    // An ack that arrives after the probe timeout counts as missing.
+                    Transport::Udp => {
+                        "Open the gossip port for UDP in both directions. If it is open, the link may be too slow, and \
+                         need the profile wan. See: serf help several sites"
+                    }
+                    Transport::Tcp => "Open the gossip port for TCP in both directions",
+                };
                 // The members behind one firewall are found one by one, so they share a key.
                 self.0.push(Concern::new(ConcernKind::Unreached, message, advice).with_key(protocol));
             }

@@ -229,9 +229,8 @@ fn new_address_that_the_others_cannot_reach_is_taken_back() {
     join(second, &first.run("serf init -token")).unwrap();
     let before = second.run(LIST_FILES);
     second.run("nft 'table ip t { chain c { type filter hook input priority 0; th dport 8000 drop; }; }'");
-    assert!(
-        second.try_run("serf init -bind=10.99.0.2:8000").unwrap_err().contains("No other member reaches")
-    );
+    let why = second.try_run("serf init -bind=10.99.0.2:8000").unwrap_err();
+    assert!(why.contains("No other member reaches") && why.contains("profile wan"), "{why}");
     assert_eq!(second.run(LIST_FILES), before);
 }
 
@@ -306,6 +305,7 @@ fn refused_host_names_the_cause_and_changes_nothing() {
         let why = join(second, token).unwrap_err();
         assert!(why.contains(expected), "{why}");
         assert_eq!(second.run(LIST_FILES), before);
+        why
     };
     refuse("", "contains no token");
     refuse(&token[..token.len() - 6], "incomplete or damaged");
@@ -323,13 +323,14 @@ fn refused_host_names_the_cause_and_changes_nothing() {
         (second, 1, "udp", "drop"),
     ] {
         machine.run(&format!("nft 'table ip t {{ chain c {{ type filter hook input priority 0; {protocol} dport 7946 {verdict}; }}; }}'"));
-        refuse(
+        let why = refuse(
             &token,
             &format!(
                 "'ufw allow from 10.99.0.{from} to any port 7946 proto {protocol}', or for firewalld with \
                  'firewall-cmd --permanent --add-port=7946/tcp --add-port=7946/udp' and 'firewall-cmd --reload'"
             ),
         );
+        assert!(verdict == reject || why.contains("too slow"), "{why}");
         machine.run("nft delete table ip t");
     }
     assert_eq!(first.run("serf members -format=names"), "n1\n");

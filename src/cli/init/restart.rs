@@ -7,6 +7,7 @@ use super::plan::ExpectedMembers;
 use super::token::Token;
 use crate::config::AgentConfig;
 use crate::model::{Context, NodeName, Problem, problem};
+use crate::newcomer::SLOW_LINK_HINT;
 use crate::newcomer::{AskUntil, Newcomer};
 use crate::rpc::KeyAction;
 use crate::system::service::{self, CONFIG_FOLDER};
@@ -112,7 +113,8 @@ fn check_is_reachable(config: &AgentConfig) -> Result<(), Problem> {
             return Ok(());
         }
     }
-    Err("No other member reaches this host. Check that its name is unique, that the firewalls allow UDP, and the \
-         setting 'advertise'."
-        .into())
+    Err(problem!(
+        "No other member reaches this host. Check that its name is unique, that the firewalls allow UDP, and the \
+         setting 'advertise'.\n{SLOW_LINK_HINT}"
+    ))
 }

@@ -221,3 +221,12 @@ fn further_member_behind_a_firewall_is_no_new_concern() {
     assert_eq!(keys("unreached.m1=TCP"), keys("unreached.m1=TCP unreached.m2=TCP"));
     assert_ne!(keys("unreached.m1=TCP"), keys("unreached.m1=UDP"));
 }
+
+#[test]
+fn missing_acks_are_blamed_on_the_firewall_or_a_slow_link() {
+    let advice = |entries| concerns(&members("a a a"), entries).remove(0).advice;
+    for part in ["port for UDP", "may be too slow", "profile wan"] {
+        assert!(advice("unreached.m1=UDP").contains(part), "{part}");
+    }
+    assert_eq!(advice("unreached.m1=TCP"), "Open the gossip port for TCP in both directions");
+}
