@@ -237,7 +237,7 @@ impl Elections {
                 };
                 if let Some(election) = election.filter(is_current) {
                     let sent = Moment::from_start(Duration::from_nanos(sent));
-                    election.group.record_response(&ballot.from, sent, is_granted, offer, self.lease);
+                    election.group.record_response(&ballot.from, sent, is_granted, offer, self.lease, now);
                 }
             }
             BallotKind::Release(precedence) => {
@@ -325,13 +325,13 @@ impl Elections {
     }
 
     /// Handles an ack. Returns whether it belongs to a ping that an election has sent.
-    pub fn handle_ack(&mut self, ack: &Ack, from: SocketAddr, members: &Members) -> bool {
+    pub fn handle_ack(&mut self, ack: &Ack, from: SocketAddr, members: &Members, now: Moment) -> bool {
         let Some((node, sent, counts)) = self.pings.match_ack(ack, from, members) else { return false };
         if counts {
             for election in &mut self.elections {
                 if election.group.peer(&node).is_some_and(|peer| !peer.can_vote) {
                     let is_granted = sent >= election.round_since;
-                    election.group.record_response(&node, sent, is_granted, None, self.lease);
+                    election.group.record_response(&node, sent, is_granted, None, self.lease, now);
                 }
             }
             self.next_step = Moment::ZERO;

@@ -6,7 +6,7 @@ use super::address_health::AddressHealth;
 use super::exchange::{
     ADDRESS_EXPIRY_DELAY, Candidacy, ElectionResult, Holder, Readiness, TermLimit, TestedReach, Voters,
 };
-use super::group::{Electorate, Peer, STEADY_TIME};
+use super::group::{Electorate, Peer, STEADY_TIME, successor_head_start};
 use super::history::History;
 use super::holds::{Holds, configured_hold_time};
 use super::older_agents::{self, CLAIM_DELAY};
@@ -38,15 +38,6 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 /// Time for which a member whose check fails ignores further offers after yielding to one. It is shorter than
 /// [`HANDOVER_INTERVAL`], because the clients of such a leader get errors.
 const LAST_RESORT_HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Returns the time for which the other candidates wait for a named successor, before their turns begin.
-///
-/// The release has to reach the successor, and its requests have to come back, which takes a round trip. A member
-/// therefore yields only to an offer that has arrived within this time. Otherwise a nearer candidate would win, and yield
-/// to the same offer again.
-fn successor_head_start(lease: Duration) -> Duration {
-    lease / 4
-}
 
 /// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be
 /// `starting`.

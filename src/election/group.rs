@@ -10,6 +10,15 @@ use std::time::Duration;
 /// lower priority.
 pub(super) const STEADY_TIME: Duration = Duration::from_secs(5);
 
+/// Returns the time for which the other candidates wait for a named successor, before their turns begin.
+///
+/// The release has to reach the successor, and its requests have to come back, which takes a round trip. An offer
+/// therefore counts only if it has arrived within this time. Otherwise a nearer candidate would win, and yield to the
+/// same offer again.
+pub(super) fn successor_head_start(lease: Duration) -> Duration {
+    lease / 4
+}
+
 /// Returns the value of a member's tag for an election, if the member is a voter. The result of a health check that has
 /// the name of the election does not make a voter.
 pub(super) fn voter_tag(row: &Row, election: &Text) -> Option<Text> {
@@ -50,7 +59,7 @@ pub(super) struct PeerRecord {
     pub(super) granted: Option<Moment>,
     /// The member's offer to become the leader, from its latest response.
     pub(super) offer: Option<Offer>,
-    /// Time since which the member has responded without an interruption.
+    /// Time since which the member has responded in time and without an interruption.
     pub(super) responds_since: Moment,
     /// The member's settings, and the time at which they arrived.
     pub(super) settings: Option<(SharedSettings, Moment)>,
@@ -86,6 +95,10 @@ impl Electorate {
             let mut record = self.peer(&row.name).map_or(new, |known| {
                 if known.role == role { known.record } else { PeerRecord { role_since: now, ..known.record } }
             });
+            // The tag is faster than the next response, and a successor that cannot lead would waste its head start.
+            if record.role_since == now && matches!(role, Role::Maintenance | Role::Failed) {
+                record.offer = None;
+            }
             // A failed member is considered replaced if another member is active at its address. Otherwise a host that
             // returns under a new name would count twice.
             record.is_replaced = has_failed && (record.is_replaced || members.has_active_member_at(row.addr));
@@ -153,24 +166,26 @@ impl Electorate {
     }
 
     /// Records the response of a member to a request that was sent at the time `sent`. Contact with the member counts
-    /// as interrupted if it has not responded for the time `max_gap`.
+    /// as interrupted if it has not responded for a lease.
     pub(super) fn record_response(
         &mut self,
         name: &NodeName,
         sent: Moment,
         is_granted: bool,
         offer: Option<Offer>,
-        max_gap: Duration,
+        lease: Duration,
+        now: Moment,
     ) {
         let Some(record) = self.record_mut(name) else { return };
-        let has_returned = record.responded.is_none_or(|last| sent > last + max_gap);
-        if has_returned {
-            record.responds_since = sent;
+        let has_returned = record.responded.is_none_or(|last| sent > last + lease);
+        let is_late = now.since(sent) > successor_head_start(lease);
+        if has_returned || is_late {
+            record.responds_since = record.responds_since.max(sent);
         }
         record.granted = record.granted.max(is_granted.then_some(sent));
         if record.responded <= Some(sent) {
             record.responded = Some(sent);
-            record.offer = offer;
+            record.offer = offer.filter(|_| !is_late);
         }
         if has_returned {
             self.request_address_announcement();

@@ -92,7 +92,7 @@ impl Candidate {
                 let from = addr(&from.to_string());
                 match response {
                     Message::Probe(ProbeMessage::Ack(ack)) => {
-                        assert!(self.elections.handle_ack(&ack, from, members))
+                        assert!(self.elections.handle_ack(&ack, from, members, *now))
                     }
                     Message::Probe(ProbeMessage::Ballot(ballot)) => {
                         self.elections.handle_ballot(ballot, from, members, *now, &mut effects)

@@ -162,7 +162,8 @@ impl DatagramProtocol {
                             members.row_at(&ping.source.node, from).filter(|row| row.has_had_no_contact());
                         updates.pinged_by.extend(sender.map(|row| row.name.clone()));
                     }
-                    Message::Probe(ProbeMessage::Ack(ack)) if elections.handle_ack(&ack, from, members) => {}
+                    Message::Probe(ProbeMessage::Ack(ack))
+                        if elections.handle_ack(&ack, from, members, now) => {}
                     Message::Probe(ProbeMessage::Ballot(ballot)) => {
                         elections.handle_ballot(ballot, from, members, now, &mut effects);
                     }
