@@ -50,7 +50,9 @@ pub(crate) struct Port {
     pub filtered: Vec<HostId>,
     /// Times at which this host has sent its packets.
     pub sent: Vec<Moment>,
-    arrivals: [Arrivals; NETWORKS],
+    requesters: [Vec<HardwareAddress>; NETWORKS],
+    /// Answers to this host, each with the time of its arrival.
+    replies: [Vec<(Moment, HardwareAddress)>; NETWORKS],
 }
 
 impl Port {
@@ -81,8 +83,13 @@ impl World {
             return ArpResult::Failed;
         }
         let network = network_of(&task.address);
+        let port = &mut self.hosts[at].port;
+        // A new question discards the answers that have arrived, but not those that are still under way.
+        let arrived = port.replies[network].extract_if(.., |(arrival, _)| *arrival <= self.now);
+        let repliers = arrived.map(|(_, replier)| replier).collect();
         if task.step == ArpStep::Collect {
-            return ArpResult::Collected(std::mem::take(&mut self.hosts[at].port.arrivals[network]));
+            let requesters = std::mem::take(&mut port.requesters[network]);
+            return ArpResult::Collected(Arrivals { repliers, requesters });
         }
         let sender = ArpSender {
             ability: self.hosts[at].port.ability.unwrap_or(ArpAbility::Possible),
@@ -92,38 +99,40 @@ impl World {
             misplaced: None,
         };
         if sender.ability == ArpAbility::Possible {
-            self.hosts[at].port.arrivals[network].repliers = self.ask(at, network);
+            let replies = self.ask(at, network);
+            self.hosts[at].port.replies[network].extend(replies);
         }
         ArpResult::Requested(sender)
     }
 
-    /// Delivers a question, and returns the senders of the answers.
-    fn ask(&mut self, at: HostId, network: usize) -> Vec<HardwareAddress> {
+    /// Delivers a question, and returns the time of arrival and the sender of each answer.
+    fn ask(&mut self, at: HostId, network: usize) -> Vec<(Moment, HardwareAddress)> {
         let hardware = self.visible_address(at);
         self.hosts[at].port.sent.push(self.now);
         let state = self.hosts[at].port.state_in(network);
         let mut repliers = Vec::new();
         if state == PortState::WrongVlan && self.hosts[at].port.has_proxy {
-            repliers.push(PROXY);
+            repliers.push((self.now, PROXY));
         }
         for other in (0..self.hosts.len()).filter(|other| *other != at) {
             let host = &self.hosts[other];
+            let arrival = self.now + self.network.inner.sites.round_trip(self.hosts[at].addr, host.addr);
             let answers = self.now < host.address_until
                 && !host.port.is_mute
                 && host.port.ability != Some(ArpAbility::NoArp);
             if answers && host.port.has_twin && state == PortState::Working {
-                repliers.push(twin_address(other));
+                repliers.push((arrival, twin_address(other)));
             }
             if !self.passes_frame(at, other, network) {
                 continue;
             }
             let port = &mut self.hosts[other].port;
-            if !port.arrivals[network].requesters.contains(&hardware) {
-                port.arrivals[network].requesters.push(hardware);
+            if !port.requesters[network].contains(&hardware) {
+                port.requesters[network].push(hardware);
             }
             port.sent.extend(answers.then_some(self.now));
             if (answers || port.is_intruder) && self.passes_frame(other, at, network) {
-                repliers.push(self.visible_address(other));
+                repliers.push((arrival, self.visible_address(other)));
             }
         }
         repliers

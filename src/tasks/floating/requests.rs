@@ -16,7 +16,11 @@ use std::time::Duration;
 
 /// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a candidate waits for the reply to an ARP request.
+/// Time for which a candidate waits for the leader's reply to a regular ARP request. The network can span distant sites,
+/// and a candidate that misses the replies is passed over.
+const LEADER_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for which a candidate waits for the reply to any other ARP request. It is shorter, because a takeover waits for
+/// several of them.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// Number of recent ARP requests that are evaluated. In a working network, at least one of them gets a reply, even if
 /// many frames are lost.
@@ -182,12 +186,16 @@ impl ArpSchedule {
     /// Records the result of a step. Returns whether the hardware address of the interface has changed.
     pub(super) fn finish_step(&mut self, result: ArpResult, leader: &LeaderHardware, now: Moment) -> bool {
         let previous = self.sender.as_ref().map(|sender| sender.hardware);
+        let reply_timeout = match (self.purpose, self.urgency()) {
+            (Purpose::TestLeader, Some(Urgency::Regular)) => LEADER_REPLY_TIMEOUT,
+            _ => REPLY_TIMEOUT,
+        };
         match (result, self.open_since.take()) {
             (ArpResult::Requested(sender), _) if sender.ability == ArpAbility::Possible => {
                 self.sender = Some(sender);
                 self.unsent = 0;
                 self.open_since = Some(now);
-                self.due = now + REPLY_TIMEOUT;
+                self.due = now + reply_timeout;
             }
             (ArpResult::Requested(sender), _) => {
                 self.sender = Some(sender);

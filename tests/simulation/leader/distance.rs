@@ -4,6 +4,7 @@
 use super::config;
 use super::contest::{Contest, MS, S, add_address, election};
 use crate::host::Host;
+use crate::network::NetworkFaults;
 use crate::setup::lan;
 use crate::sites::{MAX_ROUND_TRIP, Sites};
 use serf::election::Reason;
@@ -55,6 +56,17 @@ const SITUATIONS: &[Situation] = &[
         homes: &[0, 1, 0],
         run: |contest| contest.reload(0, begin_maintenance),
         next_leader: 1,
+        max_vacant: (100, 2),
+    },
+    Situation {
+        name: "maintenance of the next candidate, and then of the leader",
+        homes: ONE_FAR,
+        run: |contest| {
+            contest.reload(1, begin_maintenance);
+            contest.run_for(MS(20));
+            contest.reload(0, begin_maintenance);
+        },
+        next_leader: 2,
         max_vacant: (100, 2),
     },
     Situation {
@@ -184,21 +196,46 @@ fn witness_beyond_the_probe_timeout_elects_a_successor() {
 /// A leader must not step down for a host whose requests would arrive after the turns of the others.
 #[test]
 fn priority_counts_only_at_a_distance_that_fits_the_profile() {
-    for (profile, millis, leader, takeovers) in [
-        (Profile::Lan, 490, 2, 2),
-        (Profile::Lan, 520, 0, 1),
-        (Profile::Lan, 700, 0, 1),
-        (Profile::Wan, 2000, 2, 2),
+    for (profile, millis, task, leader, takeovers) in [
+        (Profile::Lan, 490, Task::Scripts, 2, 2),
+        (Profile::Lan, 490, Task::Address, 2, 2),
+        (Profile::Lan, 520, Task::Scripts, 0, 1),
+        (Profile::Lan, 520, Task::Address, 0, 1),
+        (Profile::Wan, 2000, Task::Scripts, 2, 2),
+        // The wait for ARP replies is the same in all profiles.
+        (Profile::Wan, 490, Task::Address, 2, 2),
+        (Profile::Wan, 700, Task::Address, 0, 1),
     ] {
-        for task in [Task::Scripts, Task::Address] {
-            let mut contest = led_by_first_host(ONE_FAR, MS(millis), task, Config::for_profile(profile));
-            contest.reload(2, raise_priority);
-            contest.run_for(S(60));
-            assert_eq!(
-                (contest.leaders(), contest.takeovers),
-                (vec![leader], takeovers),
-                "{millis} ms, {task:?}"
-            );
-        }
+        let mut contest = led_by_first_host(ONE_FAR, MS(millis), task, Config::for_profile(profile));
+        contest.reload(2, raise_priority);
+        contest.run_for(S(60));
+        assert_eq!(
+            (contest.leaders(), contest.takeovers),
+            (vec![leader], takeovers),
+            "{millis} ms, {task:?}"
+        );
+    }
+}
+
+#[test]
+fn leader_does_not_yield_to_a_host_that_only_sometimes_responds_in_time() {
+    let mut contest = led_by_first_host(ONE_FAR, MS(460), Task::Scripts, lan());
+    contest
+        .world
+        .inject_faults(NetworkFaults { late: 1.0, delay: MS(80), ..NetworkFaults::default() }, S(1000));
+    contest.run_for(S(2));
+    contest.reload(2, raise_priority);
+    contest.run_for(S(120));
+    assert_eq!((contest.takeovers, contest.vacant), (1, Duration::ZERO));
+}
+
+#[test]
+fn host_that_is_too_far_does_not_delay_a_handover_between_near_ones() {
+    for phase in 0..10 {
+        let mut contest = led_by_first_host(&[0, 1, 0], MS(550), Task::Scripts, lan());
+        contest.run_for(MS(50 * phase));
+        contest.reload(0, begin_maintenance);
+        contest.run_for(S(5));
+        assert!(contest.leaders() == [2] && contest.vacant <= MS(100), "{phase}: {:?}", contest.vacant);
     }
 }
