@@ -154,9 +154,7 @@ impl StatsSource {
             );
         }
         out.end_group("probe_trouble");
-        for row in
-            members.rows().filter(|row| row.is_alive() && (row.probes.lacks_udp() || row.probes.lacks_tcp()))
-        {
+        for row in members.rows().filter(|row| row.is_unreached()) {
             let transport = if row.probes.lacks_udp() { Transport::Udp } else { Transport::Tcp };
             out.add_text(row.name.as_bytes(), transport.as_str());
         }

@@ -132,6 +132,19 @@ impl ProbeRecord {
 }
 
 impl Row {
+    /// Returns whether the member is running, but this agent does not reach it directly over UDP or TCP.
+    ///
+    /// A suspect has usually failed. But a member behind a very slow link is suspected again after each refutation, and
+    /// so collects more missing acks than a failure does.
+    pub fn is_unreached(&self) -> bool {
+        const MAX_MISSES_OF_FAILURE: u8 = 6;
+        match self.state {
+            State::Alive => self.probes.lacks_udp() || self.probes.lacks_tcp(),
+            State::Suspect(_) => self.probes.udp_misses > MAX_MISSES_OF_FAILURE,
+            State::Failed | State::Left => false,
+        }
+    }
+
     /// Creates a row for a new member that is alive.
     pub(super) fn new(name: NodeName, addr: SocketAddr, meta: &[u8], versions: Versions, now: Moment) -> Row {
         Row {

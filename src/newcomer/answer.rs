@@ -1,6 +1,7 @@
 //! Results of the call-back requests that `serf init -join` sends to the seeds, and the messages that describe them to
 //! the user. This module does no I/O.
 
+use super::SLOW_LINK_HINT;
 use crate::model::{NodeName, Problem, problem};
 use crate::wire::WireError;
 use crate::wire::call_back::{CallBackReply, CallBackResponse, read_response};
@@ -127,7 +128,7 @@ impl Silence {
         match self {
             Silence::ConnectionRefused => describe_connection("is refused"),
             Silence::NoConnection => {
-                problem!("{} The link may also be too slow.", describe_connection("gets no response"))
+                problem!("{} {SLOW_LINK_HINT}", describe_connection("gets no response"))
             }
             Silence::NoResponse => {
                 problem!("The agent at {seed} accepts a connection, but does not respond.")

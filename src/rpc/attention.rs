@@ -27,6 +27,9 @@ const MAX_CONCERNS: usize = 10;
 /// Time for which dropped events are reported.
 const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 
+/// Second cause of missing responses over UDP, besides a firewall: a late response counts as missing.
+pub(crate) const SLOW_LINK_ADVICE: &str = "If the port is open, the link may be too slow. The profile wan allows more time: serf help several sites";
+
 /// Values of a check that does not pass, each with its description.
 const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 3] = [
     (ConcernKind::CriticalCheck, ResultTag::Check(CheckState::Critical), "is critical"),
@@ -241,13 +244,10 @@ impl Concerns {
             agent.unreached_members(transport).for_each(|name| members.add(name));
             if members.count > 0 {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
+                let firewall = format!("Open the gossip port for {protocol} in both directions");
                 let advice = match transport {
-                    // An ack that arrives after the probe timeout counts as missing.
-                    Transport::Udp => {
-                        "Open the gossip port for UDP in both directions. If it is open, the link may be too slow, and \
-                         need the profile wan. See: serf help several sites"
-                    }
-                    Transport::Tcp => "Open the gossip port for TCP in both directions",
+                    Transport::Udp => format!("{firewall}. {SLOW_LINK_ADVICE}"),
+                    Transport::Tcp => firewall,
                 };
                 // The members behind one firewall are found one by one, so they share a key.
                 self.0.push(Concern::new(ConcernKind::Unreached, message, advice).with_key(protocol));

@@ -302,7 +302,8 @@ impl ElectionSchedule {
             {
                 log::warn!(
                     target: "agent",
-                    "Election '{}': stepping down, because {}; check this host's network, or raise detection_time",
+                    "Election '{}': stepping down, because {}; check this host's network, or raise detection_time \
+                     (serf help several sites)",
                     self.config.name, Reason::LateVotes
                 );
                 self.phase = TermPhase::Stopping(Reason::LateVotes);

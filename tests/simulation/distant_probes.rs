@@ -56,3 +56,17 @@ fn killed_and_silent_members_are_reported_at_every_distance() {
         }
     }
 }
+
+#[test]
+fn member_beyond_the_probe_timeout_is_steadily_reported_as_unreached() {
+    for (millis, is_unreached) in [(400, false), (600, true), (1200, true), (2000, true)] {
+        let mut world = cluster_at_sites(3, 0, lan(), Sites::default());
+        world.set_sites(Sites::equidistant(&[0, 0, 1], MS(millis)));
+        world.run_for(S(60));
+        for _ in 0..100 {
+            world.run_for(MS(200));
+            let far = world.node(0).members().row(&world.processes[2].name).expect("the member is listed");
+            assert_eq!(far.is_unreached(), is_unreached, "{millis} ms, at {}", world.now);
+        }
+    }
+}

@@ -7,9 +7,9 @@ use super::plan::ExpectedMembers;
 use super::token::Token;
 use crate::config::AgentConfig;
 use crate::model::{Context, NodeName, Problem, problem};
-use crate::newcomer::SLOW_LINK_HINT;
 use crate::newcomer::{AskUntil, Newcomer};
 use crate::rpc::KeyAction;
+use crate::rpc::attention::SLOW_LINK_ADVICE;
 use crate::system::service::{self, CONFIG_FOLDER};
 use crate::wire::message::Source;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -115,6 +115,6 @@ fn check_is_reachable(config: &AgentConfig) -> Result<(), Problem> {
     }
     Err(problem!(
         "No other member reaches this host. Check that its name is unique, that the firewalls allow UDP, and the \
-         setting 'advertise'.\n{SLOW_LINK_HINT}"
+         setting 'advertise'.\n{SLOW_LINK_ADVICE}"
     ))
 }
