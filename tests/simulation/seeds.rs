@@ -10,6 +10,7 @@
 /// faults. If a seed fails, add it here under the name that the failure prints.
 const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("cluster_recovers_after_attack_by_insiders", &[50_001, 50_005]),
+    ("event_law::everyday::members_run", &[146, 1177]),
     ("event_law::lies", &[155, 314, 333, 372]),
     ("event_law::members_run", &[29, 31, 50, 281, 294, 318, 1835]),
     ("leader::random_faults", &[43, 45, 59, 77, 1763]),
@@ -17,7 +18,7 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("reachable_members_stay_alive_during_random_partitions", &[10, 110]),
     (
         "removed_members_stay_removed_and_no_rotation_overlooks_a_member",
-        &[23, 111, 466, 793, 1115, 1410, 100_179],
+        &[23, 111, 466, 793, 1115, 1410, 1746, 100_179],
     ),
     ("runs::every_result", &[206]),
 ];

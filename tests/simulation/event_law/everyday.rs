@@ -3,7 +3,8 @@
 //! * A member that keeps running runs an event if it had joined the sender's cluster before, or if the sender listed it
 //!   as alive and could reach it. A sender that was alone is an excuse, because `serf event` then warns. So are two limits
 //!   from the manual: a join or a merge while the event is in transit, and a restart of all hosts of which some have no snapshot.
-//! * No member runs an event that was sent more than five seconds before it first joined.
+//! * No member runs an event that was sent more than five seconds before it first joined. The limit for merges applies
+//!   here too: an event can overtake the clock that dates it.
 //! * No member runs an event twice.
 //!
 //! A schedule is a series of disturbances, with events during each of them. The events are not coalesced, and stay below
@@ -20,6 +21,7 @@ use fastrand::Rng;
 use serf::messaging::events::event_rule::CLOCK_TOLERANCE;
 use serf::model::{ClusterAttachment, Moment};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
@@ -270,23 +272,39 @@ impl Everyday {
 
     // ---- judge ----
 
-    /// Returns whether a process has met its first member, or the sender, while the broadcast was under way.
+    /// Returns whether a process has met its first member, or the sender, while the broadcast was under way. After a
+    /// restart without a snapshot, a join just before the event counts too, because the clock of the sender is behind by
+    /// the latency of its link.
     fn joins_in_transit(&self, pid: Pid, sent: &SentEvent) -> bool {
         let world = &self.fleet.world;
         let transit = sent.at..sent.at + TRANSIT_TIME;
-        let meets_sender = world.chronicle.iter().flatten().any(|(at, lister, entry)| {
+        let meets_sender = self.meets_within(pid, sent.sender, &transit);
+        let joined = world.processes[pid].meets_others_at;
+        let latency =
+            world.network.inner.distance(world.processes[sent.sender].addr, world.processes[pid].addr);
+        self.returns.contains_key(&pid) && (sent.at.minus(latency)..sent.at).contains(&joined)
+            || sent.unjoined.contains(&pid) && (meets_sender || transit.contains(&joined))
+    }
+
+    /// Returns whether a process that already had a cluster has met the sender just before the time `now`.
+    fn is_merging(&self, pid: Pid, sender: Pid, now: Moment) -> bool {
+        let recently = now.minus(TRANSIT_TIME)..now;
+        self.fleet.world.processes[pid].meets_others_at < recently.start
+            && self.meets_within(pid, sender, &recently)
+    }
+
+    fn meets_within(&self, pid: Pid, peer: Pid, period: &Range<Moment>) -> bool {
+        self.fleet.world.chronicle.iter().flatten().any(|(at, lister, entry)| {
             *lister == pid
-                && transit.contains(at)
-                && matches!(entry, Entry::Lists { other, .. } if *other == sent.sender)
-        });
-        sent.unjoined.contains(&pid)
-            && (meets_sender || transit.contains(&world.processes[pid].meets_others_at))
+                && period.contains(at)
+                && matches!(entry, Entry::Lists { other, .. } if *other == peer)
+        })
     }
 
     fn judge(&self) -> Result<(), String> {
         let world = &self.fleet.world;
         let mut runs = BTreeSet::new();
-        for (_, pid, entry) in world.chronicle.iter().flatten() {
+        for (at, pid, entry) in world.chronicle.iter().flatten() {
             let Entry::Ran(event) = entry else { continue };
             let member = self.members[pid];
             let name = event.payload.escape_ascii();
@@ -297,7 +315,8 @@ impl Everyday {
             let joins = processes.map(|(pid, _)| world.processes[*pid].meets_others_at);
             let joined = joins.chain(self.returns.get(&member).copied()).min();
             let sent = &self.events[&event.payload];
-            if !sent.due.contains(pid) && Some(sent.at + CLOCK_TOLERANCE) < joined {
+            let is_past = !sent.due.contains(pid) && Some(sent.at + CLOCK_TOLERANCE) < joined;
+            if is_past && !(event.stamp.is_none() && self.is_merging(*pid, sent.sender, *at)) {
                 return Err(format!("past: process {pid} runs {name}, which was sent at {}", sent.at));
             }
         }

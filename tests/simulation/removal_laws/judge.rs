@@ -43,6 +43,15 @@ fn has_reported_removal(world: &World, host: usize, subject: usize, since: Momen
     reaps.any(|(_, pid, _, member)| *member == name(subject) && world.processes[*pid].name == name(host))
 }
 
+/// Returns whether the last report of any other host about `subject` is its removal. A host can be present for a while
+/// without finding the others again.
+fn has_stayed_removed(world: &World, subject: usize) -> bool {
+    let mut reports = world.log.iter().flatten();
+    let last = reports
+        .rfind(|(_, pid, _, member)| *member == name(subject) && world.processes[*pid].name != *member);
+    last.is_some_and(|(_, _, kind, _)| *kind == MemberEventKind::Reap)
+}
+
 impl Judge {
     pub(super) fn note_lost_list(&mut self, host: usize, now: Moment) {
         self.lost_list_at[host] = now;
@@ -134,6 +143,7 @@ impl Judge {
                 // A timeout can expire early, because a witness dates the failure by its own last contact.
                 let is_removed = self.was_pruned[absent]
                     || world.now >= since + TIMEOUT
+                    || has_stayed_removed(world, absent)
                     || (0..HOSTS).any(|witness| has_reported_removal(world, witness, absent, since));
                 let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since);
                 assert!(
