@@ -26,10 +26,6 @@ use std::time::Duration;
 /// Maximum time for a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Second cause for the errors that advise opening a firewall, because a late packet looks like a blocked one. It names
-/// no profile, because the timeouts of these checks are fixed.
-const SLOW_LINK_HINT: &str = "If the port is open, the link may be too slow.";
-
 /// Condition on which [`Newcomer::ask_seeds`] stops asking further seeds. It always stops at a refusal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AskUntil {

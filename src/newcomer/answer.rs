@@ -1,7 +1,6 @@
 //! Results of the call-back requests that `serf init -join` sends to the seeds, and the messages that describe them to
 //! the user. This module does no I/O.
 
-use super::SLOW_LINK_HINT;
 use crate::model::{NodeName, Problem, problem};
 use crate::wire::WireError;
 use crate::wire::call_back::{CallBackReply, CallBackResponse, read_response};
@@ -9,6 +8,10 @@ use crate::wire::message::Source;
 use crate::wire::stream::StreamMessage;
 use std::net::{IpAddr, SocketAddr};
 use std::{fmt, io};
+
+/// Second cause for the errors that advise opening a firewall, because a late packet looks like a blocked one. It names
+/// no profile, because the timeouts of these checks are fixed.
+pub(super) const SLOW_LINK_HINT: &str = "If the port is open, the link may be too slow.";
 
 /// Result of asking one seed.
 pub(super) enum Answer {

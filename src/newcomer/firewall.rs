@@ -1,7 +1,7 @@
 //! Checks that this host and a member reach each other over TCP and UDP.
 
-use super::answer::firewall_commands;
-use super::{Newcomer, SLOW_LINK_HINT};
+use super::Newcomer;
+use super::answer::{SLOW_LINK_HINT, firewall_commands};
 use crate::model::{NodeName, Problem, problem};
 use crate::wire::message::{Message, Ping, ProbeMessage, Source};
 use crate::wire::{Dialect, decode_datagram, encode};
