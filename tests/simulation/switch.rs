@@ -84,7 +84,7 @@ impl World {
         }
         let network = network_of(&task.address);
         let port = &mut self.hosts[at].port;
-        // A new question discards the answers that have arrived, but not those that are still under way.
+        // A new ARP request discards the replies that have arrived. Replies that are still under way arrive later.
         let arrived = port.replies[network].extract_if(.., |(arrival, _)| *arrival <= self.now);
         let repliers = arrived.map(|(_, replier)| replier).collect();
         if task.step == ArpStep::Collect {
