@@ -193,7 +193,8 @@ fn wait_for_exit(mut poll: impl FnMut() -> Progress) -> bool {
     loop {
         match poll() {
             Progress::Ended | Progress::Hanging => return has_timed_out,
-            progress => has_timed_out |= progress == Progress::TimedOut,
+            Progress::TimedOut(_) => has_timed_out = true,
+            Progress::Running => {}
         }
         sleep(pause);
         pause = (pause * 2).min(MAX_PAUSE);

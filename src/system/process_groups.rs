@@ -11,7 +11,18 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_p
 use std::fs;
 
 #[derive(Debug)]
-pub(crate) struct ProcessGroups(Vec<Group>);
+pub(crate) struct ProcessGroups {
+    groups: Vec<Group>,
+    timeout_groups: TimeoutGroups,
+}
+
+/// Treatment of the groups that the program `timeout` leads, when their script is ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimeoutGroups {
+    Ended,
+    /// The groups go on, with all groups below them, until `timeout` ends them.
+    Spared,
+}
 
 #[derive(Debug)]
 struct Group {
@@ -37,7 +48,21 @@ struct Neighbour {
 impl ProcessGroups {
     /// Returns the groups of the script whose first process has led the group `id`.
     pub(crate) fn below(id: Pid) -> ProcessGroups {
-        ProcessGroups(vec![Group { id, leader_started: None }])
+        ProcessGroups {
+            groups: vec![Group { id, leader_started: None }],
+            timeout_groups: TimeoutGroups::Ended,
+        }
+    }
+
+    /// Leaves the groups of `timeout` out from now on, and returns whether the script has one. Call this before the
+    /// first signal, while the groups are still linked by their parents.
+    pub(crate) fn spare_timeout_groups(&mut self) -> bool {
+        self.update();
+        let has_any = self.groups.iter().any(|group| is_running_timeout(group.id));
+        // The next update finds the other groups again, unless they are below a spared one.
+        self.groups.retain(|group| group.leader_started.is_none() && !is_running_timeout(group.id));
+        self.timeout_groups = TimeoutGroups::Spared;
+        has_any
     }
 
     /// Sends a signal to all groups. Parents come first, so that a shell cannot go on to its next command.
@@ -46,8 +71,8 @@ impl ProcessGroups {
         // The processes are inspected first, because the first signal can end any of them.
         let choose =
             |group: &Group| if signal == Signal::TERM { group.term_receiver() } else { Receiver::Group };
-        let receivers: Vec<Receiver> = self.0.iter().map(choose).collect();
-        for (group, receiver) in self.0.iter().zip(receivers) {
+        let receivers: Vec<Receiver> = self.groups.iter().map(choose).collect();
+        for (group, receiver) in self.groups.iter().zip(receivers) {
             // An error only means that no process is left that may receive the signal.
             let _ = match receiver {
                 Receiver::Group => kill_process_group(group.id, signal),
@@ -67,8 +92,9 @@ impl ProcessGroups {
 
     /// Forgets the groups that have ended, and returns whether none is left. It does not look for new groups.
     pub(crate) fn have_ended(&mut self) -> bool {
-        self.0.retain(|group| test_kill_process_group(group.id) != Err(Errno::SRCH) && !group.is_replaced());
-        self.0.is_empty()
+        self.groups
+            .retain(|group| test_kill_process_group(group.id) != Err(Errno::SRCH) && !group.is_replaced());
+        self.groups.is_empty()
     }
 
     /// Adds the new groups of the script, and returns the processes of all its groups.
@@ -79,6 +105,9 @@ impl ProcessGroups {
         let neighbours = list_neighbours()?;
         let mut others = Vec::new();
         for leader in neighbours.iter().filter(|it| it.id == it.group && !self.contains(it.group)) {
+            if self.timeout_groups == TimeoutGroups::Spared && is_running_timeout(leader.id) {
+                continue;
+            }
             if let Some(stat) = Process::from(leader.id).stat()
                 && let Some(parent_group) = stat.parent.and_then(read_group)
             {
@@ -86,13 +115,13 @@ impl ProcessGroups {
             }
         }
         while let Some(at) = others.iter().position(|(parent_group, _)| self.contains(*parent_group)) {
-            self.0.push(others.swap_remove(at).1);
+            self.groups.push(others.swap_remove(at).1);
         }
         Some(neighbours.iter().filter(|it| self.contains(it.group)).map(|it| it.id).collect())
     }
 
     fn contains(&self, id: Pid) -> bool {
-        self.0.iter().any(|group| group.id == id)
+        self.groups.iter().any(|group| group.id == id)
     }
 }
 
@@ -105,7 +134,7 @@ impl Group {
         let Some(stat) = self.leader_started.and_then(|_| leader.stat()) else { return Receiver::Group };
         if stat.parent.map(Process::from).is_some_and(|it| it.has_name("serf") || it.has_name("serf-ctl")) {
             Receiver::Nobody
-        } else if leader.has_name("timeout") && !stat.has_ended {
+        } else if is_running_timeout(self.id) {
             Receiver::Leader
         } else {
             Receiver::Group
@@ -117,6 +146,11 @@ impl Group {
         let Some(started) = self.leader_started else { return false };
         Process::from(self.id).stat().is_some_and(|stat| stat.started != started)
     }
+}
+
+fn is_running_timeout(id: Pid) -> bool {
+    let process = Process::from(id);
+    process.has_name("timeout") && process.stat().is_some_and(|stat| !stat.has_ended)
 }
 
 /// Returns the group of a process. This uses nix, because rustix does not expect the id 0, which the kernel returns for
@@ -158,8 +192,10 @@ mod tests {
         let mut child = Command::new("sleep").arg("60").process_group(0).spawn().unwrap();
         let id = Pid::from_child(&child);
         let started = Process::from(id).stat().unwrap().started;
-        ProcessGroups(vec![Group { id, leader_started: Some(started - 1) }]).send(Signal::KILL);
-        ProcessGroups(vec![Group { id, leader_started: Some(started) }]).send(Signal::TERM);
+        for (started, signal) in [(started - 1, Signal::KILL), (started, Signal::TERM)] {
+            let groups = vec![Group { id, leader_started: Some(started) }];
+            ProcessGroups { groups, timeout_groups: TimeoutGroups::Ended }.send(signal);
+        }
         assert_eq!(child.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
     }
 }

@@ -4,7 +4,7 @@
 //! started (`process_groups.rs`). After SIGTERM, the shell process is not reaped until the group has also received
 //! SIGKILL. This keeps the group id reserved, so that SIGKILL cannot hit an unrelated process group.
 
-use super::process_groups::ProcessGroups;
+use super::process_groups::{ProcessGroups, TimeoutGroups};
 use crate::model::{Moment, Text};
 use crate::telemetry::explain_spawn_error;
 use rustix::process::{self, Pid, Signal, WaitId, WaitIdOptions};
@@ -70,6 +70,8 @@ pub(crate) struct ShellProcess {
     groups: Option<ProcessGroups>,
     /// Process of the caller in the command's group, for which SIGKILL does not wait.
     pub(crate) guard: Option<Pid>,
+    /// Rule for the time limit. [`ShellProcess::terminate`] before that time always ends all groups.
+    pub(crate) at_time_limit: TimeoutGroups,
     stage: ProcessStage,
 }
 
@@ -87,6 +89,8 @@ enum ProcessStage {
     Killed {
         give_up_at: Moment,
     },
+    /// The shell has replaced itself with `timeout`, which goes on beyond the time limit.
+    Spared,
     /// The process has been reaped. The status is `None` if the system did not report it.
     Reaped(Option<ExitStatus>),
 }
@@ -95,8 +99,9 @@ enum ProcessStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Running,
-    /// The time limit was reached, and the process has received SIGTERM. Reported once.
-    TimedOut,
+    /// The time limit was reached, and the command has received SIGTERM. Reported once, with
+    /// [`TimeoutGroups::Spared`] if such a group exists and goes on.
+    TimedOut(TimeoutGroups),
     /// The process has not ended although it was killed. Reported once.
     Hanging,
     Ended,
@@ -114,7 +119,13 @@ impl ShellProcess {
         }
         let child = command.spawn()?;
         let groups = (group == ProcessGroup::Own).then(|| ProcessGroups::below(Pid::from_child(&child)));
-        Ok(ShellProcess { child, groups, guard: None, stage: ProcessStage::Running { until: deadline } })
+        Ok(ShellProcess {
+            child,
+            groups,
+            guard: None,
+            at_time_limit: TimeoutGroups::Ended,
+            stage: ProcessStage::Running { until: deadline },
+        })
     }
 
     pub(crate) fn pid(&self) -> Pid {
@@ -126,7 +137,7 @@ impl ShellProcess {
         match self.stage {
             ProcessStage::Running { until: at } | ProcessStage::Killed { give_up_at: at } => at,
             ProcessStage::Ending { kill_at, poll_at } => kill_at.min(poll_at),
-            ProcessStage::Reaped(_) => Moment::ZERO,
+            ProcessStage::Spared | ProcessStage::Reaped(_) => Moment::ZERO,
         }
     }
 
@@ -150,15 +161,39 @@ impl ShellProcess {
         }
         match self.stage {
             ProcessStage::Running { until } if now >= until => {
-                self.terminate(now, TERM_GRACE);
-                Progress::TimedOut
+                Progress::TimedOut(self.enforce_time_limit(now))
             }
+            ProcessStage::Spared => Progress::Ended,
             ProcessStage::Killed { give_up_at } if now >= give_up_at => {
                 self.stage = ProcessStage::Killed { give_up_at: Moment::NEVER };
                 Progress::Hanging
             }
             _ => Progress::Running,
         }
+    }
+
+    fn enforce_time_limit(&mut self, now: Moment) -> TimeoutGroups {
+        let mut treatment = TimeoutGroups::Ended;
+        if self.at_time_limit == TimeoutGroups::Spared
+            && let Some(groups) = &mut self.groups
+            && groups.spare_timeout_groups()
+        {
+            treatment = TimeoutGroups::Spared;
+            if groups.have_ended() {
+                self.stage = ProcessStage::Spared;
+            }
+        }
+        self.terminate(now, TERM_GRACE);
+        treatment
+    }
+
+    /// Returns whether the process itself goes on beyond its time limit. The caller has to reap it later.
+    pub(crate) fn is_spared(&self) -> bool {
+        self.stage == ProcessStage::Spared
+    }
+
+    pub(crate) fn into_child(self) -> Child {
+        self.child
     }
 
     /// Sends SIGTERM unless it was already sent, and schedules SIGKILL for no later than `grace` from now. Returns

@@ -14,6 +14,9 @@ const PLACES: [&str; 10] =
 /// Nothing can hide the text of a flag from `pgrep -f`.
 const WATCHES: &[&str] = &["members", "status"];
 
+/// Places whose time limit spares a program under `timeout`.
+const SPARING: &[&str] = &["query", "stop"];
+
 #[derive(Clone, Copy)]
 struct Habit {
     script: &'static str,
@@ -46,12 +49,13 @@ impl Habit {
 const QUICK_HABITS: &[Habit] = &[
     ends("nohup app & echo $$ > shell", "has_ended shell; app_survives").except(&["as-root"]),
     ends("count -f sensor.sh || echo absent", "result_is 0").except(WATCHES),
-    times_out("timeout 600 tidy >> tidy.log 2>&1 && echo done", "has_ended pid; result_is tidied"),
+    times_out("timeout 600 tidy >> tidy.log 2>&1 && echo done", "has_ended pid; result_is tidied")
+        .except(SPARING),
 ];
 
 const SLOW_HABITS: &[Habit] = &[
-    times_out("timeout 600 slow", "has_ended pid"),
-    times_out("timeout 600 sh -c 'timeout 600 stubborn; true'; true", "has_ended pid"),
+    times_out("timeout 600 slow", "has_ended pid").except(SPARING),
+    times_out("timeout 600 sh -c 'timeout 600 stubborn; true'; true", "has_ended pid").except(SPARING),
     times_out("slow | cat", "has_ended pid"),
     times_out("tidy", "has_ended pid; result_is tidied"),
     times_out("tidy >> tidy.log 2>&1", "has_ended pid; result_is tidied"),
@@ -108,6 +112,28 @@ fn common_habits_work_in_each_place() {
     // The time limit of `serf status -run` is always a minute.
     let places: Vec<_> = PLACES.into_iter().filter(|place| *place != "status").collect();
     check_table("dash", &places, QUICK_HABITS);
+}
+
+/// The path keeps BusyBox from using its own `timeout`, which creates no group.
+#[test]
+fn program_under_timeout_outlasts_a_query_and_a_stop_with_each_shell() {
+    let habits = [
+        times_out(
+            "echo $$ > shell; /usr/bin/timeout 600 app",
+            "has_timed_out; app_survives; has_ended shell",
+        ),
+        times_out("echo $$ > shell; /usr/bin/timeout 600 app; sleep 600", "has_ended shell; app_survives"),
+        times_out("/usr/bin/timeout 600 bash -mc 'app; true'; true", "has_timed_out; app_survives"),
+        times_out("slow | /usr/bin/timeout 600 sleep 600", "has_ended pid"),
+    ];
+    for shell in ["dash", "bash", "busybox"] {
+        check_table(shell, SPARING, &habits);
+    }
+}
+
+#[test]
+fn handler_timeout_ends_a_program_under_timeout_also_in_a_query() {
+    check_table("dash", &["limited-query"], &[times_out("timeout 600 slow", "has_ended pid")]);
 }
 
 #[test]

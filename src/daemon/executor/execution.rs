@@ -20,6 +20,7 @@ use super::pipes::Pipes;
 use super::report::{StopReason, log_end, log_timeout, summarize_end};
 use super::start_error::{setup_error, spawn_error};
 use crate::model::{JobOutcome, JobResult, Moment, Text, format_duration};
+use crate::system::process_groups::TimeoutGroups;
 use crate::system::shell::{Output, ProcessGroup, Progress, ShellProcess};
 use crate::tasks::{ExecutionEnd, StartError};
 use crate::telemetry::{counters, metrics};
@@ -71,7 +72,7 @@ pub(super) enum ExecutionProgress {
     Busy,
     /// There is nothing to do until the next event or deadline.
     Waiting,
-    /// The execution has ended. Its process has been reaped, except after [`IfHanging::GiveUp`].
+    /// The execution has ended. Its process has been reaped, unless it was spared, or after [`IfHanging::GiveUp`].
     Finished,
 }
 
@@ -93,6 +94,7 @@ impl Execution {
         }
         let mut process =
             ShellProcess::spawn(&mut command, ProcessGroup::Own, deadline).map_err(spawn_error)?;
+        process.at_time_limit = rules.at_time_limit;
         let mut guard = None;
         if rules.is_guarded {
             guard = Guard::spawn(&mut process).ok();
@@ -170,18 +172,21 @@ impl Execution {
                 Progress::Hanging if self.rules.if_hanging == IfHanging::GiveUp => {
                     return ExecutionProgress::Finished;
                 }
-                Progress::TimedOut => self.handle_timeout(now),
+                Progress::TimedOut(groups) => self.handle_timeout(groups, now),
                 Progress::Running | Progress::Hanging => {}
             }
         }
         if has_more_output { ExecutionProgress::Busy } else { ExecutionProgress::Waiting }
     }
 
-    fn handle_timeout(&mut self, now: Moment) {
+    fn handle_timeout(&mut self, groups: TimeoutGroups, now: Moment) {
         self.stop_reason = Some(StopReason::Timeout);
         match self.rules.reporting {
             Reporting::Log(_) => log_timeout(&self.script, now.since(self.started)),
             Reporting::Summary | Reporting::OutcomeOnly => {}
+        }
+        if groups == TimeoutGroups::Spared {
+            log::warn!(target: "agent", "Script '{}' has timed out, but its program under 'timeout' goes on", self.script);
         }
     }
 
@@ -205,7 +210,7 @@ impl Execution {
                 metrics::SCRIPT_TIME.record_time(now.since(self.started));
                 log_end(&self.script, event, &outcome, self.pipes.tail(), self.stop_reason);
             }
-            Reporting::Summary => summary = summarize_end(&outcome, self.process.exit_status()),
+            Reporting::Summary => summary = summarize_end(&outcome, &self.process),
             Reporting::OutcomeOnly => {}
         }
         // Report "not started" only if the keeper has exited successfully. A keeper that was killed may have started

@@ -2,6 +2,7 @@
 
 use super::output::MAX_OUTPUT;
 use crate::model::MAX_JOB_OUTPUT;
+use crate::system::process_groups::TimeoutGroups;
 
 /// Type of event that a script of `serf run` receives.
 const JOB_EVENT: &str = "query";
@@ -15,6 +16,8 @@ const MAX_KEEPER_OUTPUT: usize = 2 * MAX_JOB_OUTPUT;
 pub(super) enum Kind {
     /// Event handler, with the type of its event.
     Handler(&'static str),
+    /// Handler of a plain query, whose time limit is the end of that query instead of `handler_timeout`.
+    Query,
     /// Script of `serf run` that the agent runs directly, because it cannot use keeper processes.
     Job,
     /// Process that runs a script of `serf run` for the agent, and prints its outcome.
@@ -43,6 +46,9 @@ pub(super) struct Rules {
     /// Whether the start counts as a run of an event handler, which is logged if it is slow.
     pub(super) starts_handler: bool,
     pub(super) reporting: Reporting,
+    /// The default limits of queries and of `stop` are only seconds, and nothing repeats these scripts. A longer limit
+    /// that their author has set with `timeout` therefore wins.
+    pub(super) at_time_limit: TimeoutGroups,
     pub(super) if_hanging: IfHanging,
     pub(super) at_exit: AtExit,
 }
@@ -121,8 +127,7 @@ pub(super) enum AtExit {
 }
 
 impl Kind {
-    /// Returns the rules for this kind. Each arm lists all fields, so that a new field forces a decision for every
-    /// kind.
+    /// Returns the rules for this kind.
     pub(super) fn rules(self) -> Rules {
         match self {
             Kind::Handler(event) => Rules {
@@ -132,9 +137,11 @@ impl Kind {
                 is_guarded: false,
                 starts_handler: true,
                 reporting: Reporting::Log(event),
+                at_time_limit: TimeoutGroups::Ended,
                 if_hanging: IfHanging::Wait,
                 at_exit: AtExit::DetachIfUnlimited,
             },
+            Kind::Query => Rules { at_time_limit: TimeoutGroups::Spared, ..Kind::Handler("query").rules() },
             Kind::Job => Rules {
                 output_limit: OutputLimit::Bytes(MAX_JOB_OUTPUT),
                 late_output: LateOutput::Discarded,
@@ -142,6 +149,7 @@ impl Kind {
                 is_guarded: false,
                 starts_handler: true,
                 reporting: Reporting::Log(JOB_EVENT),
+                at_time_limit: TimeoutGroups::Ended,
                 if_hanging: IfHanging::Wait,
                 at_exit: AtExit::Detach,
             },
@@ -152,6 +160,7 @@ impl Kind {
                 is_guarded: false,
                 starts_handler: true,
                 reporting: Reporting::Log(JOB_EVENT),
+                at_time_limit: TimeoutGroups::Ended,
                 if_hanging: IfHanging::Wait,
                 at_exit: AtExit::HandOver,
             },
@@ -162,6 +171,7 @@ impl Kind {
                 is_guarded: false,
                 starts_handler: false,
                 reporting: Reporting::OutcomeOnly,
+                at_time_limit: TimeoutGroups::Ended,
                 if_hanging: IfHanging::Wait,
                 at_exit: AtExit::HandOver,
             },
@@ -172,29 +182,23 @@ impl Kind {
                 is_guarded: false,
                 starts_handler: false,
                 reporting: Reporting::Log(JOB_EVENT),
+                at_time_limit: TimeoutGroups::Ended,
                 if_hanging: IfHanging::Wait,
                 at_exit: AtExit::HandOver,
             },
-            Kind::Check | Kind::Stop => Rules {
+            Kind::Check => Rules {
                 output_limit: OutputLimit::Response,
                 late_output: LateOutput::DiscardedUpToLimit,
                 outcome: OutcomeSource::ExitStatus,
                 is_guarded: false,
                 starts_handler: false,
                 reporting: Reporting::Summary,
+                at_time_limit: TimeoutGroups::Ended,
                 if_hanging: IfHanging::GiveUp,
                 at_exit: AtExit::Interrupt,
             },
-            Kind::Start => Rules {
-                output_limit: OutputLimit::Response,
-                late_output: LateOutput::DiscardedUpToLimit,
-                outcome: OutcomeSource::ExitStatus,
-                is_guarded: true,
-                starts_handler: false,
-                reporting: Reporting::Summary,
-                if_hanging: IfHanging::GiveUp,
-                at_exit: AtExit::Interrupt,
-            },
+            Kind::Stop => Rules { at_time_limit: TimeoutGroups::Spared, ..Kind::Check.rules() },
+            Kind::Start => Rules { is_guarded: true, ..Kind::Check.rules() },
         }
     }
 }

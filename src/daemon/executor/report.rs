@@ -2,6 +2,7 @@
 
 use super::output::{OutputTail, summarize_output};
 use crate::model::{JobOutcome, JobResult, Text, format_duration};
+use crate::system::shell::ShellProcess;
 use crate::telemetry::counters;
 use log::Level;
 use std::os::unix::process::ExitStatusExt;
@@ -69,13 +70,12 @@ pub(super) fn log_end(
     }
 }
 
-/// Returns one line with the output of a check or an election script, and the reason if it has failed. `status` is
-/// `None` if its process has not ended.
-pub(super) fn summarize_end(outcome: &JobOutcome, status: Option<ExitStatus>) -> String {
+/// Returns one line with the output of a check or an election script, and the reason if it has failed.
+pub(super) fn summarize_end(outcome: &JobOutcome, process: &ShellProcess) -> String {
     let output = summarize_output(&outcome.output);
-    let why = match (outcome.result, status) {
-        (JobResult::Timeout, Some(_)) => "it takes too long".to_string(),
-        (JobResult::Timeout, None) => "it hangs and cannot be ended".to_string(),
+    let why = match (outcome.result, process.exit_status()) {
+        (JobResult::Timeout, None) if !process.is_spared() => "it hangs and cannot be ended".to_string(),
+        (JobResult::Timeout, _) => "it takes too long".to_string(),
         (JobResult::Ok, _) if !output.is_empty() => return output,
         _ => describe_exit(outcome),
     };

@@ -29,8 +29,8 @@ pub(super) struct RunningScripts {
     running: Vec<Entry>,
     /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
     hanging: Vec<Entry>,
-    /// Guards of finished `start` scripts, until they have been reaped.
-    guards: Vec<Child>,
+    /// Guards of finished `start` scripts, and spared `timeout` processes, until they have been reaped.
+    unreaped: Vec<Child>,
     readers: OutputReaders,
     /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
     /// because an agent without scripts does not need the file descriptors.
@@ -46,7 +46,7 @@ impl RunningScripts {
         Ok(RunningScripts {
             running: Vec::new(),
             hanging: Vec::new(),
-            guards: Vec::new(),
+            unreaped: Vec::new(),
             readers: OutputReaders::new(),
             sigchld,
             adopts_orphans,
@@ -120,13 +120,15 @@ impl RunningScripts {
             }
             status.record_run(&entry.id, &entry.execution.script, !end.lacks_program());
             scripts.finish_execution(&entry.id, end, now);
-            self.guards.extend(entry.execution.dismiss_guard());
-            if entry.execution.may_be_hanging() {
+            self.unreaped.extend(entry.execution.dismiss_guard());
+            if entry.execution.process.is_spared() {
+                self.unreaped.push(entry.execution.process.into_child());
+            } else if entry.execution.may_be_hanging() {
                 self.hanging.push(entry);
             }
             self.hanging.retain_mut(|entry| entry.execution.is_hanging());
         }
-        self.guards.retain_mut(|guard| matches!(guard.try_wait(), Ok(None)));
+        self.unreaped.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         if self.adopts_orphans {
             is_busy |=
                 orphans::reap_children(self.running.iter_mut().map(|entry| &mut entry.execution.process));
