@@ -10,9 +10,9 @@ use super::turn::CANNOT_DRAIN;
 use super::voters::{ElectionTags, find_missing_successor};
 use super::waits::Wait;
 use crate::membership::{Members, Row};
-use crate::model::compact::CollectMap;
+use crate::model::compact::{CollectMap, CollectSet};
 use crate::model::{
-    CheckFacts, JobOutcome, JobResult, Moment, NodeName, Problem, ResultTag, Status, Text, problem,
+    CheckFacts, JobOutcome, JobResult, Moment, NodeName, Problem, ResultTag, Role, Status, Text, problem,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -117,6 +117,13 @@ impl Targets {
 
     pub(super) fn num_tolerated_failures(&self) -> usize {
         self.num_tolerated_failures
+    }
+
+    /// Returns the elections in which a target with a tolerated failure is a candidate.
+    pub(super) fn elections_of_failed_candidates(&self) -> BTreeSet<&Text> {
+        let failed = self.targets.values().filter(|it| it.turn_end() == Some(TurnEnd::ToleratedFailure));
+        let states = failed.flat_map(|target| target.voter_states_before.iter().flatten());
+        states.filter(|state| state.role != Role::Witness).map(|state| &state.election).collect_set()
     }
 
     pub(super) fn has_finished(&self, name: &NodeName) -> bool {

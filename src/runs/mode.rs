@@ -2,6 +2,7 @@
 //! are divided into batches.
 
 use super::group::{HeldLeader, Targets};
+use super::last_candidate::{LastCandidate, remove_last_candidates};
 use super::params::{BatchSize, RunParams};
 use crate::membership::Members;
 use crate::model::NodeName;
@@ -35,6 +36,15 @@ enum Rank {
     Local,
 }
 
+/// Target that is next, but must not run the script.
+#[derive(Debug)]
+pub(super) enum Blocker {
+    /// The rollout waits until another member can replace this leader.
+    Leader(HeldLeader),
+    /// The rollout stops.
+    LastCandidate(LastCandidate),
+}
+
 impl Mode {
     pub(super) fn new(params: &RunParams, num_targets: usize) -> Mode {
         let size = params.batch_size().map(|size| match size {
@@ -48,15 +58,14 @@ impl Mode {
         }
     }
 
-    /// Returns the next batch of the waiting targets. Returns an error with the leader of an election if the batch has
-    /// to wait until another member can replace that leader.
+    /// Returns the next batch of the waiting targets.
     pub(super) fn next_batch(
         self,
         waiting: &BTreeSet<NodeName>,
         group: &Targets,
         members: &Members,
         params: &RunParams,
-    ) -> Result<Vec<NodeName>, HeldLeader> {
+    ) -> Result<Vec<NodeName>, Blocker> {
         let local = members.local_name();
         let rollout_size = match self {
             Mode::AllAtOnce => None,
@@ -76,6 +85,12 @@ impl Mode {
         let first = waiting.iter().map(rank).min();
         let mut batch: Vec<NodeName> =
             waiting.iter().filter(|name| Some(rank(name)) == first).take(size).cloned().collect();
+        if let Some(check) = &params.check
+            && let Some(last) = remove_last_candidates(&mut batch, check, group, members)
+            && batch.is_empty()
+        {
+            return Err(Blocker::LastCandidate(last));
+        }
         // A script that has failed may have broken the standby member, and would then break the leader too.
         let needs_successors = params.needs_successors() || group.num_tolerated_failures() > 0;
         if rollout_size.is_some()
@@ -83,7 +98,7 @@ impl Mode {
             && let Some(leader) = group.remove_irreplaceable_leaders(&mut batch, members)
             && batch.is_empty()
         {
-            return Err(leader);
+            return Err(Blocker::Leader(leader));
         }
         Ok(batch)
     }

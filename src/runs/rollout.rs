@@ -4,7 +4,8 @@ mod rounds;
 
 use super::claims::CLAIM_TIME;
 use super::group::{HeldLeader, Objection, Recipients, Targets};
-use super::mode::Mode;
+use super::last_candidate::LastCandidate;
+use super::mode::{Blocker, Mode};
 use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
 use super::payload::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
 use super::target::{TargetStage, TurnEnd};
@@ -310,7 +311,12 @@ impl Rollout {
     fn start_batch(&mut self, deadline: Moment, ctx: &mut RunContext) {
         let batch = match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
             Ok(batch) => batch,
-            Err(leader) => {
+            Err(Blocker::LastCandidate(LastCandidate { name, election })) => {
+                let why = format!("it is the last healthy candidate in election '{election}'");
+                self.report_result(vec![name], JobResult::Skipped.with_message(why), ctx);
+                return self.skip_remaining_targets(ctx);
+            }
+            Err(Blocker::Leader(leader)) => {
                 self.phase = RolloutPhase::Holding(leader, deadline);
                 return;
             }
@@ -334,8 +340,11 @@ impl Rollout {
         let all = self.waiting.iter().cloned().collect();
         while !self.waiting.is_empty() {
             // A real run would wait for a successor of the leader. The dry run assumes that a successor becomes ready.
-            let batch = self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params);
-            let batch = batch.unwrap_or_else(|leader| vec![leader.name]);
+            let batch = match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
+                Ok(batch) => batch,
+                Err(Blocker::Leader(leader)) => vec![leader.name],
+                Err(Blocker::LastCandidate(last)) => vec![last.name],
+            };
             for name in &batch {
                 self.waiting.remove(name);
             }

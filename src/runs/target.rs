@@ -3,10 +3,10 @@
 
 use super::params::RESTART_TIME;
 use super::payload::Answer;
-use super::voters::find_missing_vote;
+use super::voters::{find_missing_vote, find_voter_state};
 use super::waits::Wait;
 use crate::membership::{Members, Row};
-use crate::model::{Moment, NodeName, Role, Status, Versions, VoterState};
+use crate::model::{Moment, NodeName, Role, Status, Text, Versions, VoterState};
 use std::time::Duration;
 
 /// Time after which a change of a target's tags is expected to have reached the caller.
@@ -76,6 +76,15 @@ impl Target {
     pub(super) fn set_stage(&mut self, stage: TargetStage) {
         let voter_states_before = self.voter_states_before.take();
         *self = Target { stage, keeps_jobs: self.keeps_jobs, voter_states_before, ..Target::default() };
+    }
+
+    pub(super) fn turn_end(&self) -> Option<TurnEnd> {
+        if let TargetStage::Finished { end, .. } = self.stage { Some(end) } else { None }
+    }
+
+    /// Returns the role that the target has last reported for an election before its batch.
+    pub(super) fn role_before(&self, election: &Text) -> Option<Role> {
+        Some(find_voter_state(self.voter_states_before.as_ref()?, election)?.role)
     }
 
     /// Returns true unless the target is known to have taken part in no election before its batch started.

@@ -52,11 +52,18 @@ impl ElectionTags {
     }
 }
 
-fn published_role(row: &Row, election: &Text) -> Option<Role> {
+pub(super) fn is_up(row: &Row) -> bool {
+    row.is_alive() && row.status() == Status::Alive && row.versions != Versions::STOPPED
+}
+
+pub(super) fn published_role(row: &Row, election: &Text) -> Option<Role> {
     ResultTag::parse_role(row.meta.tags().0.get(election)?)
 }
 
-fn find_voter_state<'a>(voter_states: &'a [VoterState], election: &Text) -> Option<&'a VoterState> {
+pub(super) fn find_voter_state<'a>(
+    voter_states: &'a [VoterState],
+    election: &Text,
+) -> Option<&'a VoterState> {
     voter_states.iter().find(|voter_state| voter_state.election == *election)
 }
 
@@ -107,9 +114,8 @@ fn can_leader_be_replaced(
     let mut witnesses = 0;
     let mut has_candidate = false;
     for row in members.rows().filter(|row| row.name != *leader && row.status() != Status::Left) {
-        let is_up = row.is_alive() && row.status() == Status::Alive && row.versions != Versions::STOPPED;
         match published_role(row, &voter_state.election) {
-            Some(Role::Standby) if is_up && !batch.contains(&row.name) => return true,
+            Some(Role::Standby) if is_up(row) && !batch.contains(&row.name) => return true,
             Some(Role::Witness) => witnesses += 1,
             Some(_) => has_candidate = true,
             None => {}

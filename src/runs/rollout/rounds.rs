@@ -6,7 +6,7 @@ use crate::membership::{Members, Row};
 use crate::model::{JobResult, Moment, NodeName};
 use crate::runs::claims::CLAIM_TIME;
 use crate::runs::group::{HeldLeader, Objection};
-use crate::runs::mode::Mode;
+use crate::runs::mode::{Blocker, Mode};
 use std::time::Duration;
 
 /// Minimum time that the targets get to respond to the status query after a successor for a leader has been found.
@@ -66,8 +66,10 @@ impl Rollout {
             return self.skip_remaining_targets(ctx);
         }
         match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
-            Ok(_) => self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now),
-            Err(leader) => self.phase = RolloutPhase::Holding(leader, deadline),
+            Ok(_) | Err(Blocker::LastCandidate(_)) => {
+                self.begin_round(deadline.max(ctx.now + MIN_ROUND_TIME), ctx.now)
+            }
+            Err(Blocker::Leader(leader)) => self.phase = RolloutPhase::Holding(leader, deadline),
         }
     }
 

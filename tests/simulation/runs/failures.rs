@@ -1,12 +1,19 @@
 //! Rollouts with `-max-failures` among the voters of an election.
 
 use super::trial::{Effect, MS, S, Script, Trial};
-use super::turns::{CALLER, LEADER, draining, isolate, make_last_a_witness, restart_agent, rollout, voters};
+use super::turns::{
+    CALLER, LEADER, draining, election, isolate, make_last_a_witness, restart_agent, rollout, voters,
+};
+use super::{N, pick, random_world};
+use crate::chaos::run;
 use crate::daemon::Signal;
-use crate::host::{Host, exit_with};
+use crate::host::{CHECK, Host, HostId, exit_with};
+use crate::seeds::runs;
+use crate::setup::by_effort;
 use fastrand::Rng;
+use serf::election::Voters;
 use serf::model::JobResult::{Failed, Skipped, Timeout};
-use serf::runs::RunParams;
+use serf::runs::{BatchSize, RunParams};
 
 /// Returns a script that fails, and leaves the service down.
 fn break_service(_: &mut Rng, _: &Host) -> Script {
@@ -35,12 +42,19 @@ fn leader_keeps_its_majority_if_scripts_restart_their_agents_and_then_fail() {
 
 #[test]
 fn leader_is_spared_if_the_script_has_broken_its_only_standby() {
-    for drain in [S(0), S(1)] {
+    for (check, drain, result) in
+        [(None, S(0), Timeout), (Some(CHECK), S(0), Skipped), (Some(CHECK), S(1), Skipped)]
+    {
         let mut trial = voters(break_service, make_last_a_witness);
         // The caller goes last.
-        let params = RunParams { drain, max_failures: 2, ..draining(&trial, &[LEADER, 1]) };
+        let params = RunParams {
+            check: check.map(Into::into),
+            drain,
+            max_failures: 2,
+            ..rollout(&trial, &[LEADER, 1])
+        };
         trial.start_run(LEADER, params);
-        assert_eq!(trial.finish(0).results(), [Timeout, Failed], "{drain:?}");
+        assert_eq!(trial.finish(0).results(), [result, Failed], "{drain:?}");
         assert!(trial.world.hosts[LEADER].has_effect);
     }
 }
@@ -74,4 +88,72 @@ fn missing_check_is_no_tolerated_failure() {
     let params = draining(&trial, &[1, 2]);
     start(&mut trial, params);
     assert_eq!(trial.finish(0).results(), [Failed, Skipped]);
+}
+
+/// Returns a cluster in which the first hosts are candidates, and the next one is a witness. Half of the scripts break
+/// their service, mostly faster than the check notices it.
+fn candidates_with_bad_version(seed: u64, num_candidates: usize) -> Trial {
+    let prepare = |at, host: &mut Host| {
+        let mut election = election();
+        election.rules.voters = Voters::Count(num_candidates + 1);
+        election.is_witness = at == num_candidates;
+        host.election = (at <= num_candidates).then_some(election);
+    };
+    Trial::in_world(random_world(seed), N, prepare, |rng, host| {
+        let takes = MS(pick(rng, &[50, 500, 8000]));
+        if rng.bool() { Script { takes, ..break_service(rng, host) } } else { Script::succeeding(takes) }
+    })
+}
+
+/// Checks law 9 for a run that has ended, and that the run has not stopped for this law without need.
+fn check_last_candidate(trial: &mut Trial, num_candidates: usize, mut healthy: Vec<HostId>) {
+    let run = &trial.runs[0];
+    let mut has_candidate_failed = false;
+    for batch in &run.batches {
+        let hosts: Vec<HostId> = batch.iter().map(|name| trial.host_of(name)).collect();
+        let takes_all = !healthy.is_empty() && healthy.iter().all(|at| hosts.contains(at));
+        assert!(!has_candidate_failed || !takes_all, "law 9: {:?}, {:?}", run.batches, run.results);
+        for (name, at) in batch.iter().zip(hosts).filter(|(_, at)| *at < num_candidates) {
+            healthy.retain(|other| *other != at);
+            if run.results[name].result == Failed {
+                has_candidate_failed = true;
+            } else {
+                healthy.push(at);
+            }
+        }
+    }
+    let spared = run.results.iter().find(|(_, it)| it.message.to_lossy().contains("last healthy candidate"));
+    if let Some((name, _)) = spared {
+        assert!(has_candidate_failed && healthy == [trial.host_of(name)], "{name} is spared: {healthy:?}");
+        trial.world.tally.count("spared candidates");
+    }
+}
+
+#[test]
+fn last_healthy_candidate_is_spared() {
+    run("runs::failures::last_healthy", 0..runs(by_effort(24, 200)), &["spared candidates"], |seed| {
+        let mut rng = Rng::with_seed(seed);
+        let num_candidates = pick(&mut rng, &[2, 2, 3, 4]);
+        let mut trial = candidates_with_bad_version(seed, num_candidates);
+        let sick = rng.usize(..N);
+        trial.world.hosts[sick].is_service_down = true;
+        trial.run_for(S(20));
+        let began = trial.world.now;
+        let left_out = rng.usize(..N);
+        let targets: Vec<HostId> = (0..N).filter(|at| *at != left_out).collect();
+        let params = RunParams {
+            batch: Some(BatchSize::Members(pick(&mut rng, &[1, 1, 2]))),
+            drain: S(pick(&mut rng, &[0, 0, 1])),
+            max_failures: rng.usize(1..N),
+            ..draining(&trial, &targets)
+        };
+        trial.start_run(rng.usize(..N), params);
+        trial.finish(0);
+        check_last_candidate(
+            &mut trial,
+            num_candidates,
+            (0..num_candidates).filter(|at| *at != sick).collect(),
+        );
+        (trial.world.tally, trial.world.now.since(began))
+    });
 }

@@ -10,6 +10,8 @@
 //! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
 //! 7. A host in maintenance stays out.
 //! 8. No batch starts after more than `-max-failures` results `failed`, or after any other result than `ok`.
+//! 9. With `-check`, after a candidate of an election has failed, no batch contains all its remaining healthy candidates.
+//!    `failures.rs` checks this law, because its hosts have an election.
 //!
 //! `World::start_script` checks that no two copies of a handler overlap.
 

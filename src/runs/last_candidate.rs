@@ -1,0 +1,63 @@
+//! Keeps a rollout with `-check` and `-max-failures` from breaking all candidates of an election. After one candidate
+//! has failed, no batch may contain all those that have not failed and whose check passes.
+//!
+//! The rules in `voters.rs` are not enough, because a broken host stays `standby` until its check has noticed.
+
+use super::group::Targets;
+use super::target::TurnEnd;
+use super::voters::{is_up, published_role};
+use crate::membership::{Members, Row};
+use crate::model::{NodeName, ResultTag, Role, Text};
+
+/// Target that must not run the script, because `election` has no other healthy candidate.
+#[derive(Debug)]
+pub(super) struct LastCandidate {
+    pub(super) name: NodeName,
+    pub(super) election: Text,
+}
+
+/// Removes a healthy candidate from `batch` for each election that would otherwise keep none. Returns the first one.
+pub(super) fn remove_last_candidates(
+    batch: &mut Vec<NodeName>,
+    check: &Text,
+    group: &Targets,
+    members: &Members,
+) -> Option<LastCandidate> {
+    let mut first = None;
+    for election in group.elections_of_failed_candidates() {
+        let healthy = members.rows().filter(|row| is_healthy_candidate(row, election, check, group));
+        let healthy: Vec<&NodeName> = healthy.map(|row| &row.name).collect();
+        // Sparing the leader avoids a handover.
+        if healthy.iter().all(|name| batch.contains(name))
+            && let Some(name) = healthy.into_iter().max_by_key(|name| (group.is_leader(name), *name))
+        {
+            batch.retain(|other| other != name);
+            first.get_or_insert(LastCandidate { name: name.clone(), election: election.clone() });
+        }
+    }
+    first
+}
+
+/// Judges a target by its responses, because its tags can lag behind its turn. Other members have only their tags.
+fn is_healthy_candidate(row: &Row, election: &Text, check: &Text, group: &Targets) -> bool {
+    let Some(target) = group.get(&row.name) else {
+        let is_passing = |value: &Text| ResultTag::parse(value) == Some(ResultTag::PASSING);
+        return is_up(row)
+            && published_role(row, election).is_some_and(can_lead)
+            && row.meta.tags().0.get(check).is_none_or(is_passing);
+    };
+    let Some(role) = target.role_before(election).or_else(|| published_role(row, election)) else {
+        return false;
+    };
+    let is_fit = match target.turn_end() {
+        None => can_lead(role),
+        // The script may have repaired a candidate whose check had failed.
+        Some(TurnEnd::Success) => can_lead(role) || role == Role::Failed,
+        Some(TurnEnd::ToleratedFailure) => false,
+    };
+    is_fit && !group.is_out_of_service(&row.name)
+}
+
+fn can_lead(role: Role) -> bool {
+    matches!(role, Role::Active | Role::Changing | Role::Standby)
+}
