@@ -1,8 +1,10 @@
 //! Signal handling of commands that wait for an agent.
 
+use nix::sys::signal::{SigSet, Signal, raise};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 use std::ffi::c_int;
+use std::io::Write;
 
 /// Makes SIGINT end the process with the exit status `code`. Before that, `message` is printed to standard error.
 pub(super) fn exit_on_interrupt(code: i32, message: Option<&'static str>) -> std::io::Result<()> {
@@ -12,6 +14,25 @@ pub(super) fn exit_on_interrupt(code: i32, message: Option<&'static str>) -> std
         }
         std::process::exit(code);
     })
+}
+
+/// Makes Ctrl-Z print a warning before it stops the process. No other thread may have been started yet.
+///
+/// The signal is blocked instead of handled, so that it keeps its default effect. A handler could only raise SIGSTOP,
+/// which also stops a process that no shell can continue, as under `ssh -t`.
+pub(super) fn warn_before_suspension(warning: &'static str) -> std::io::Result<()> {
+    let signals = SigSet::from(Signal::SIGTSTP);
+    signals.thread_block()?;
+    let watch = move || -> nix::Result<()> {
+        loop {
+            let signal = signals.wait()?;
+            let _ = writeln!(std::io::stderr(), "\n{warning}");
+            raise(signal)?;
+            signals.thread_unblock()?;
+            signals.thread_block()?;
+        }
+    };
+    std::thread::Builder::new().name("serf-suspend".into()).spawn(watch).map(drop)
 }
 
 /// Calls `end` when the process receives one of these signals.
@@ -26,7 +47,7 @@ pub(super) fn call_on_signal(
     let wait = move || {
         // Block all signals in this thread, so that the signal handler runs on another thread. `serf as-root` relies on
         // that.
-        let _ = nix::sys::signal::SigSet::all().thread_block();
+        let _ = SigSet::all().thread_block();
         if let Some(signal) = signals.forever().next() {
             end(signal);
         }

@@ -7,6 +7,7 @@ mod retry;
 
 use super::connection::{connect, connect_to_cluster};
 use super::console::{Console, Failure};
+use super::interrupt::warn_before_suspension;
 use super::survey::parse_run_id;
 use crate::config::Flags;
 use crate::rpc::record::RunCall;
@@ -42,7 +43,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut client = connect_to_cluster(flags, "run", console)?;
     if let Some(id) = earlier_run {
         match retry::select_members(&mut client, id, &call, console)? {
-            Retry::Members(names) => call.filter_nodes = names,
+            Retry::Call(retry) => call = *retry,
             Retry::Unneeded => {
                 console.print_json(&serde_json::json!({ "members": [] }))?;
                 return console
@@ -67,6 +68,10 @@ fn execute(
     let interrupted = Arc::new(AtomicBool::new(false));
     let signals =
         catch_interrupts(&interrupted).map_err(|e| Failure::with_context("Error starting the run", e))?;
+    warn_before_suspension(
+        "Warning: the run goes on while this command is stopped. To end it, use fg and then Ctrl-C.",
+    )
+    .map_err(|e| Failure::with_context("Error starting the run", e))?;
     let run = client.run(call).map_err(starting)?;
     if flags.text_value(&RETRY).is_some() {
         retry::warn_of_filtered_members(call, run.members(), console);

@@ -1,12 +1,18 @@
 //! The next step that `serf run` advises after a failure.
 
-use super::flags::{COMMAND, EXPECT, RETRY, STATUS, TAG};
+use super::flags::{BATCH, COMMAND, EXPECT, RETRY, TAG};
 use super::report::Report;
-use crate::cli::connection::RPC_AUTH;
+use crate::cli::connection::{RPC_AUTH, connect};
 use crate::config::Flags;
 use crate::config::options::SettingKind;
-use crate::model::{JobResult, Text};
-use crate::rpc::record::RunCall;
+use crate::model::{JobResult, Status, TagKind, TagTally, Text};
+use crate::rpc::record::{MemberInfo, RunCall};
+
+/// Advice without a command, because a copied one could take the majority of an election away, or bring one host after
+/// the other down.
+const MEMBER_IS_DOWN: &str = "A selected member is down. Repair it first. Leave it out only if it is no voter of an \
+                              election, and this script has not brought it down.";
+const SELECT_BY_NAME: &str = "After the repair, select the remaining members with -node.";
 
 /// State of the connection over which a run was started.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,23 +32,13 @@ pub(super) fn advise(
 ) -> Option<String> {
     let results = report.results();
     // A dry run has no record.
-    let id = id.filter(|_| !call.dry_run).map(|id| format!("{id:08x}"));
+    let Some(id) = id.filter(|_| !call.dry_run).map(|id| format!("{id:08x}")) else {
+        return results.contains(&JobResult::Down).then(|| MEMBER_IS_DOWN.into());
+    };
     let has_only = |wanted: [JobResult; 2]| results.iter().all(|result| wanted.contains(result));
-    let is_blocked = results.contains(&JobResult::Down) && results.contains(&JobResult::Skipped);
-    let mut options: Vec<(&str, Text)> =
-        flags.given().filter(|(name, _)| *name != RPC_AUTH.spec.name()).cloned().collect();
-    if is_blocked {
-        options.retain(|(name, _)| *name != STATUS.spec.name());
-        options.push((STATUS.spec.name(), "alive".into()));
+    if results.contains(&JobResult::Down) && has_only([JobResult::Down, JobResult::Skipped]) {
+        return Some(format!("The run {id} has started no script. {MEMBER_IS_DOWN}"));
     }
-    if is_blocked && has_only([JobResult::Down, JobResult::Skipped]) {
-        let run = id.map(|id| format!("The run {id} has started no script. ")).unwrap_or_default();
-        let command = format_command(&options, &flags.rest);
-        return Some(format!(
-            "{run}To leave the members that are down for a later run with -node, use:\n    {command}"
-        ));
-    }
-    let id = id?;
     let failure = format!("The run {id} has failed (see: serf jobs {id}).");
     if has_only([JobResult::Ok, JobResult::Lost]) {
         return Some(failure);
@@ -53,17 +49,42 @@ pub(super) fn advise(
             "{failure} Repeat the rollout only after the repair, when all members that it has changed are healthy."
         ));
     }
-    if connection == Connection::Broken {
-        return Some(format!("{failure} After the repair, select the remaining members with -node."));
+    let members = match connection {
+        Connection::Intact => connect(flags).ok().and_then(|mut client| client.members().ok()),
+        Connection::Broken => None,
+    };
+    let Some(members) = members else { return Some(format!("{failure} {SELECT_BY_NAME}")) };
+    // A member that has gone down in its own turn has another result than `down`.
+    let is_down = |it: &MemberInfo| it.status != Status::Alive.as_str() && report.has_result_of(&it.name);
+    if results.contains(&JobResult::Down) || members.iter().any(is_down) {
+        return Some(format!("{failure} {MEMBER_IS_DOWN}"));
     }
+    if let Some(election) = call.filter_tags.keys().find(|key| is_election(key, &members)) {
+        return Some(format!(
+            "{failure} The roles in the election '{election}' can change. {SELECT_BY_NAME}"
+        ));
+    }
+    Some(format!("{failure} After the repair, try again with:\n    {}", format_retry(flags, call, id)))
+}
+
+fn is_election(key: &Text, members: &[MemberInfo]) -> bool {
+    let mut tally = TagTally::default();
+    let present = members.iter().filter(|member| member.status != Status::Left.as_str());
+    present.filter_map(|member| member.tags.get(key)).for_each(|value| tally.add(value.as_bytes()));
+    tally.kind_for_report() == TagKind::Election
+}
+
+fn format_retry(flags: &Flags, call: &RunCall, id: String) -> String {
     // A retry selects fewer members than `-expect` demands. `-tag` could leave out a member that its failure has
     // drained, and the record limits the members anyway.
-    options.retain(|(name, _)| ![RETRY.spec.name(), EXPECT.spec.name(), TAG.spec.name()].contains(name));
+    let omitted = [RPC_AUTH.spec.name(), RETRY.spec.name(), EXPECT.spec.name(), TAG.spec.name()];
+    let mut options: Vec<(&str, Text)> =
+        flags.given().filter(|(name, _)| !omitted.contains(name)).cloned().collect();
+    if flags.text_value(&BATCH).is_none() && !call.batch.is_empty() {
+        options.push((BATCH.spec.name(), call.batch.as_str().into()));
+    }
     options.push((RETRY.spec.name(), id.into()));
-    Some(format!(
-        "{failure} After the repair, try again with:\n    {}",
-        format_command(&options, &flags.rest)
-    ))
+    format_command(&options, &flags.rest)
 }
 
 /// Returns a command line for a shell.

@@ -66,7 +66,7 @@ pub(in crate::cli) const TAG: Flag<Vec<Text>> = option(
 .repeatable()
 .into_flag();
 
-pub(super) const STATUS: Flag<Text> = option(
+const STATUS: Flag<Text> = option(
     SettingKind::Text,
     "--status",
     "Select only members with this status. Use 'alive' to leave out failed members, which are otherwise \
@@ -79,7 +79,8 @@ pub(super) const RETRY: Flag<Text> = option(
     SettingKind::Text,
     "--retry",
     "Select only members on which the run with this id has failed, timed out or not started. Give the same handler \
-     and payload. Repeat flags such as -batch too, because they are not taken from that run.",
+     and payload. Repeat flags such as -batch too, because they are not taken from that run. If it has \
+     skipped members, the default is -batch=1.",
 )
 .with_placeholder("id")
 .into_flag();
@@ -93,7 +94,7 @@ pub(super) const TIMEOUT: Flag<Duration> = option(
 )
 .into_flag();
 
-const BATCH: Flag<Text> = option(
+pub(super) const BATCH: Flag<Text> = option(
     SettingKind::Text,
     "--batch",
     "Run the handler on this many members at a time, for example '2' or '25%', normally by name and \

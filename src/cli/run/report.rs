@@ -154,6 +154,10 @@ impl Report {
         self.results.values().map(|outcome| outcome.result).collect()
     }
 
+    pub(super) fn has_result_of(&self, member: &Text) -> bool {
+        self.results.contains_key(member)
+    }
+
     pub(super) fn progress_line(&self) -> String {
         let done = self.results.len();
         let running = self.running.keys().collect::<Vec<_>>();

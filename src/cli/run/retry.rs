@@ -12,8 +12,8 @@ use crate::runs::{RunState, RunSummary, TargetState, summarize_runs};
 pub(super) enum Retry {
     /// The earlier run has succeeded as a whole.
     Unneeded,
-    /// Members to try again. The list is never empty, because a request without names selects all members.
-    Members(Vec<Text>),
+    /// Request for the members to try again. It always names some, because it would otherwise select all members.
+    Call(Box<RunCall>),
 }
 
 /// Decision of a retry about a target of the earlier run.
@@ -80,7 +80,26 @@ pub(super) fn select_members(
             "Nothing has run, because no member is left to try again. See: serf jobs {id:08x}"
         )));
     }
-    Ok(Retry::Members(named.into_iter().cloned().collect()))
+    let filter_nodes = named.into_iter().cloned().collect();
+    Ok(Retry::Call(Box::new(RunCall {
+        filter_nodes,
+        batch: choose_batch(&run, call, console),
+        ..call.clone()
+    })))
+}
+
+/// Returns the size of the batches. The record lacks the flags, but skipped members suggest that the run was a rollout.
+fn choose_batch(run: &RunSummary, call: &RunCall, console: &mut Console<'_>) -> String {
+    let is_skipped =
+        |state: &TargetState| matches!(state, TargetState::Ended(it) if it.result == JobResult::Skipped);
+    if !call.batch.is_empty() || !run.targets.iter().any(|it| is_skipped(&it.state)) {
+        return call.batch.clone();
+    }
+    console.warn(
+        b"the earlier run has skipped members, so this one uses -batch=1; for all at once, add -batch=100%. \
+          -check and -drain are not kept from the earlier run",
+    );
+    "1".into()
 }
 
 /// Warns of the members of a retry that the agent has not selected. The failure itself often changes a tag.

@@ -18,17 +18,66 @@ fn follow_advice(site: &Site, failed: &CommandOutput) -> CommandOutput {
     harness::run(Path::new("/bin/sh"), ["-c", &format!("'{}' {arguments}", serf_ctl().display())])
 }
 
+#[track_caller]
+fn assert_advises_no_command(stderr: &str, words: &str) {
+    assert!(stderr.contains(words) && !stderr.contains("serf run"), "{stderr}");
+}
+
+#[test]
+fn no_command_is_advised_if_a_host_goes_down_in_its_turn() {
+    let mut site = Site::start();
+    site.create("hold-a");
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("a");
+    site.agents[0].kill();
+    let stderr = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+    site.remove("hold-a");
+    assert_advises_no_command(&stderr, "A selected member is down");
+}
+
+#[test]
+fn no_command_is_advised_if_a_role_has_selected_the_members() {
+    let site = Site::start();
+    site.create("fail-b");
+    site.agents[0].ctl(&["tags", "-set=vip=active"]).expect_success();
+    site.agents[1].ctl(&["tags", "-set=vip=standby"]).expect_success();
+    wait_until(soon(), "b knows the leader", || {
+        let members = site.agents[1].ctl(&["members"]).stdout;
+        if members.contains("vip=active") { Ok(()) } else { Err(members) }
+    });
+    assert_advises_no_command(&run(&site.agents[1], "-tag=vip=standby step").stderr, "with -node");
+}
+
+#[test]
+fn retry_goes_host_by_host_only_after_skipped_members() {
+    let site = Site::start();
+    site.create("fail-a");
+    site.create("fail-c");
+    for (first, second, begun, is_warned) in
+        [("-batch=1 ", "", "a", true), ("-batch=1 ", "-batch=100% ", "acd", false), ("", "", "ac", false)]
+    {
+        let failed = run(&site.agents[1], &format!("{first}step"));
+        site.create("steps");
+        let retried = run(&site.agents[1], &format!("{second}-retry={} step", run_id(&failed.stderr)));
+        site.has_begun(begun).unwrap();
+        assert_eq!(retried.stderr.contains("-check and -drain are not kept"), is_warned, "{retried}");
+    }
+}
+
 #[test]
 fn advice_leads_past_a_host_that_is_down_and_one_that_fails() {
     let mut site = Site::start();
     site.create("fail-a");
     site.agents[3].kill();
     wait_until(soon(), "d has failed", || check_statuses(&[&site.agents[1]], &[("d", "failed")]));
-    let flags = "run -batch=1 -check=web -drain=10ms -max-failures=1 -expect=3 -- step";
-    let blocked = site.agents[1].ctl(&flags.split(' ').chain(["-it's $HOME"]).collect::<Vec<_>>());
+    let deploy = |status: &str| {
+        let flags = format!("run -batch=1 -check=web -drain=10ms -max-failures=1 -expect=3 {status} -- step");
+        site.agents[1].ctl(&flags.split_whitespace().chain(["-it's $HOME"]).collect::<Vec<_>>())
+    };
+    assert_advises_no_command(&deploy("").stderr, "Leave it out only if it is no voter");
     site.has_begun("").unwrap();
 
-    let failed = follow_advice(&site, &blocked);
+    let failed = deploy("-status=alive");
     assert!(failed.expect_failure().starts_with("b, c: ok\na: failed with status 1\n2 of 3"), "{failed}");
     site.wait_for_tag("a", "drained");
 

@@ -6,6 +6,7 @@ use crate::harness::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -83,7 +84,8 @@ impl Site {
         self.create("steps");
         let mut command = command(&serf_ctl());
         command.args(["run", &format!("-rpc-addr={}", self.agents[1].rpc())]).args(arguments.split(' '));
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+        // As under a shell, the command has a group of its own, so that SIGTSTP can stop it.
+        command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
     pub(super) fn restart(&mut self, index: usize) {
@@ -102,6 +104,23 @@ pub(super) fn assert_ends(mut child: Child, code: i32, expected: &str) {
         "{}\n{printed}",
         output.status
     );
+}
+
+#[test]
+fn suspended_command_warns_that_the_rollout_goes_on() {
+    let site = Site::start();
+    site.create("hold-a");
+    let child = site.spawn("-batch=1 step");
+    site.stops_at("a");
+    kill_process(Pid::from_child(&child), Signal::TSTP).unwrap();
+    wait_until(soon(), "the command is stopped", || {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap();
+        if stat.contains(") T ") { Ok(()) } else { Err(stat) }
+    });
+    site.remove("hold-a");
+    site.stops_at("abcd");
+    kill_process(Pid::from_child(&child), Signal::CONT).unwrap();
+    assert_ends(child, 0, "a, b, c, d: ok\n4 of 4 members succeeded\n\nWarning: the run goes on");
 }
 
 #[test]
