@@ -13,6 +13,12 @@ use log::Level;
 use std::path::{Path, PathBuf};
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    if !flags.rest.is_empty() {
+        return Err(Failure::Misuse(
+            "-check-config takes no argument. Name a file with -config-file, or a folder with -config-dir."
+                .into(),
+        ));
+    }
     let service_flags = Flags::for_config_path(CONFIG_FOLDER);
     let mut flags = flags;
     // The defaults are always valid, and confirming them would invite a restart of the service with a broken file.

@@ -4,6 +4,7 @@
 //! `tasks/checks.rs` decides when the scripts run.
 
 use super::cross_checks::tags_error;
+use super::handlers::EMPTY_SCRIPT_WARNING;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
 use crate::model::{Problem, ResultTag, Tags, Text, parse_duration, problem, split_pair};
@@ -100,6 +101,7 @@ fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<C
 pub(super) fn read_checks(raw: &mut RawConfig, tags: &Tags) -> Result<Vec<Check>, Problem> {
     raw.warn_about_replaced_entries("checks", "check");
     let mut checks = BTreeMap::new();
+    let mut warnings = Vec::new();
     let mut all = tags.clone();
     for Value { name, text, source } in raw.all_values("checks") {
         let (name, read) = match name {
@@ -122,8 +124,12 @@ pub(super) fn read_checks(raw: &mut RawConfig, tags: &Tags) -> Result<Vec<Check>
         let check = check.map_err(|why| source.error_message(format!("Invalid check '{name}': {why}")))?;
         all.0.insert(name.clone(), ResultTag::LONGEST_OF_CHECK.as_str().into());
         all.encode().map_err(|why| tags_error(source, &why))?;
+        if check.script.as_bytes().trim_ascii().is_empty() {
+            warnings.push(format!("{source}: the check '{name}' {EMPTY_SCRIPT_WARNING}"));
+        }
         checks.insert(name, check);
     }
+    warnings.into_iter().for_each(|text| raw.warn(text));
     Ok(checks.into_values().collect())
 }
 

@@ -10,6 +10,9 @@ use crate::model::{Problem, Text, decode_utf8_lossy, problem, split_pair};
 pub(super) use crate::tasks::EventScript;
 use std::collections::BTreeMap;
 
+pub(super) const EMPTY_SCRIPT_WARNING: &str =
+    "has an empty script, which always succeeds; look for an unset variable";
+
 /// Returns the event handlers from files and flags, and warns about those that are probably mistakes.
 pub(super) fn read_event_handlers(raw: &mut RawConfig) -> Result<Vec<EventScript>, Problem> {
     let handlers: Vec<EventScript> = Vec::read(raw, const { setting_spec("event_handlers") })?;
@@ -23,6 +26,9 @@ pub(super) fn read_event_handlers(raw: &mut RawConfig) -> Result<Vec<EventScript
                 "{source}: the handler runs only for the name '{name}', which ends with a space; remove the spaces \
                  around '='"
             ));
+        }
+        if handler.script.as_bytes().trim_ascii().is_empty() {
+            warnings.push(format!("{source}: a handler {EMPTY_SCRIPT_WARNING}"));
         }
         let ValueSource::File { path, .. } = source else { continue };
         for filter in &handler.filters {

@@ -23,8 +23,15 @@ impl Daemon {
         print_line(&self.logger, "Reloading configuration...");
         let LoadedConfig { config: new, warnings, sources } =
             AgentConfig::load_with_sources(&self.flags, true)?;
-        let entrance =
-            Entrance::Reload(RunningConfig { config: &self.config, ignored_texts: &self.ignored_texts });
+        let find_member_at = |ip| {
+            let members = self.handle.members();
+            members.rows().find(|row| row.addr.ip() == ip && row.is_active()).map(|row| row.name.clone())
+        };
+        let entrance = Entrance::Reload(RunningConfig {
+            config: &self.config,
+            ignored_texts: &self.ignored_texts,
+            find_member_at: &find_member_at,
+        });
         // The process shows which address `interface` has resulted in.
         let held =
             Process(std::process::id()).listen_addresses().or_else(|| Some(self.config.listen_addresses()));

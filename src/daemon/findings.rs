@@ -18,6 +18,7 @@ use crate::agent::check_cluster_name;
 use crate::config::{AgentConfig, ConfigSources};
 use crate::model::compact::CollectSet;
 use crate::model::{Problem, Text, problem};
+use crate::tasks::floating::AddressConfig;
 use crate::telemetry::check_syslog;
 pub(crate) use listeners::Ports;
 use service_access::check_service_access;
@@ -57,7 +58,11 @@ pub(crate) fn examine<'a>(
 fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, findings: &mut Findings<'_>) {
     let running = findings.entrance.running_config().map_or(&[][..], |running| &running.config.leader);
     for election in &config.leader {
-        let Some(Err(why)) = election.address.as_deref().map(check_places) else { continue };
+        let Some(address) = election.address.as_deref() else { continue };
+        let Err(why) = check_places(address).and_then(|()| check_is_unused(address, findings.entrance))
+        else {
+            continue;
+        };
         // After a typing error, each reloaded host would drop the addresses that work.
         let is_changed =
             running.iter().any(|old| old.name == election.name && old.address != election.address);
@@ -67,21 +72,44 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
     }
 }
 
+/// Fails if a reload adds the address of a running member. No candidate would then hold any address of the list.
+fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(), Problem> {
+    let Some(running) = entrance.running_config() else { return Ok(()) };
+    let known = list_duties(running.config);
+    for ip in config.addresses.iter().map(|it| it.ip).filter(|ip| !known.contains(&Duty::Address(*ip))) {
+        if let Some(name) = (running.find_member_at)(ip) {
+            return Err(problem!(
+                "the floating address {ip} belongs to the member '{name}'; choose an unused one"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Fails if the files have newly ignored text, and lack an election, a check or a floating address of the running agent.
+/// Also fails if new text after the JSON object has any setting, which could be `rpc_auth`.
 fn check_nothing_is_dropped(
     config: &AgentConfig,
     sources: &ConfigSources,
     running: RunningConfig<'_>,
 ) -> Result<(), Problem> {
     let known = running.ignored_texts.iter().map(|text| text.fingerprint).collect_set();
-    let new_text = sources.ignored_texts().iter().find(|text| !known.contains(&text.fingerprint));
+    let new_texts = || sources.ignored_texts().iter().filter(|text| !known.contains(&text.fingerprint));
     let kept = list_duties(config);
     let dropped = list_duties(running.config).into_iter().find(|duty| !kept.contains(duty));
-    let Some((text, duty)) = new_text.zip(dropped) else { return Ok(()) };
-    Err(problem!(
-        "{}, and {duty} would be dropped. Look for a surplus brace or a repeated key",
-        text.description
-    ))
+    if let Some((text, duty)) = new_texts().next().zip(dropped) {
+        return Err(problem!(
+            "{}, and {duty} would be dropped. Look for a surplus brace or a repeated key",
+            text.description
+        ));
+    }
+    if let Some((text, key)) = new_texts().find_map(|text| Some((text, text.cut_off_setting?))) {
+        return Err(problem!(
+            "{}, but contains the setting '{key}'. Look for a surplus brace",
+            text.description
+        ));
+    }
+    Ok(())
 }
 
 /// Part of a configuration on which the clients of a service depend.

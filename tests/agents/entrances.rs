@@ -3,8 +3,8 @@
 
 use crate::harness::netns::Hosts;
 use crate::harness::peers::tool;
-use crate::harness::virtual_host::Machine;
-use crate::harness::{command, run_command, soon, wait_until};
+use crate::harness::virtual_host::{Machine, boot};
+use crate::harness::{command, run, run_command, serf, soon, wait_until};
 use std::path::Path;
 use std::time::Duration;
 
@@ -41,8 +41,42 @@ fn commands_follow_the_table() {
 }
 
 #[test]
+fn check_refuses_a_file_without_its_flag() {
+    let printed = run(&serf(), ["agent", "-check-config", "broken.json"]).expect_failure();
+    assert!(printed.contains("with -config-file") && !printed.contains("is valid"), "{printed}");
+}
+
+#[test]
 fn reload_follows_the_table() {
     check_entrances(&["reload=/etc/init.d/serf reload"]);
+}
+
+/// This mistake is not in the table, because it needs a second host.
+#[test]
+fn reload_that_adds_the_address_of_a_member_is_refused() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let [machine, other] = boot(&hosts);
+    let save = |addresses: &[&str]| {
+        let config = serde_json::json!({"leader": {"vip": {"voters": 1, "address": addresses}}});
+        machine.write("etc/serf/vip.json", &config.to_string());
+    };
+    save(&["10.99.0.100/24"]);
+    let agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    let _other = other.agent(&hosts, 2, &[]);
+    agent.wait_logged(1, "EventMemberJoin: n2");
+    for (added, expected, held) in [
+        (
+            "10.99.0.2/24",
+            "nothing has changed: the floating address 10.99.0.2 belongs to the member 'n2'",
+            100,
+        ),
+        ("10.99.0.101/24", "Reloaded configuration", 101),
+    ] {
+        save(&["10.99.0.100/24", added]);
+        machine.run("kill -HUP $(pidof serf)");
+        agent.wait_logged(1, expected);
+        wait_until(soon(), "the address", || machine.try_run(&format!("ip address | grep 10.99.0.{held}/")));
+    }
 }
 
 #[test]

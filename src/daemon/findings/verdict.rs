@@ -1,8 +1,9 @@
 //! The kinds of findings about a configuration, and which entrance refuses which of them. This module does no I/O.
 
 use crate::config::{AgentConfig, IgnoredText, sanitize_message};
-use crate::model::Problem;
+use crate::model::{NodeName, Problem};
 use std::fmt::Display;
+use std::net::IpAddr;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FindingKind {
@@ -21,7 +22,8 @@ pub(crate) enum FindingKind {
     /// This host lacks an address or an interface, and the running agent is cut off too. A restart then loses nothing,
     /// and the service starts when the network returns.
     LostNetwork,
-    /// A reload would end a floating address, an election or a check, probably because of a typing error.
+    /// A reload would end a floating address, an election or a check, or lose a setting, probably because of a typing
+    /// error.
     LossOfService,
     /// The agent would start, but perhaps not work as intended.
     Remark,
@@ -38,6 +40,8 @@ impl FindingKind {
 pub(crate) struct RunningConfig<'a> {
     pub(crate) config: &'a AgentConfig,
     pub(crate) ignored_texts: &'a [IgnoredText],
+    /// Returns the running member that has an address.
+    pub(crate) find_member_at: &'a dyn Fn(IpAddr) -> Option<NodeName>,
 }
 
 /// Occasion on which a configuration is examined.

@@ -81,12 +81,13 @@ pub(super) fn shares_subnet(own: &InterfaceAddress, address: &Network) -> bool {
 }
 
 /// Returns an error if an address is probably mistyped: no interface is configured for it and none is in its network,
-/// or the interface that it names does not exist.
+/// or its configured interface does not exist.
 pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
     let Ok(mut netlink) = Netlink::open() else { return Ok(()) };
     let Ok(all) = netlink.addresses() else { return Ok(()) };
     for address @ Network { ip, .. } in &config.addresses {
-        if let Some(name) = config.own_interface(*ip).filter(|name| netlink.interface_index(name).is_none()) {
+        if let Some(name) = config.named_interface(*ip).filter(|name| netlink.interface_index(name).is_none())
+        {
             return Err(problem!(
                 "the interface '{name}' of the floating address {ip} does not exist; correct it"
             ));
