@@ -58,4 +58,5 @@ pub(crate) use executor::{
     EVENT_VARIABLE, is_script_variable, is_unprotected_handler, remove_untrusted_tags,
 };
 pub(crate) use process::run;
+pub(crate) use signals::EarlyReload;
 pub(crate) use terminal::{copy_to_syslog, message_start};

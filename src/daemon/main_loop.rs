@@ -24,7 +24,7 @@ pub(super) enum DaemonPhase {
     /// The agent joins the members given on the command line, and exits if none of them responds. During this phase,
     /// log lines are held back and requests to leave or reload are postponed.
     Joining {
-        /// Whether a reload was requested during the join.
+        /// Whether a reload was requested during the start or the join.
         reload: bool,
     },
     Serving,

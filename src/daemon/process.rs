@@ -1,7 +1,7 @@
 //! Runs the daemon process: installs the panic hook and the logger, reports startup errors, and returns the exit
 //! status.
 
-use super::signals::ignore_unused_signals;
+use super::signals::{EarlyReload, ignore_unused_signals};
 use super::start::start;
 use super::terminal::{copy_to_syslog, print_error, print_line};
 use crate::config::{AgentConfig, ConfigSources, Flags};
@@ -16,7 +16,12 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs an agent until it stops. Returns exit code 0 after a graceful leave, and 1 otherwise. After a SIGHUP, the
 /// configuration is loaded again from the files that `flags` name.
-pub(crate) fn run(config: AgentConfig, sources: ConfigSources, flags: Flags) -> ExitCode {
+pub(crate) fn run(
+    config: AgentConfig,
+    sources: ConfigSources,
+    flags: Flags,
+    early_reload: EarlyReload,
+) -> ExitCode {
     abort_on_panic();
     ignore_unused_signals();
     let syslog = config.syslog();
@@ -32,8 +37,9 @@ pub(crate) fn run(config: AgentConfig, sources: ConfigSources, flags: Flags) -> 
         Err(why) => return report_failure(why, syslog),
     };
     print_line(&logger, "Starting Serf agent...");
-    let started =
-        thread::run_in_thread("serf-start", || start(config, sources, flags, &logger).map(Box::new));
+    let started = thread::run_in_thread("serf-start", || {
+        start(config, sources, flags, early_reload, &logger).map(Box::new)
+    });
     let code = match started.map_err(with_context("Failed to start a thread")).and_then(|daemon| daemon) {
         Ok(daemon) => daemon.run(),
         Err(why) => report_failure(why, syslog),

@@ -9,6 +9,8 @@ use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Signals that [`ignore_unused_signals`] leaves unchanged. They report program faults, belong to job control, or do
@@ -39,7 +41,26 @@ pub(crate) fn ignore_unused_signals() {
 pub(crate) fn survive_signals() {
     for (_, signal) in Signal::ALL {
         // Registering fails only for signals that cannot be caught.
-        let _ = signal_hook::flag::register(signal, std::sync::Arc::default());
+        let _ = signal_hook::flag::register(signal, Arc::default());
+    }
+}
+
+/// Record of a SIGHUP that arrives before [`Signals`] exists.
+pub(crate) struct EarlyReload(Arc<AtomicBool>);
+
+impl EarlyReload {
+    /// Keeps SIGHUP and SIGUSR1 from ending a starting agent. The signals that ask it to stop keep their default
+    /// effect, so that they end any wait.
+    pub(crate) fn catch() -> EarlyReload {
+        let is_requested = Arc::default();
+        // Registering fails only for signals that cannot be caught.
+        let _ = signal_hook::flag::register(SIGHUP, Arc::clone(&is_requested));
+        let _ = signal_hook::flag::register(SIGUSR1, Arc::default());
+        EarlyReload(is_requested)
+    }
+
+    pub(super) fn is_requested(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
     }
 }
 

@@ -7,7 +7,7 @@ use super::main_loop::{Daemon, DaemonPhase};
 use super::messages::ToMain;
 use super::notify::{self, Notifier};
 use super::services::Services;
-use super::signals::Signals;
+use super::signals::{EarlyReload, Signals};
 use super::tags::restore_tags;
 use super::terminal::{print_banner, print_line};
 use crate::agent::{Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
@@ -34,6 +34,7 @@ pub(super) fn start(
     config: AgentConfig,
     sources: ConfigSources,
     flags: Flags,
+    early_reload: EarlyReload,
     logger: &Logger,
 ) -> io::Result<Daemon> {
     check_listeners(&config)?;
@@ -48,8 +49,9 @@ pub(super) fn start(
     let endpoints = sockets.endpoints().clone();
     endpoints.announce.iter().for_each(|line| print_line(logger, line));
 
-    // Before this point, signals have their default effect and end the process.
+    // Before this point, the signals that stop the agent have their default effect and end the process.
     let signals = Signals::register().map_err(with_context("Failed to handle signals"))?;
+    let reload = early_reload.is_requested();
     let (mailbox, messages) = Mailbox::with_wake_fn(bounded(256), Signals::wake);
     limits::resource_limit_warnings().into_iter().for_each(log_warning);
     let mut prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
@@ -85,7 +87,7 @@ pub(super) fn start(
         signals,
         mailbox,
         messages,
-        phase: DaemonPhase::Joining { reload: false },
+        phase: DaemonPhase::Joining { reload },
         leave_calls: Vec::new(),
         interrupted: false,
         is_stopping: false,

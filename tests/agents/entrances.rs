@@ -131,3 +131,23 @@ fn folder_may_appear_while_the_agent_waits_for_its_address() {
     machine.run("/etc/init.d/serf start; install -d -o serf /run/late");
     machine.run("ip address add 10.99.0.9/24 dev eth0; serf ready -wait=1m");
 }
+
+#[test]
+fn reload_directly_after_a_restart_succeeds() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    for _ in 0..3 {
+        machine.run("/etc/init.d/serf restart && /etc/init.d/serf reload && serf members");
+    }
+}
+
+#[test]
+fn reload_during_the_wait_for_an_address_is_applied_after_the_start() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    machine.write("etc/serf/agent.json", r#"{"bind": "10.99.0.9"}"#);
+    machine.run("serf agent -config-dir=/etc/serf -wait-for-address > /run/out 2>&1 & echo $! > /run/pid");
+    wait_until(soon(), "the wait", || machine.try_run("grep 'Waiting for an address' /run/out"));
+    machine.write("etc/serf/tags.json", r#"{"tags": {"role": "late"}}"#);
+    machine
+        .run("kill -HUP $(cat /run/pid); kill -USR1 $(cat /run/pid); ip address add 10.99.0.9/24 dev eth0");
+    wait_until(soon(), "the new tag", || machine.try_run("serf members | grep role=late"));
+}
