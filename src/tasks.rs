@@ -446,8 +446,22 @@ impl Scripts {
 
     /// Returns the elections whose last `start` script since the last reload has failed.
     pub fn failed_starts(&self) -> Vec<Text> {
-        let failed = self.elections.iter().filter(|(_, election)| election.reports_failed_start);
-        failed.map(|(name, _)| name.clone()).collect()
+        self.select_elections(|election| election.reports_failed_start)
+    }
+
+    /// Returns the elections in which a failure has turned this member's priority off.
+    pub fn lowered_priorities(&self) -> Vec<Text> {
+        self.select_elections(ElectionSchedule::has_lowered_priority)
+    }
+
+    /// Returns the elections whose `stop` script cannot be launched. A leader keeps its votes meanwhile.
+    pub fn blocked_stops(&self) -> Vec<Text> {
+        self.select_elections(ElectionSchedule::is_stop_blocked)
+    }
+
+    fn select_elections(&self, is_wanted: fn(&ElectionSchedule) -> bool) -> Vec<Text> {
+        let wanted = self.elections.iter().filter(|(_, election)| is_wanted(election));
+        wanted.map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns the state and the last output of each check, as text.

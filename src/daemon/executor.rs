@@ -404,6 +404,8 @@ impl ExecutorActor {
             drained_checks: results.drains.keys().cloned().collect(),
             failed_starts: self.scripts.failed_starts(),
             failed_stops: self.scripts.failed_stops(),
+            blocked_stops: self.scripts.blocked_stops(),
+            lowered_priorities: self.scripts.lowered_priorities(),
         };
         if self.sender.status().publish_results(&self.config, results, diagnosis) {
             (self.settings.on_results)();

@@ -174,6 +174,15 @@ impl StatsSource {
         out.end_group_unless_empty("failed_starts");
         diagnosis.failed_stops.iter().for_each(|election| out.add_formatted(election, true));
         out.end_group_unless_empty("failed_stops");
+        for election in &diagnosis.blocked_stops {
+            out.add_text(
+                election,
+                "the script 'stop' cannot be launched, which blocks a handover; see the log",
+            );
+        }
+        out.end_group_unless_empty("blocked_stops");
+        diagnosis.lowered_priorities.iter().for_each(|election| out.add_formatted(election, true));
+        out.end_group_unless_empty("lowered_priorities");
         diagnosis.drained_checks.iter().for_each(|check| out.add_formatted(check, true));
         out.end_group_unless_empty("drains");
         for (name, text) in &diagnosis.checks {

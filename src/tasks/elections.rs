@@ -191,6 +191,16 @@ impl ElectionSchedule {
         self.effect.needs_attention()
     }
 
+    /// Returns whether a failure as the leader has turned the configured priority off.
+    pub(super) fn has_lowered_priority(&self) -> bool {
+        self.rules().priority < self.config.rules.priority
+    }
+
+    /// Returns whether the `stop` script is due, but cannot be launched.
+    pub(super) fn is_stop_blocked(&self) -> bool {
+        self.stop_retry.is_some() && self.execution == ExecutionState::None
+    }
+
     /// Returns whether the `stop` script has failed to undo a `start`.
     pub(super) fn is_stuck(&self) -> bool {
         self.effect == StartEffect::Stuck

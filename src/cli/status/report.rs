@@ -46,6 +46,9 @@ struct Overview {
     elections: BTreeMap<Text, Option<Text>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_change: Option<RecentChange>,
+    /// Elections in which a failure has turned the priority of this host off.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lowered_priorities: Vec<Text>,
 }
 
 #[derive(Serialize)]
@@ -148,6 +151,7 @@ impl Overview {
             left: left.into_iter().map(|member| member.name.clone()).collect(),
             encrypted: agent.is_encrypted == Some(true),
             keys: agent.keyring_size,
+            lowered_priorities: agent.lowered_priorities().cloned().collect(),
             checks: cluster.tags.names(TagKind::Check).map(|tag| (tag.clone(), count(tag))).collect_map(),
             leader_change: agent.leader_change().filter(|it| it.age < MAX_CHANGE_AGE).map(|it| {
                 RecentChange {
@@ -191,6 +195,10 @@ impl Overview {
         lines.extend(list_items("Elections:", elections.collect(), MAX_LISTED));
         if let Some(RecentChange { election, time, message, .. }) = &self.leader_change {
             lines.push(format!("Changed:   {election} at {time}, {message}"));
+        }
+        let lowered = self.lowered_priorities.iter().map(Text::to_string).collect();
+        if let Some(line) = list_items("Priority:  off in", lowered, MAX_LISTED) {
+            lines.push(format!("{line} since a failed start. To turn it on, restart this agent"));
         }
         if let Some(keys @ 2..) = self.keys {
             lines.push(format!(
@@ -238,6 +246,17 @@ mod tests {
             assert_eq!(report.lines()[1].ends_with(" UTC, moved"), is_shown);
             assert_eq!(report.attention, []);
         }
+    }
+
+    #[test]
+    fn lowered_priority_has_a_line_but_is_no_concern() {
+        let report = Report::new(
+            &[],
+            &AgentInfo::from_entries("lowered_priorities.vip=true"),
+            &Expectation::default(),
+        );
+        assert!(report.lines()[1].starts_with("Priority:  off in vip since a failed start"));
+        assert_eq!(report.attention, []);
     }
 
     #[test]

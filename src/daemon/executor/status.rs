@@ -60,6 +60,10 @@ pub(crate) struct Diagnosis {
     pub(crate) failed_starts: Vec<Text>,
     /// Elections whose `stop` script has failed.
     pub(crate) failed_stops: Vec<Text>,
+    /// Elections whose `stop` script cannot be launched.
+    pub(crate) blocked_stops: Vec<Text>,
+    /// Elections in which a failure has turned this member's priority off.
+    pub(crate) lowered_priorities: Vec<Text>,
 }
 
 impl ScriptStatus {

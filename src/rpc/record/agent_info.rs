@@ -336,6 +336,11 @@ impl AgentInfo {
         self.group("failed_starts").map(|(name, _)| name)
     }
 
+    /// Returns the elections in which a failure has turned the agent's priority off. Not reported up to 1.7.0.
+    pub(crate) fn lowered_priorities(&self) -> impl Iterator<Item = &Text> {
+        self.group("lowered_priorities").map(|(name, _)| name)
+    }
+
     /// Returns the elections whose `stop` script has failed. Not reported up to 1.5.0.
     pub(crate) fn failed_stops(&self) -> impl Iterator<Item = &Text> {
         self.group("failed_stops").map(|(name, _)| name)

@@ -78,6 +78,32 @@ fn failed_start_is_reported_until_it_succeeds_or_the_agent_reloads() {
     }
 }
 
+#[test]
+fn priority_that_a_failed_start_has_turned_off_is_reported_beyond_a_reload() {
+    for priority in [0, 7] {
+        let mut bench = Bench::leader();
+        bench.reload(|config| config.elections[0].rules.priority = priority);
+        end_term(&mut bench, 0);
+        assert!(bench.scripts.lowered_priorities().is_empty());
+        begin_term(&mut bench, 1);
+        bench.scripts.handle_input(ScriptInput::Reloaded, bench.now);
+        assert_eq!(bench.scripts.lowered_priorities() == ["vip"], priority > 0);
+    }
+}
+
+#[test]
+fn stop_that_cannot_be_launched_is_reported_until_it_runs() {
+    let mut bench = Bench::leader();
+    bench.election_result.lease_until = Moment::ZERO;
+    assert_eq!(bench.tick(), "stop");
+    let id = ScriptId::Election("vip".into(), ElectionScript::Stop);
+    bench.scripts.finish_execution(&id, ExecutionEnd::not_started("no memory".into()), bench.now);
+    assert_eq!(bench.scripts.blocked_stops(), ["vip"]);
+    bench.now += S(1);
+    assert_eq!(bench.tick(), "stop");
+    assert!(bench.scripts.blocked_stops().is_empty());
+}
+
 /// Lets two seconds pass on a host whose inspections of the address have this result. Returns the number of scripts
 /// that have started.
 fn inspect(bench: &mut Bench, result: AddressResult) -> usize {
