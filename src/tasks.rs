@@ -311,6 +311,14 @@ impl Scripts {
         }
     }
 
+    /// Records the end of a program that has outlasted its `stop` script. If this member has become the leader meanwhile,
+    /// the program has undone `start`, which therefore runs again.
+    pub fn finish_late_stop(&mut self, election: &Text, now: Moment) {
+        if let Some(election) = self.elections.get_mut(election) {
+            election.repeat_start(now);
+        }
+    }
+
     /// Records the result of an [`Action::Address`].
     pub fn finish_address_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
         if let Some(election) = self.elections.get_mut(&task.election) {

@@ -193,8 +193,7 @@ fn wait_for_exit(mut poll: impl FnMut() -> Progress) -> bool {
     loop {
         match poll() {
             Progress::Ended | Progress::Hanging => return has_timed_out,
-            Progress::TimedOut(_) => has_timed_out = true,
-            Progress::Running => {}
+            progress => has_timed_out |= progress == Progress::TimedOut,
         }
         sleep(pause);
         pause = (pause * 2).min(MAX_PAUSE);

@@ -54,15 +54,16 @@ impl ProcessGroups {
         }
     }
 
-    /// Leaves the groups of `timeout` out from now on, and returns whether the script has one. Call this before the
-    /// first signal, while the groups are still linked by their parents.
-    pub(crate) fn spare_timeout_groups(&mut self) -> bool {
+    /// Leaves the groups of `timeout` out from now on, and returns the leaders of the current ones. Call this before
+    /// the first signal, while the groups are still linked by their parents.
+    pub(crate) fn spare_timeout_groups(&mut self) -> Vec<Pid> {
         self.update();
-        let has_any = self.groups.iter().any(|group| is_running_timeout(group.id));
+        let leaders: Vec<Pid> =
+            self.groups.iter().map(|group| group.id).filter(|id| is_running_timeout(*id)).collect();
         // The next update finds the other groups again, unless they are below a spared one.
-        self.groups.retain(|group| group.leader_started.is_none() && !is_running_timeout(group.id));
+        self.groups.retain(|group| group.leader_started.is_none() && !leaders.contains(&group.id));
         self.timeout_groups = TimeoutGroups::Spared;
-        has_any
+        leaders
     }
 
     /// Sends a signal to all groups. Parents come first, so that a shell cannot go on to its next command.
@@ -148,7 +149,7 @@ impl Group {
     }
 }
 
-fn is_running_timeout(id: Pid) -> bool {
+pub(crate) fn is_running_timeout(id: Pid) -> bool {
     let process = Process::from(id);
     process.has_name("timeout") && process.stat().is_some_and(|stat| !stat.has_ended)
 }

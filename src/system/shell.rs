@@ -72,6 +72,8 @@ pub(crate) struct ShellProcess {
     pub(crate) guard: Option<Pid>,
     /// Rule for the time limit. [`ShellProcess::terminate`] before that time always ends all groups.
     pub(crate) at_time_limit: TimeoutGroups,
+    /// Processes of `timeout` that the time limit has spared.
+    pub(crate) spared: Vec<Pid>,
     stage: ProcessStage,
 }
 
@@ -99,9 +101,8 @@ enum ProcessStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Running,
-    /// The time limit was reached, and the command has received SIGTERM. Reported once, with
-    /// [`TimeoutGroups::Spared`] if such a group exists and goes on.
-    TimedOut(TimeoutGroups),
+    /// The time limit was reached, and all groups that are not spared have received SIGTERM. Reported once.
+    TimedOut,
     /// The process has not ended although it was killed. Reported once.
     Hanging,
     Ended,
@@ -124,6 +125,7 @@ impl ShellProcess {
             groups,
             guard: None,
             at_time_limit: TimeoutGroups::Ended,
+            spared: Vec::new(),
             stage: ProcessStage::Running { until: deadline },
         })
     }
@@ -161,7 +163,8 @@ impl ShellProcess {
         }
         match self.stage {
             ProcessStage::Running { until } if now >= until => {
-                Progress::TimedOut(self.enforce_time_limit(now))
+                self.enforce_time_limit(now);
+                Progress::TimedOut
             }
             ProcessStage::Spared => Progress::Ended,
             ProcessStage::Killed { give_up_at } if now >= give_up_at => {
@@ -172,19 +175,17 @@ impl ShellProcess {
         }
     }
 
-    fn enforce_time_limit(&mut self, now: Moment) -> TimeoutGroups {
-        let mut treatment = TimeoutGroups::Ended;
+    fn enforce_time_limit(&mut self, now: Moment) {
         if self.at_time_limit == TimeoutGroups::Spared
             && let Some(groups) = &mut self.groups
-            && groups.spare_timeout_groups()
         {
-            treatment = TimeoutGroups::Spared;
-            if groups.have_ended() {
-                self.stage = ProcessStage::Spared;
-            }
+            self.spared = groups.spare_timeout_groups();
         }
-        self.terminate(now, TERM_GRACE);
-        treatment
+        if self.spared.contains(&self.pid()) {
+            self.stage = ProcessStage::Spared;
+        } else {
+            self.terminate(now, TERM_GRACE);
+        }
     }
 
     /// Returns whether the process itself goes on beyond its time limit. The caller has to reap it later.

@@ -491,6 +491,11 @@ impl ElectionSchedule {
         }
     }
 
+    /// Makes `start` due. This has no effect unless this member leads.
+    pub(super) fn repeat_start(&mut self, now: Moment) {
+        self.due = now;
+    }
+
     fn finish_start(&mut self, has_succeeded: bool, now: Moment) {
         self.reports_failed_start = !has_succeeded;
         if !has_succeeded {

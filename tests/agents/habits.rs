@@ -132,6 +132,15 @@ fn program_under_timeout_outlasts_a_query_and_a_stop_with_each_shell() {
 }
 
 #[test]
+fn leader_repeats_its_start_after_a_stop_that_has_ended_late() {
+    let habit =
+        times_out("timeout 600 app", "wait_until rm primary; app_survives; wait_until test -e primary");
+    for shell in ["dash", "bash"] {
+        check_table(shell, &["stop"], &[habit]);
+    }
+}
+
+#[test]
 fn handler_timeout_ends_a_program_under_timeout_also_in_a_query() {
     check_table("dash", &["limited-query"], &[times_out("timeout 600 slow", "has_ended pid")]);
 }

@@ -20,7 +20,6 @@ use super::pipes::Pipes;
 use super::report::{StopReason, log_end, log_timeout, summarize_end};
 use super::start_error::{setup_error, spawn_error};
 use crate::model::{JobOutcome, JobResult, Moment, Text, format_duration};
-use crate::system::process_groups::TimeoutGroups;
 use crate::system::shell::{Output, ProcessGroup, Progress, ShellProcess};
 use crate::tasks::{ExecutionEnd, StartError};
 use crate::telemetry::{counters, metrics};
@@ -172,21 +171,21 @@ impl Execution {
                 Progress::Hanging if self.rules.if_hanging == IfHanging::GiveUp => {
                     return ExecutionProgress::Finished;
                 }
-                Progress::TimedOut(groups) => self.handle_timeout(groups, now),
+                Progress::TimedOut => self.handle_timeout(now),
                 Progress::Running | Progress::Hanging => {}
             }
         }
         if has_more_output { ExecutionProgress::Busy } else { ExecutionProgress::Waiting }
     }
 
-    fn handle_timeout(&mut self, groups: TimeoutGroups, now: Moment) {
+    fn handle_timeout(&mut self, now: Moment) {
         self.stop_reason = Some(StopReason::Timeout);
         match self.rules.reporting {
             Reporting::Log(_) => log_timeout(&self.script, now.since(self.started)),
             Reporting::Summary | Reporting::OutcomeOnly => {}
         }
-        if groups == TimeoutGroups::Spared {
-            log::warn!(target: "agent", "Script '{}' has timed out, but its program under 'timeout' goes on", self.script);
+        if !self.process.spared.is_empty() {
+            log::warn!(target: "agent", "Script '{}' has timed out, but its program under 'timeout' is not ended", self.script);
         }
     }
 

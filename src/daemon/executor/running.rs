@@ -8,14 +8,26 @@ use super::orphans::{self, SigchldSignals, register_sigchld};
 use super::pipes::PIPES;
 use super::start_error::setup_error;
 use super::status::ScriptStatus;
-use crate::model::{JobId, Moment};
+use crate::model::{JobId, Moment, Text};
+use crate::system::process_groups::is_running_timeout;
 use crate::tasks::{Launch, ScriptId, Scripts, StartError};
 use mio::{Registry, Token};
+use rustix::process::Pid;
 use std::io;
 use std::process::Child;
 use std::time::Duration;
 
 pub(super) const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 1);
+
+/// Interval at which the spared programs of `stop` scripts are checked. No signal reports the exit of a grandchild.
+const SPARED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Process of `timeout` that has outlasted the `stop` script of an election.
+struct SparedStop {
+    election: Text,
+    process: Pid,
+    poll_at: Moment,
+}
 
 /// Execution, with the script that it belongs to.
 struct Entry {
@@ -31,6 +43,7 @@ pub(super) struct RunningScripts {
     hanging: Vec<Entry>,
     /// Guards of finished `start` scripts, and spared `timeout` processes, until they have been reaped.
     unreaped: Vec<Child>,
+    spared_stops: Vec<SparedStop>,
     readers: OutputReaders,
     /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
     /// because an agent without scripts does not need the file descriptors.
@@ -47,6 +60,7 @@ impl RunningScripts {
             running: Vec::new(),
             hanging: Vec::new(),
             unreaped: Vec::new(),
+            spared_stops: Vec::new(),
             readers: OutputReaders::new(),
             sigchld,
             adopts_orphans,
@@ -83,7 +97,12 @@ impl RunningScripts {
 
     /// Returns the time at which [`RunningScripts::poll`] has to be called even if no event occurs.
     pub(super) fn deadline(&self) -> Moment {
-        self.running.iter().map(|entry| entry.execution.deadline()).fold(Moment::NEVER, Moment::min)
+        let polls = self.spared_stops.iter().map(|stop| stop.poll_at);
+        self.running
+            .iter()
+            .map(|entry| entry.execution.deadline())
+            .chain(polls)
+            .fold(Moment::NEVER, Moment::min)
     }
 
     /// Polls all executions, and reports their starts and ends to `scripts` and `status`. Returns whether an execution
@@ -121,6 +140,11 @@ impl RunningScripts {
             status.record_run(&entry.id, &entry.execution.script, !end.lacks_program());
             scripts.finish_execution(&entry.id, end, now);
             self.unreaped.extend(entry.execution.dismiss_guard());
+            if let ScriptId::Election(election, _) = &entry.id {
+                for &process in &entry.execution.process.spared {
+                    self.spared_stops.push(SparedStop { election: election.clone(), process, poll_at: now });
+                }
+            }
             if entry.execution.process.is_spared() {
                 self.unreaped.push(entry.execution.process.into_child());
             } else if entry.execution.may_be_hanging() {
@@ -128,12 +152,26 @@ impl RunningScripts {
             }
             self.hanging.retain_mut(|entry| entry.execution.is_hanging());
         }
+        self.poll_spared_stops(scripts, now);
         self.unreaped.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         if self.adopts_orphans {
             is_busy |=
                 orphans::reap_children(self.running.iter_mut().map(|entry| &mut entry.execution.process));
         }
         is_busy
+    }
+
+    fn poll_spared_stops(&mut self, scripts: &mut Scripts, now: Moment) {
+        let has_ended = |stop: &mut SparedStop| {
+            if now < stop.poll_at {
+                return false;
+            }
+            stop.poll_at = now + SPARED_POLL_INTERVAL;
+            !is_running_timeout(stop.process)
+        };
+        for stop in self.spared_stops.extract_if(.., has_ended) {
+            scripts.finish_late_stop(&stop.election, now);
+        }
     }
 
     /// Sends SIGTERM to a script, and schedules SIGKILL after `grace`.
