@@ -11,7 +11,7 @@ use crate::rpc::record::{MemberInfo, RunCall};
 /// Advice without a command, because a copied one could take the majority of an election away, or bring one host after
 /// the other down.
 const MEMBER_IS_DOWN: &str = "A selected member is down. Repair it first. Leave it out only if it is no voter of an \
-                              election, and this script has not brought it down.";
+                              election, and this script has not brought it down (serf help rollouts retry).";
 const SELECT_BY_NAME: &str = "After the repair, select the remaining members with -node.";
 
 /// State of the connection over which a run was started.
