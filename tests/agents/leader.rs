@@ -3,6 +3,7 @@
 
 use crate::harness::netns::Hosts;
 use crate::harness::peers::{hashicorp_serf, tool};
+use crate::harness::rpc::client;
 use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, run, serf, soon, wait_until};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use std::fs;
@@ -385,8 +386,13 @@ fn stop_that_cannot_be_launched_is_repeated() {
     wait_for_state(&agent, "active");
     let pid = Pid::from_raw(agent.pid() as i32);
     let usual = getrlimit(Resource::Nofile);
+    // With the low limit, the agent cannot accept a connection.
+    let mut client = client(&agent);
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(8), ..usual }).unwrap();
     wait_until(soon(), "`start` and `stop` fail", || agent.logged("the script 'stop' cannot start"));
+    wait_until(soon(), "the blocked handover is shown", || {
+        client.stats().unwrap().remove("blocked_stops").ok_or("no such section".to_string())
+    });
     // If `start` ran again, it would not tell whether `stop` has run.
     fs::remove_file(directory.path().join("on")).unwrap();
     fs::hard_link(directory.file("marker.txt", ""), directory.path().join("on")).unwrap();

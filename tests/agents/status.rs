@@ -204,12 +204,13 @@ fn stop_that_fails_at_a_shutdown_is_a_concern_of_the_next_agents() {
 }
 
 #[test]
-fn failed_start_is_a_concern() {
+fn failed_start_is_a_concern_and_turns_the_priority_off() {
     let net = Network::claim();
     let scratch = Scratch::new("status-start");
-    let config = r#"{"leader": {"db": {"voters": 1, "start": "false", "stop": "true"}}}"#;
+    let config = r#"{"leader": {"db": {"voters": 1, "priority": 7, "start": "false", "stop": "true"}}}"#;
     let agent = net.agent("n1", 1).settings(&scratch, config).start();
     wait_for_status(&agent, "The script 'start' of db has failed");
+    wait_for_status(&agent, "Priority:  off in db since a failed start");
 }
 
 /// The previous agent may have been the leader, so such a failure must not pass for a `stop` with nothing to undo.
