@@ -171,6 +171,12 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
         machine.run("kill -HUP $(pidof serf)");
         wait_for_state(&agent, expected);
     };
+    // A reload refuses these mistakes in a running election, but accepts them in a new one.
+    let add_anew = |keys, expected| {
+        machine.run("rm /etc/serf/vip.json; kill -HUP $(pidof serf)");
+        wait_until(soon(), "the election is gone", || agent.info("leader", "vip").map_or(Ok(()), Err));
+        reload(keys, expected);
+    };
     reload(r#""address": "10.99.0.50/24""#, "another program has put the address on this host");
     machine.run("ip addr add 10.99.0.51/24 dev spare");
     configure(r#""address": "10.99.0.100/16""#);
@@ -178,7 +184,7 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
     wait_for_success(&machine, "ip addr show eth0 | grep 0.100/");
     machine.run("ip addr flush dev spare; ! ip route | grep /16");
     let member = hosts.agent("n2", 2).join(agent.gossip()).start();
-    reload(r#""address": "10.99.0.2""#, "belongs to a member");
+    add_anew(r#""address": "10.99.0.2""#, "belongs to a member");
     reload(r#""address": "10.7.0.1/24""#, "belongs to a member");
     agent.wait_logged(
         1,
@@ -187,7 +193,7 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
     machine.run("echo 1 > /proc/sys/net/ipv6/conf/spare/disable_ipv6");
     reload(r#""address": "fd00::7", "interface": "spare""#, "disable_ipv6");
     drop(member);
-    reload(r#""address": "10.7.0.1/24", "interface": "none""#, "does not exist");
+    add_anew(r#""address": "10.7.0.1/24", "interface": "none""#, "does not exist");
     reload(r#""address": "10.7.0.1/24", "interface": "spare""#, "has no link");
     machine.run("ip link set plug up");
     wait_for_success(
