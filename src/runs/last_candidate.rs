@@ -1,5 +1,5 @@
 //! Keeps a rollout with `-check` and `-max-failures` from breaking all candidates of an election. After one candidate
-//! has failed, no batch may contain all those that have not failed and whose check passes.
+//! has failed, each batch has to leave out a candidate that has not failed and whose check passes.
 //!
 //! The rules in `voters.rs` are not enough, because a broken host stays `standby` until its check has noticed.
 
