@@ -11,6 +11,7 @@
 //! | `drains` | a job can take its host out of the tag of a check |
 //! | `storage` | a drain is stored before it takes effect, and a write that has failed is repeated |
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
+//! | `endpoint` | instead of running a script, a check can test an [`Endpoint`] by HTTP or TCP |
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
 //! | `floating` | the leader holds the floating addresses of an election, and the candidates test them with ARP |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
@@ -24,6 +25,7 @@ mod checks;
 mod drains;
 mod drop_log;
 mod elections;
+mod endpoint;
 mod event_names;
 mod execution;
 pub mod floating;
@@ -41,15 +43,18 @@ use crate::model::{
     Moment, Protection, RecoveredJob, ResultTag, Text, VoterState, WaitingEvent,
 };
 use crate::runs::MAX_TIMEOUT;
-pub use checks::Check;
 use checks::CheckSchedule;
+pub use checks::{Check, CheckMethod};
 pub use drains::DrainMap;
 use drop_log::DropReason;
 pub use elections::{ElectionConfig, IfCheckFails};
 use elections::{ElectionSchedule, HostState, RequiredCheck};
+pub use endpoint::Endpoint;
+pub(crate) use endpoint::Protocol;
 pub use event_names::EventSummary;
 pub use execution::{
-    Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Launch, ScriptId, StartError, StartErrorKind,
+    Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Launch, NetworkAttempt, ScriptId, StartError,
+    StartErrorKind,
 };
 #[cfg(feature = "programs")]
 pub(crate) use execution::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};

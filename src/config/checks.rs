@@ -1,14 +1,13 @@
-//! Configuration of checks. A check is a script that runs at an interval and publishes its result as a tag of this
-//! member.
+//! Configuration of checks. A check tests a service at an interval, and publishes its result as a tag of this member.
 //!
-//! `tasks/checks.rs` decides when the scripts run.
+//! `tasks/checks.rs` decides when the checks run.
 
 use super::cross_checks::tags_error;
 use super::handlers::EMPTY_SCRIPT_WARNING;
 use super::json::{NUMBER, TEXT, parse_whole_number, shorten_for_message};
 use super::raw::{RawConfig, Value};
 use crate::model::{Problem, ResultTag, Tags, Text, parse_duration, problem, split_pair};
-use crate::tasks::Check;
+use crate::tasks::{Check, CheckMethod, Endpoint};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,17 +77,30 @@ pub(super) fn parse_json_string(json: &str) -> Option<String> {
 }
 
 /// Keys of a check in the setting `checks`.
-pub(crate) const CHECK_KEYS: &[&str] = &["interval", "timeout", "failures", "successes", "script"];
+pub(crate) const CHECK_KEYS: &[&str] =
+    &["interval", "timeout", "failures", "successes", "script", "http", "tcp"];
 
 fn parse_check(name: &Text, json: &[u8]) -> Result<Check, Problem> {
     let values = ObjectValues::from_json(json, CHECK_KEYS)?;
-    build_check(name, values.required_text("script")?, &values)
+    build_check(name, parse_method(&values)?, &values)
 }
 
-fn build_check(name: &Text, script: Text, values: &ObjectValues<'_>) -> Result<Check, Problem> {
+fn parse_method(values: &ObjectValues<'_>) -> Result<CheckMethod, Problem> {
+    let text = |key| values.parse_value(key, TEXT, parse_json_string);
+    let endpoint = match (text("script")?, text("http")?, text("tcp")?) {
+        (Some(script), None, None) => return Ok(CheckMethod::Script(script.into())),
+        (None, Some(url), None) => Endpoint::parse_http(&url).map_err(|why| problem!("http: {why}"))?,
+        (None, None, Some(server)) => Endpoint::parse_tcp(&server).map_err(|why| problem!("tcp: {why}"))?,
+        (None, None, None) => return Err("missing field `script`, `http` or `tcp`".into()),
+        _ => return Err("a check has exactly one of `script`, `http` and `tcp`".into()),
+    };
+    Ok(CheckMethod::Network(endpoint))
+}
+
+fn build_check(name: &Text, method: CheckMethod, values: &ObjectValues<'_>) -> Result<Check, Problem> {
     Ok(Check {
         name: name.clone(),
-        script,
+        method,
         interval: values.duration_or_default("interval", Duration::from_secs(10), MIN_INTERVAL)?,
         timeout: values.duration_or_default("timeout", Duration::from_secs(5), Duration::from_millis(1))?,
         failures: values.optional_u32("failures")?.unwrap_or(2).max(1),
@@ -111,7 +123,10 @@ pub(super) fn read_checks(raw: &mut RawConfig, tags: &Tags) -> Result<Vec<Check>
                 let (name, script) = split_pair(text.as_bytes()).ok_or_else(|| {
                     source.error_message(format!("Invalid check: '{text}' (expected name=script)"))
                 })?;
-                (name.into(), build_check(&name.into(), script.into(), &ObjectValues::default()))
+                (
+                    name.into(),
+                    build_check(&name.into(), CheckMethod::Script(script.into()), &ObjectValues::default()),
+                )
             }
         };
         let check = match read {
@@ -124,7 +139,7 @@ pub(super) fn read_checks(raw: &mut RawConfig, tags: &Tags) -> Result<Vec<Check>
         let check = check.map_err(|why| source.error_message(format!("Invalid check '{name}': {why}")))?;
         all.0.insert(name.clone(), ResultTag::LONGEST_OF_CHECK.as_str().into());
         all.encode().map_err(|why| tags_error(source, &why))?;
-        if check.script.as_bytes().trim_ascii().is_empty() {
+        if matches!(&check.method, CheckMethod::Script(script) if script.as_bytes().trim_ascii().is_empty()) {
             warnings.push(format!("{source}: the check '{name}' {EMPTY_SCRIPT_WARNING}"));
         }
         checks.insert(name, check);
@@ -157,7 +172,7 @@ mod tests {
             timeout: Duration::from_secs(5),
             failures: 2,
             successes: 1,
-            script: "true".into(),
+            method: CheckMethod::Script("true".into()),
         };
         assert_eq!(found, [expected]);
         let numbers = read("web", r#"{"script": "x", "failures": 3.0, "successes": 2}"#).unwrap();
@@ -178,6 +193,19 @@ mod tests {
             ("web", r#"{"script": "x", "successes": -1}"#, "successes: -1 (expected a whole number"),
             ("web", r#"{"script": "x", "interval": 10}"#, "interval: 10 (expected a duration in quotes"),
             ("web", r#"{"script": ["x"]}"#, r#"script: ["x"] (expected text in quotes)"#),
+            ("web", r#"{"script": "x", "tcp": "a:1"}"#, "exactly one of"),
+            ("web", r#"{"http": "http://a", "tcp": "a:1"}"#, "exactly one of"),
+            ("web", r#"{"http": "https://a/b"}"#, "--max-redirs 0 -o /dev/null https://a/b"),
+            ("web", r#"{"http": "http://me:secret@a/"}"#, "-o /dev/null 'URL'"),
+            ("web", r#"{"http": "localhost/health"}"#, "http: expected a URL"),
+            ("web", r#"{"http": "http://a/b c"}"#, "character 11 is a space"),
+            ("web", r#"{"http": "http://a/\r\nX:y"}"#, "a control character"),
+            ("web", r#"{"http": "http://::1/"}"#, "put brackets"),
+            ("web", r#"{"http": "http://a:65536"}"#, "no valid port"),
+            ("web", r#"{"tcp": "localhost"}"#, "tcp: 'localhost' needs a port"),
+            ("web", r#"{"tcp": " a:1"}"#, "character 1 is a space"),
+            ("web", r#"{"tcp": "http://a:1"}"#, "for a URL, use `http`"),
+            ("web", r#"{"tcp": 80}"#, "tcp: 80 (expected text in quotes)"),
             ("role", script, "a tag with this name exists already"),
             ("", script, "it has no name"),
             (&"x".repeat(500), script, "exceeds limit of 512 bytes"),

@@ -253,9 +253,9 @@ mod tests {
         let value = Value { name: Some(name.into()), text: json.into(), source: file };
         raw.push_value(const { setting_spec("leader") }, value);
         let name = "web".into();
-        let script = "true".into();
+        let method = crate::tasks::CheckMethod::Script("true".into());
         let interval = Duration::from_secs(1);
-        let check = Check { name, script, interval, timeout: interval, failures: 1, successes: 1 };
+        let check = Check { name, method, interval, timeout: interval, failures: 1, successes: 1 };
         Ok((
             read_elections(&mut raw, &Tags::from_pairs(["role=web"]).unwrap(), &[check])?,
             raw.warning_lines(),

@@ -21,6 +21,7 @@
 //! | `invocation`, `script_command`, `environment` | the command, the variables and the input of a script |
 //! | `running`, `orphans`, `late_output` | all child processes, and the processes that scripts leave behind |
 //! | `execution`, `pipes`, `output`, `guard` | one process, from its start to its outcome |
+//! | `network_checks` | the checks `http` and `tcp`, which need no process |
 //! | `start_error` | which failures to start a script are temporary |
 //! | `report`, `exit_code` | the log lines and the summary about the end of a script |
 //! | `keeper`, `job_files` | with a snapshot, the process that lets a script of `serf run` outlive the agent |
@@ -36,6 +37,7 @@ mod job_files;
 mod keeper;
 mod kind;
 mod late_output;
+mod network_checks;
 mod orphans;
 mod output;
 mod pipes;
@@ -73,6 +75,7 @@ use job_files::RecordedJob;
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(super) use keeper::run_keeper;
 use mio::{Events, Poll, Token, Waker};
+use network_checks::NetworkChecks;
 use running::{RunningScripts, SIGCHLD_TOKEN};
 #[cfg(test)]
 pub(super) use sender::MAX_EVENT_BYTES;
@@ -173,6 +176,7 @@ pub(crate) fn spawn(
             HostFacts { boot: settings.boot, keeps_jobs },
         ),
         running,
+        network_checks: NetworkChecks::new(sender.events.clone()),
         archive: Archive::default(),
         addresses: FloatingAddresses::new(clock),
         has_elections: false,
@@ -203,6 +207,7 @@ pub(crate) struct ExecutorActor {
     config: Arc<ScriptConfig>,
     scripts: Scripts,
     running: RunningScripts,
+    network_checks: NetworkChecks,
     archive: Archive,
     addresses: FloatingAddresses,
     /// Whether `scripts` or `settings.elections` had an election after the last call of `advance_scripts`.
@@ -258,13 +263,19 @@ impl ExecutorActor {
     /// Waits until a pipe, a signal or the waker is ready, or until the next deadline, but not beyond `limit`. Does not
     /// wait if `busy` is set. Returns `false` if the poll has failed.
     fn wait_for_work(&mut self, polled: &mut Events, busy: bool, limit: Moment) -> bool {
-        let deadline = limit.min(self.scripts.next_deadline()).min(self.running.deadline());
+        let deadline = limit
+            .min(self.scripts.next_deadline())
+            .min(self.running.deadline())
+            .min(self.network_checks.deadline());
         let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
         wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
     }
 
-    /// Polls the running scripts. Returns whether there is more to do immediately.
+    /// Polls the running scripts and network checks. Returns whether there is more to do immediately.
     fn poll_executions(&mut self) -> bool {
+        for (id, end) in self.network_checks.poll(self.poll.registry(), self.clock.now()) {
+            self.scripts.finish_execution(&id, end, self.clock.now());
+        }
         self.running.poll(&mut self.scripts, self.sender.status(), self.poll.registry(), self.clock.now())
     }
 
@@ -356,6 +367,7 @@ impl ExecutorActor {
         for action in actions {
             match action {
                 Action::Start(launch) => self.start_execution(&launch),
+                Action::Connect(attempt) => self.network_checks.start(attempt, self.clock.now()),
                 Action::Respond(query, response) => (self.settings.on_response)(query, response),
                 Action::Report(update) => {
                     if matches!(update, JobUpdate::Host(_) | JobUpdate::Ended(..)) {
@@ -376,7 +388,10 @@ impl ExecutorActor {
                     let result = self.addresses.run_arp_step(&task);
                     self.scripts.finish_arp_step(&task, result, self.clock.now());
                 }
-                Action::Interrupt(id) => self.running.interrupt(&id, self.clock.now(), INTERRUPT_GRACE),
+                Action::Interrupt(id) => {
+                    self.running.interrupt(&id, self.clock.now(), INTERRUPT_GRACE);
+                    self.network_checks.interrupt(&id);
+                }
             }
         }
         let reports = self.scripts.take_progress();

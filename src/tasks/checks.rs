@@ -1,6 +1,7 @@
 //! Health checks: their schedule, and the state that results from their runs.
 
-use super::execution::{Action, ExecutionEnd, ExecutionState, ScriptId};
+use super::endpoint::Endpoint;
+use super::execution::{Action, ExecutionEnd, ExecutionState, Launch, NetworkAttempt, ScriptId};
 use crate::model::{CheckState, Moment, Text};
 use fastrand::Rng;
 use std::collections::VecDeque;
@@ -16,15 +17,22 @@ const MAX_INTERVAL_DURING_JOB: Duration = Duration::from_secs(1);
 /// Time for which a health check runs often after a rollout has asked for that.
 const WATCH_TIME: Duration = Duration::from_secs(3);
 
-/// Script that runs at an interval, and publishes its result as a tag.
+/// Way in which a check makes one attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CheckMethod {
+    /// Command that is passed to the shell.
+    Script(Text),
+    Network(Endpoint),
+}
+
+/// Test that runs at an interval, and publishes its result as a tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     /// Key of the tag with the result.
     pub name: Text,
-    /// Command that is passed to the shell.
-    pub script: Text,
+    pub method: CheckMethod,
     pub interval: Duration,
-    /// Maximum run time of the script.
+    /// Maximum time for one attempt.
     pub timeout: Duration,
     /// Number of consecutive failed runs after which the tag changes to `warning` or `critical`.
     pub failures: u32,
@@ -107,7 +115,13 @@ impl CheckSchedule {
             self.due = self.due.min(Some(now + MAX_INTERVAL_DURING_JOB));
         }
         let id = ScriptId::Check(check.name.clone());
-        Some(Action::Start(self.execution.start(id, check.script.clone(), self.timeout_at)))
+        self.execution = ExecutionState::Running(id.clone());
+        Some(match check.method.clone() {
+            CheckMethod::Script(script) => Action::Start(Launch::new(id, script, self.timeout_at)),
+            CheckMethod::Network(endpoint) => {
+                Action::Connect(NetworkAttempt { id, endpoint, timeout: check.timeout })
+            }
+        })
     }
 
     pub(super) fn finish_execution(&mut self, end: ExecutionEnd, now: Moment) {

@@ -1,10 +1,12 @@
 //! An execution of a script: the request to start or to interrupt it, and its result.
 
+use super::endpoint::Endpoint;
 use super::floating::{AddressTask, ArpTask};
 use crate::model::{
     CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
 };
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Exit code of a shell if it has no permission to run a command.
 pub(crate) const EXIT_NOT_EXECUTABLE: i32 = 126;
@@ -84,10 +86,19 @@ impl Launch {
     }
 }
 
+/// Request to test the server of a check once. It is interrupted and finished like the execution of a script.
+#[derive(Debug)]
+pub struct NetworkAttempt {
+    pub id: ScriptId,
+    pub endpoint: Endpoint,
+    pub timeout: Duration,
+}
+
 /// Action that the caller of the state machine has to execute.
 #[derive(Debug)]
 pub enum Action {
     Start(Launch),
+    Connect(NetworkAttempt),
     /// Ends a running script, because another script has to take its place.
     Interrupt(ScriptId),
     /// Sends a handler's response to a query, or reports that no handler responds.

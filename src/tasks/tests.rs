@@ -88,6 +88,7 @@ impl Bench {
             }
             Action::Respond(..)
             | Action::Report(_)
+            | Action::Connect(_)
             | Action::Archive(_)
             | Action::Address(_)
             | Action::Arp(_) => None,
@@ -172,8 +173,8 @@ fn add_handler(config: &mut ScriptConfig) {
 
 fn add_check(config: &mut ScriptConfig) {
     let name = "web".into();
-    let script = "check".into();
-    config.checks.push(Check { name, script, interval: S(2), timeout: S(1), failures: 2, successes: 2 });
+    let method = CheckMethod::Script("check".into());
+    config.checks.push(Check { name, method, interval: S(2), timeout: S(1), failures: 2, successes: 2 });
 }
 
 #[test]
@@ -230,7 +231,10 @@ fn check_changes_state_after_enough_equal_results() {
         assert!(bench.wait() == "check" && bench.now <= before + S(2));
     }
     assert_eq!(bench.scripts.check_descriptions()[&b"web"[..]], "passing: said");
-    bench.reload(|config| (config.checks[0].script, config.checks[0].failures) = ("new".into(), 1));
+    bench.reload(|config| {
+        config.checks[0].method = CheckMethod::Script("new".into());
+        config.checks[0].failures = 1;
+    });
     assert_eq!((bench.tick(), bench.finish(Critical)), ("interrupt".into(), "new".into()));
     assert_eq!(bench.tags(), "web=passing", "the result of the old script does not count");
     bench.reload(|config| config.checks.clear());

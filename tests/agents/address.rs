@@ -67,17 +67,17 @@ fn move_to_first_host(agents: &[Agent], holders: &AddressHolders) {
 /// `tests/packages/deploy readme` also runs the commands around this file, with systemd and nginx.
 #[test]
 fn address_of_the_readme_leaves_a_host_whose_web_server_stops() {
-    let Some(hosts) = Hosts::claim(3) else { return };
+    let Some(hosts) = crate::harness::peers::tool("busybox").and_then(|_| Hosts::claim(3)) else { return };
     let machines: [Machine; 3] = boot(&hosts);
     let mut paragraphs = include_str!("../../README.md").split("\n\n");
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
     for machine in &machines {
-        machine.run("cp /bin/sleep /run/nginx; /run/nginx 1000 > /dev/null 2>&1 &");
+        machine.run("busybox httpd -f -h /run > /dev/null 2>&1 &");
     }
     let holders = hosts.watch_address(hosts.ip(100));
     let _agents = start_agents(&hosts, &machines, &config);
     let first = wait_for_holder(&holders, &[1, 2, 3]);
-    machines[usize::from(first) - 1].run("kill $(pidof nginx)");
+    machines[usize::from(first) - 1].run("kill $(pidof busybox)");
     let others: Vec<u8> = (1..=3).filter(|host| *host != first).collect();
     wait_for_holder(&holders, &others);
 }

@@ -1,10 +1,23 @@
-//! Checks: what their scripts do wrong, and what operators do with their tags.
+//! Checks: what their scripts do wrong, and what operators do with their tags. `servers` tests `http` and `tcp` with
+//! real and with bad servers, and `kinds` that all kinds of checks have the same effects.
+
+mod kinds;
+mod servers;
 
 use crate::harness::hanging_disk::HangingDisk;
 use crate::harness::peers::tool;
 use crate::harness::{Agent, Network, Scratch, check_throughout, soon, wait_until};
 use std::fs;
 use std::time::Duration;
+
+/// Waits until the state and the reason of a check begin with this text.
+#[track_caller]
+fn wait_for_reason(agent: &Agent, check: &str, expected: &str) {
+    wait_until(soon(), &format!("{check} is '{expected}'"), || {
+        let reason = agent.info("checks", check)?;
+        if reason.starts_with(expected) { Ok(()) } else { Err(reason) }
+    });
+}
 
 /// Compares the agent's own tags.
 fn has_tags(agent: &Agent, expected: &str) -> Result<(), String> {

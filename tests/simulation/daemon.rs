@@ -357,6 +357,7 @@ impl World {
                 let result = self.execute_watch_step(at, &task);
                 return scripts.finish_arp_step(&task, result, clock.local(self.now));
             }
+            Action::Connect(_) => panic!("the checks of simulated hosts are scripts"),
             Action::Interrupt(id) => {
                 for run in self.hosts[at].runs.iter_mut().filter(|run| run.id == id) {
                     run.ends = run.ends.min(self.now + INTERRUPT_TIME);

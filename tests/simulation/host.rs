@@ -242,9 +242,9 @@ impl Host {
 /// Returns the check of the service, which one result is enough to change.
 pub(crate) fn service_check(interval: Duration) -> Check {
     let name = CHECK.into();
-    let script = "check".into();
+    let method = serf::tasks::CheckMethod::Script("check".into());
     let timeout = Duration::from_secs(1);
-    Check { name, script, interval, timeout, failures: 1, successes: 1 }
+    Check { name, method, interval, timeout, failures: 1, successes: 1 }
 }
 
 pub(crate) fn exit_with(status: u8) -> JobOutcome {

@@ -143,9 +143,9 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Check,
         "--check",
-        "Check a service on this host with a shell script that runs every 10 seconds, for example 'web=curl \
-         -fs localhost/health'. The agent publishes the result as a tag with the name of the check. Read \
-         'serf help checks'.",
+        "Check a service on this host with a shell script that runs every 10 seconds, for example \
+         'db=pg_isready'. The agent publishes the result as a tag with the name of the check. For HTTP and TCP \
+         checks, read 'serf help checks'.",
     )
     .with_key("checks")
     .reloadable(),

@@ -361,7 +361,7 @@ fn query_that_arrives_while_agent_stops_is_dropped_and_reported() {
     let script = "trap 'echo > stopping; exit' TERM; echo > checking; while :; do sleep 0.01; done";
     let check = Check {
         name: "web".into(),
-        script: format!("cd {}; {script}", dir.path().display()).into(),
+        method: crate::tasks::CheckMethod::Script(format!("cd {}; {script}", dir.path().display()).into()),
         interval: TIMEOUT,
         timeout: TIMEOUT,
         failures: 1,

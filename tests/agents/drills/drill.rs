@@ -116,7 +116,7 @@ impl Drill {
     /// Runs the drill. Returns `None` if this machine lacks a program or a permission for it.
     pub(super) fn run(&self) -> Option<Record> {
         let Drill { setup, trouble, victim } = self;
-        tool("ping").and(tool("nft")).and(tool("curl"))?;
+        tool("ping").and(tool("nft")).and(tool("curl")).and(tool("busybox"))?;
         let has_service = setup.exposure == Exposure::ServiceTroubles;
         if has_service {
             web::require_programs()?;

@@ -65,11 +65,11 @@ pub(super) const SETUPS: &[Setup] = &[
     },
 ];
 
-/// Starts the stand-in for the web server that the README's check looks for. The client's pings are its requests.
+/// Starts the web server to which the README's check connects. The client's pings stand for its requests.
 pub(super) const START_WEB_SERVER: &str = "echo 0 > /proc/sys/net/ipv4/icmp_echo_ignore_all
-    cp /bin/sleep /run/nginx; /run/nginx 10000 > /dev/null 2>&1 & echo $! > /run/nginx.pid";
+    busybox httpd -f -h /run > /dev/null 2>&1 & echo $! > /run/httpd.pid";
 pub(super) const STOP_WEB_SERVER: &str = "echo 1 > /proc/sys/net/ipv4/icmp_echo_ignore_all
-    kill $(cat /run/nginx.pid); rm /run/nginx";
+    kill $(cat /run/httpd.pid)";
 
 pub(super) fn follow_readme(site: &Site) {
     let mut paragraphs = include_str!("../../../README.md").split("\n\n");

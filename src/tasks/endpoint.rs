@@ -1,0 +1,150 @@
+//! The servers that the checks `http` and `tcp` test, as users write them.
+
+use crate::model::{HostPort, Problem, problem};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
+const HTTP_PORT: u16 = 80;
+const USER_AGENT: &str = concat!("serf/", env!("CARGO_PKG_VERSION"));
+
+/// Command for the URLs that `http` refuses. With `-f` alone, curl would take a redirect for a success.
+const CURL: &str = "curl -fsSL --max-redirs 0 -o /dev/null";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    pub(crate) server: HostPort,
+    pub(crate) protocol: Protocol,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    /// The check passes if the server accepts a connection.
+    Tcp,
+    /// The check passes if the server replies to this request with a status from 200 to 299.
+    Http { request: String },
+}
+
+impl Endpoint {
+    /// Parses `host:port`.
+    pub(crate) fn parse_tcp(text: &str) -> Result<Endpoint, Problem> {
+        check_characters(text)?;
+        if text.contains('/') {
+            return Err("expected host:port, such as localhost:5432; for a URL, use `http`".into());
+        }
+        Ok(Endpoint { server: parse_server(text, 0)?, protocol: Protocol::Tcp })
+    }
+
+    /// Parses `http://host:port/path`. The port and the path are optional.
+    pub(crate) fn parse_http(url: &str) -> Result<Endpoint, Problem> {
+        check_characters(url)?;
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        if scheme.eq_ignore_ascii_case("https") {
+            return Err(advise_curl("https://", url));
+        }
+        if !scheme.eq_ignore_ascii_case("http") {
+            return Err("expected a URL such as http://localhost:8080/health".into());
+        }
+        let rest = rest.split('#').next().unwrap_or_default();
+        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        if authority.contains('@') {
+            return Err(advise_curl("a user in the URL", url));
+        }
+        let server = parse_server(authority, HTTP_PORT)?;
+        if server.host.contains(':') != authority.starts_with('[') {
+            return Err(
+                "put brackets around an IPv6 address, and around no other host, as in http://[::1]:8080/"
+                    .into(),
+            );
+        }
+        let path = encode_path(path.strip_prefix('/').unwrap_or(path));
+        let host = server.to_string();
+        let host = host.strip_suffix(&format!(":{HTTP_PORT}")).unwrap_or(&host);
+        let request = format!(
+            "GET /{path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\nConnection: close\r\n\r\n"
+        );
+        Ok(Endpoint { server, protocol: Protocol::Http { request } })
+    }
+
+    /// Returns the addresses of the server, unless they need a lookup. `localhost` needs none, because a container may
+    /// lack `/etc/hosts`.
+    pub(crate) fn known_addresses(&self) -> Option<Vec<SocketAddr>> {
+        let HostPort { host, port } = &self.server;
+        if host.trim_end_matches('.').eq_ignore_ascii_case("localhost") {
+            return Some(vec![(Ipv4Addr::LOCALHOST, *port).into(), (Ipv6Addr::LOCALHOST, *port).into()]);
+        }
+        self.server.socket_addr().map(|addr| vec![addr])
+    }
+}
+
+fn check_characters(text: &str) -> Result<(), Problem> {
+    match text.chars().position(|c| c.is_whitespace() || c.is_control()) {
+        Some(at) => Err(problem!("character {} is a space or a control character", at + 1)),
+        None => Ok(()),
+    }
+}
+
+fn parse_server(text: &str, default_port: u16) -> Result<HostPort, Problem> {
+    let server = HostPort::parse_destination(text, default_port)?;
+    if server.port == 0 {
+        return Err(problem!("'{text}' needs a port from 1 to 65535 (expected host:port or [v6]:port)"));
+    }
+    if !server.host.is_ascii() {
+        return Err(problem!("'{text}' is not ASCII; write the form of the name that begins with xn--"));
+    }
+    Ok(server)
+}
+
+/// Encodes the bytes outside of ASCII, which many servers refuse in a request.
+fn encode_path(path: &str) -> String {
+    let encode = |byte: u8| if byte.is_ascii() { char::from(byte).into() } else { format!("%{byte:02X}") };
+    path.bytes().map(encode).collect()
+}
+
+/// Repeats only a plain URL, because others can contain a password, or need quotes in a shell.
+fn advise_curl(feature: &str, url: &str) -> Problem {
+    let is_plain = url.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/._-".contains(&byte));
+    let url = if is_plain { url } else { "'URL'" };
+    problem!("{feature} is not supported; write \"script\": \"{CURL} {url}\"")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn request_of(endpoint: &Endpoint) -> &str {
+        let Protocol::Http { request } = &endpoint.protocol else { panic!("{endpoint:?}") };
+        request
+    }
+
+    #[test]
+    fn url_gives_the_server_the_path_and_the_host_header() {
+        for (url, server, path, host) in [
+            ("http://localhost", "localhost:80", "/", "localhost"),
+            ("HTTP://web:8080/a/b?c=d@e#f", "web:8080", "/a/b?c=d@e", "web:8080"),
+            ("http://10.0.0.1:80?next=http://x/", "10.0.0.1:80", "/?next=http://x/", "10.0.0.1"),
+            ("http://[::80]:81//ä%20", "[::80]:81", "//%C3%A4%20", "[::80]:81"),
+            ("http://:81#/x", "127.0.0.1:81", "/", "127.0.0.1:81"),
+        ] {
+            let endpoint = Endpoint::parse_http(url).unwrap();
+            assert_eq!(endpoint.server.to_string(), server);
+            let expected = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n");
+            assert!(request_of(&endpoint).starts_with(&expected), "{endpoint:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn accepted_url_makes_exactly_one_request(
+            url in r"http://(web|\[::1\]|10\.0\.0\.1|[a1:@%ä\[\]]{0,5})(:[0-9]{0,5})?([/?#][!-~ä\r\n \x00]{0,12})?"
+        ) {
+            let Ok(endpoint) = Endpoint::parse_http(&url) else { return Ok(()) };
+            let request = request_of(&endpoint);
+            let mut headers = [httparse::EMPTY_HEADER; 8];
+            let mut parsed = httparse::Request::new(&mut headers);
+            prop_assert_eq!(parsed.parse(request.as_bytes()), Ok(httparse::Status::Complete(request.len())));
+            let names: Vec<_> = parsed.headers.iter().map(|header| header.name).collect();
+            prop_assert_eq!(names, ["Host", "User-Agent", "Accept", "Connection"]);
+            prop_assert!(request.is_ascii() && !request.contains('#'));
+        }
+    }
+}
