@@ -148,7 +148,7 @@ impl<'a> Console<'a> {
         self.write_stdout_line(line.as_bytes())
     }
 
-    fn write_stdout_line(&mut self, text: &[u8]) -> Result<(), Failure> {
+    pub(super) fn write_stdout_line(&mut self, text: &[u8]) -> Result<(), Failure> {
         // The text and the line break go into one write, so that lines of several processes are not mixed.
         self.out.write_all(&[text, b"\n"].concat())?;
         self.out.flush()?;

@@ -16,7 +16,7 @@ use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 pub(super) use flags::COMMAND;
 use flags::{DELAY, HEAD, LINE, ONLY, OUTPUT, RUN, RUN_TIMEOUT, SEPARATOR, TAIL, WATCH};
 use line::LineTemplate;
-use list_format::ListFormat;
+use list_format::{FormattedList, ListFormat};
 use output::{HOSTS_FILE, Output, check_output_file};
 use std::collections::BTreeMap;
 use watch::fetch_members;
@@ -56,7 +56,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
             Output::new(path, list_format, flags, &filter).update_file(console)
         }
         (None, Some(_)) => {
-            Err(usage_error("-output needs -line, or -format=names, addresses or hosts".into()))
+            Err(usage_error("-output needs -line, or -format=json, names, addresses or hosts".into()))
         }
         (Some(_), None) if flags.is_enabled(&WATCH) => Err(usage_error(
             "-watch cannot print this form; add -output, or use -format=text or -format=json".into(),
@@ -99,7 +99,7 @@ fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     }
 }
 
-/// Returns the list format that `-line` or `-format=names|addresses|hosts` selects, or `None` for the table and JSON.
+/// Returns the list format that `-line` or `-format` selects, or `None` for the table, and for JSON without `-output`.
 fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<ListFormat>, Problem> {
     match (flags.text_value(&LINE), format) {
         (Some(line), OutputFormat::Text) => {
@@ -112,6 +112,7 @@ fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Op
             Ok(Some(ListFormat::Line(LineTemplate::parse(&"{addr}".into(), None)?)))
         }
         (None, OutputFormat::Hosts) => Ok(Some(ListFormat::Hosts { dots: is_named })),
+        (None, OutputFormat::Json) if flags.is_given(&OUTPUT.spec) => Ok(Some(ListFormat::Json)),
         (None, OutputFormat::Text | OutputFormat::Json | OutputFormat::JsonLines) => Ok(None),
     }
 }
@@ -122,7 +123,7 @@ fn print_member_list(
     flags: &Flags,
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
-    let (lines, warning) =
+    let FormattedList { lines, warning, .. } =
         list_format.fetch_and_format_members(&mut connect(flags)?, filter, console.error_reader)?;
     if !lines.is_empty() {
         let shown: Vec<_> = lines.into_iter().map(|line| console.reader.escape_lines(line)).collect();

@@ -6,8 +6,8 @@ use crate::harness::mixed_cluster::MixedCluster;
 use crate::harness::notes::{note, note_skipped};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, Network, RunningCommand, Scratch, Signal, check_throughout, poll_until, rpc, serf_ctl, soon,
-    wait_until,
+    Agent, Network, RunningCommand, Scratch, Signal, check_statuses, check_throughout, poll_until, rpc,
+    serf_ctl, soon, wait_until,
 };
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -135,6 +135,26 @@ fn file_is_not_changed_while_the_agent_has_no_other_members() {
     wait_until(soon(), "the file contains the new member", || watched.check_names("n1 n2 n3"));
     wait_until(soon(), "the command has run again", || watched.has_run(runs + 1));
     assert!(watched.runs() <= runs + 2, "{}", watched.runs());
+}
+
+#[test]
+fn json_file_is_kept_if_the_only_server_becomes_unreachable() {
+    let net = Network::claim();
+    let directory = Scratch::new("json");
+    let [balancer, mut server] = net.cluster(["n1", "n2"]);
+    wait_until(soon(), "n2 has joined", || check_statuses(&[&balancer], &[("n2", "alive")]));
+    let watched = WatchedFile::start(&balancer, &directory, &["-format=json", "-name=n2"]);
+    let print = |flags: &[&str]| balancer.ctl(&[&["members", "-format=json"], flags].concat()).stdout;
+    wait_until(soon(), "the command has run", || watched.has_run(1));
+    let expected = print(&["-name=n2"]);
+    assert_eq!(watched.text(), expected);
+    assert_eq!(print(&["-name=none", "-output=/dev/stdout"]), "{\n  \"members\": []\n}\n");
+    server.kill();
+    wait_until(soon(), "n2 has failed", || check_statuses(&[&balancer], &[("n2", "failed")]));
+    let output = format!("-output={}", watched.file.display());
+    let refused = balancer.ctl(&["members", "-format=json", "-name=n2", "-status=alive", &output]);
+    assert!(refused.expect_failure().contains("stays as it is"), "{refused}");
+    assert_eq!(watched.text(), expected);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! The file is updated at the same pace.
 
 use super::flags;
-use super::list_format::ListFormat;
+use super::list_format::{FormattedList, ListFormat};
 use super::watch::{CHANGE_WINDOW, discard_events_for, open_event_stream};
 use crate::cli::connection::{client_config, connect};
 use crate::cli::console::{Console, Failure, LastWarning};
@@ -226,9 +226,8 @@ impl<'a> Output<'a> {
         let _lock = (!is_stream).then(|| File::open(directory.unwrap_or(Path::new(".")))).map(|directory| {
             directory.map(|directory| flock(&directory, FlockOperation::LockExclusive).map(|()| directory))
         });
-        let (lines, warning) =
+        let FormattedList { lines, warning, is_empty } =
             self.list_format.fetch_and_format_members(client, self.filter, console.error_reader)?;
-        let is_empty = lines.is_empty() && warning.is_empty();
         let mut text = read_optional_file(self.flags.text_value(&flags::HEAD))?;
         lines.into_iter().for_each(|line| text.extend([&*line, b"\n"].concat()));
         text.extend(read_optional_file(self.flags.text_value(&flags::TAIL))?);
@@ -304,7 +303,11 @@ fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Resu
     if path == Path::new(STREAMS[0]) {
         // Print instead of opening `/dev/stdout`, which fails if standard output is a socket, as in some services.
         let text = text.strip_suffix(b"\n").unwrap_or(text);
-        return if text.is_empty() { Ok(()) } else { console.print_line(console.reader.escape_lines(text)) };
+        return if text.is_empty() {
+            Ok(())
+        } else {
+            console.write_stdout_line(&console.reader.escape_lines(text))
+        };
     }
     let written = File::options().append(true).open(path).and_then(|mut stream| stream.write_all(text));
     written.map_err(|why| match why.kind() {
