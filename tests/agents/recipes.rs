@@ -362,3 +362,21 @@ fn systemd_unit_for_recipes_is_valid() {
     let result = run_command(command, Duration::from_secs(30));
     assert!(result.code() == Some(0) && result.stderr.is_empty(), "{result}");
 }
+
+#[test]
+fn service_from_consul_is_in_dns_and_in_the_list_of_all_services() {
+    let Some(hosts) = tool("busybox").and(tool("dig")).and(tool("jq")).and_then(|_| Hosts::claim(1)) else {
+        return;
+    };
+    let [machine] = boot(&hosts);
+    let definitions = examples("checks", "Switch from Consul: service discovery without servers");
+    machine.write("etc/serf/web.json", &definitions[1]);
+    machine.write("etc/serf/dns.json", r#"{"dns_domain": "consul", "dns_addr": "127.0.0.1:8600"}"#);
+    machine.run("touch /run/health; busybox httpd -h /run -p 8080 > /dev/null 2>&1");
+    let _agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    let dig = "dig @127.0.0.1 -p 8600 +short";
+    wait_until(soon(), "the port", || machine.try_run(&format!("{dig} web.service.consul SRV | grep 8080")));
+    assert_eq!(machine.run(&format!("{dig} passing.web.v2.web_version.tag.consul")), "10.99.0.1\n");
+    let _recipe = machine.start_recipe(&examples("recipes", "Write your own recipe")[0]);
+    wait_until(soon(), "the list", || machine.try_run("grep -x 'web 10.99.0.1' /run/services"));
+}

@@ -48,7 +48,7 @@ fn long_topic_begins_with_its_sections() {
         listed_rows(contents),
         titles.iter().map(|title| format!("hosts {title}")).collect::<Vec<_>>()
     );
-    assert!(listed_rows(&search("checks")).is_empty());
+    assert!(listed_rows(&search("tour")).is_empty());
 }
 
 #[test]
@@ -68,6 +68,8 @@ fn everyday_searches_print_their_section() {
         ("validate config", "Check (validate) a configuration"),
         ("Firewall", "Open the firewall"),
         ("several sites", "Several sites, VPNs and LTE"),
+        ("consul", "Switch from Consul: service discovery without servers"),
+        ("service discovery", "Switch from Consul: service discovery without servers"),
         ("lte", "Several sites, VPNs and LTE"),
         ("recipes haproxy", "haproxy"),
         ("patch", "Patch and reboot: upgrade the packages of all hosts"),
