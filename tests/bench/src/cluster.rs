@@ -93,6 +93,20 @@ impl Agent {
         Ok(nanoseconds / 1e9)
     }
 
+    /// Returns the processor time of the scripts that have ended so far, in seconds.
+    pub fn cpu_of_scripts(&self) -> Outcome<f64> {
+        const TICKS_PER_SECOND: f64 = 100.0;
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))?;
+        // These are the fields `cutime` and `cstime`.
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(13).take(2);
+        Ok(fields.map(str::parse::<f64>).sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
+    }
+
+    pub fn num_threads_and_descriptors(&self) -> Outcome<usize> {
+        let count = |folder| fs::read_dir(format!("/proc/{}/{folder}", self.child.id())).map(Iterator::count);
+        Ok(count("task")? + count("fd")?)
+    }
+
     /// Returns the resident memory of the agent, in bytes.
     pub fn resident(&self) -> Outcome<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;

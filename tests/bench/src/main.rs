@@ -3,6 +3,7 @@
 // The rules for production code forbid clocks and processes, which measurements need.
 #![allow(clippy::disallowed_methods)]
 
+mod checks;
 mod cluster;
 mod crowd;
 mod dns;
@@ -31,6 +32,7 @@ fn main() -> ExitCode {
     let mut arguments = pico_args::Arguments::from_env();
     let done = match arguments.opt_value_from_str("--crowd") {
         Ok(Some(members)) => run_crowd(&mut arguments, members),
+        Ok(None) if arguments.contains("--checks") => run_alone(&mut arguments, "", checks::measure),
         Ok(None) if arguments.contains("--dns") => run_alone(&mut arguments, "", dns::measure),
         Ok(None) if arguments.contains("--flash") => run_alone(&mut arguments, "", flash::measure),
         Ok(None) if arguments.contains("--jobs") => run_alone(&mut arguments, "", jobs::measure),
