@@ -21,8 +21,8 @@ _Unwind_SetIP = abort;
    tests/packages/check can check that it matches a function.
 
    Patterns for our own code name modules or types. A pattern for a single function would silently stop matching when
-   the function is renamed or inlined. tests/packages/check fails if an idle agent needs too much memory, and
-   `scripts/bench --ours PATH idle` shows the effect of a change. */
+   the function is renamed or inlined. Do not tune the list for single blocks: the only limit is that of the README's
+   example, which tests/packages/deploy checks. */
 SECTIONS {
     /DISCARD/ : { *(.eh_frame) *(.gcc_except_table .gcc_except_table.*) }
 
