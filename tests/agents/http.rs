@@ -252,11 +252,13 @@ fn status_page_shows_a_client_without_the_auth_key_only_what_other_users_can_rea
     let net = Network::claim();
     let scratch = Scratch::new("http-readers");
     let spec = net.agent("n1", 1).flag(format!("-http-addr={}", net.ip(1)));
-    let mut n1 = spec.flag("-check=db=echo password=hunter2").settings(&scratch, "{}").start();
     let addr = SocketAddr::new(net.ip(1).into(), PORT);
+    let web = format!(r#"{{"checks": {{"web": {{"http": "http://{addr}/absent", "interval": "1s"}}}}}}"#);
+    let spec = spec.flag(format!("-config-file={}", scratch.file("web.json", &web)));
+    let mut n1 = spec.flag("-check=db=echo password=hunter2").settings(&scratch, "{}").start();
     n1.ctl(&["event", "-coalesce=false", "secret-event"]).expect_success();
     n1.ctl(&["query", "-timeout=100ms", "secret-query"]).expect_success();
-    let secrets = ["hunter2", "secret-event", "secret-query"];
+    let secrets = ["hunter2", "404 Not Found", "secret-event", "secret-query"];
     for (settings, expected) in [
         ("{}", &secrets[..]),
         (r#"{"rpc_users": []}"#, &[]),

@@ -149,7 +149,8 @@ fn json_file_is_kept_if_the_only_server_becomes_unreachable() {
     let expected = print(&["-name=n2"]);
     assert_eq!(watched.text(), expected);
     assert_eq!(print(&["-name=none", "-output=/dev/stdout"]), "{\n  \"members\": []\n}\n");
-    server.kill();
+    // After a kill, refused connections would prove that the balancer is not cut off.
+    server.signal(Signal::Stop);
     wait_until(soon(), "n2 has failed", || check_statuses(&[&balancer], &[("n2", "failed")]));
     let output = format!("-output={}", watched.file.display());
     let refused = balancer.ctl(&["members", "-format=json", "-name=n2", "-status=alive", &output]);

@@ -94,7 +94,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     let health = second.files.path().join("pages/health");
     fs::remove_file(&health).unwrap();
     wait_for(balancer, 8080, "n3");
-    assert!(second.run("serf info").contains("web = critical: exit status 22"));
+    assert!(second.run("serf info").contains("web = critical: 404 "));
     fs::write(&health, "well").unwrap();
     wait_for(balancer, 8080, "n2 n3");
 
