@@ -76,6 +76,11 @@ pub(super) fn follow_readme(site: &Site) {
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
     let is_pair = site.servers().eq(PAIR);
     let config = if is_pair { config.replace(r#""voters": 3"#, r#""pair": true"#) } else { config };
+    // An upgrade can begin with a release that has only scripts as checks.
+    let config = match site.server(1).try_run("serf help checks | grep -w tcp") {
+        Ok(_) => config,
+        Err(_) => config.replace(r#""tcp": "localhost:80""#, r#""script": "pidof busybox""#),
+    };
     site.init_cluster();
     for host in site.servers() {
         site.run(host, START_WEB_SERVER);

@@ -29,8 +29,7 @@ impl Reasons {
         let (naming, tolerated): (&[&str], &[&str]) = match trouble.name {
             "power" | "kill" | "pause" => (&[SILENT], &["lost the link"]),
             "stop" | "upgrade" | "no-stop" => (&[SHUTDOWN], &[]),
-            "check" => (&["its check 'web' had a warning"], &[]),
-            "crash" | "hang" | "no-check" | "database" | "database-last-resort" => {
+            "check" | "crash" | "hang" | "no-check" | "database" | "database-last-resort" => {
                 (&["its check 'web' was critical"], &[])
             }
             "cable" => (&["lost the link"], &[SILENT]),

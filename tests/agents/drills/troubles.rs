@@ -61,7 +61,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "check",
         kind: Kind::Host,
-        signs: &["web has a warning on HOST"],
+        signs: &["web is critical on HOST"],
         cause: |site, host| drop(site.run(host, STOP_WEB_SERVER)),
         repair: |site, host| drop(site.run(host, START_WEB_SERVER)),
     },

@@ -83,7 +83,7 @@ fn assert_two_messages(name: &str, victims: &[u8], sign: &str) {
 
 #[test]
 fn outage_of_a_check_sends_two_messages() {
-    assert_two_messages("check", &[1], "web has a warning on n1");
+    assert_two_messages("check", &[1], "web is critical on n1");
 }
 
 #[test]
