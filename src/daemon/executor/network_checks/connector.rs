@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Maximum time after which the next address is tried beside a silent one (RFC 8305).
 const MAX_HEAD_START: Duration = Duration::from_millis(250);
-/// Maximum number of sockets of one attempt. A further address replaces the one that has been silent longest.
+/// Maximum number of sockets of one attempt. At this limit, a new socket replaces the oldest.
 const MAX_SOCKETS: usize = 4;
 
 pub(super) struct Connector {
