@@ -22,7 +22,8 @@ struct Bench {
 const HEALTHY: &str = "job=active,web=passing";
 const BROKEN: &str = "job=failed,web=critical";
 const START_SERVER: &str = "busybox httpd -h /run > /dev/null 2>&1";
-const STOP_SERVER: &str = "pkill -x busybox";
+/// Waits for the port to close, because the kernel accepts connections until the signalled server has exited.
+const STOP_SERVER: &str = "pkill -x busybox; while ss -ltn | grep -q ':80 '; do sleep 0.05; done";
 
 fn write_config(machine: &Machine, (key, value, _): Kind, port: &str, timeout: &str) {
     let config = json!({
