@@ -22,6 +22,8 @@
 //! | file | content |
 //! | --- | --- |
 //! | `contest` | when this member becomes the leader, stays the leader and steps down; its role |
+//! | `canvass`, `release` | how this member requests votes, and gives them back |
+//! | `receive` | what follows from the messages of other voters |
 //! | `voter` | the votes that this member grants |
 //! | `group` | the other voters and their responses |
 //! | `reach` | whether this member's messages get through to a majority |
@@ -43,6 +45,7 @@
 mod address_health;
 mod agreement;
 mod ballots;
+mod canvass;
 mod change;
 mod contest;
 mod exchange;
@@ -53,17 +56,15 @@ mod older_agents;
 mod pair;
 mod reach;
 mod reason;
+mod receive;
+mod release;
 mod step;
 mod vote_request;
 mod voter;
 
-use crate::membership::{Effects, Members, Row, StreamRequest};
-use crate::model::{Lock, Moment, Role, Text};
-use crate::wire::ballot::{Ballot, BallotKind, Precedence, to_millis};
-use crate::wire::message::{Ack, Ping};
+use crate::membership::{Effects, Members, StreamRequest};
+use crate::model::{Lock, Moment, Text};
 use address_health::inquiries;
-use agreement::{SETTINGS_INTERVAL, own_settings};
-use ballots::{build_ballot, send_ballot};
 pub use change::{Cause, Change};
 use contest::{Election, Release};
 pub use exchange::{
@@ -76,24 +77,16 @@ use fastrand::Rng;
 pub use history::LeaderHistory;
 use older_agents::Pings;
 pub use reason::{AddressObstacle, Reason};
+use release::{begin_release, send_release};
 use std::cell::Cell;
-use std::net::SocketAddr;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use step::{ContestStage, StepContext};
-use vote_request::{RequestPurpose, VoteRequest};
 use voter::Voter;
 
 /// Maximum duration of a lease, even if failure detection is configured to be very slow. Voters ignore requests to hold
 /// a vote for longer than this duration plus [`MAX_STOP_TIME`].
 const MAX_LEASE: Duration = Duration::from_secs(30);
-
-/// Minimum interval between two vote requests to a failed member that does not respond. It does not apply to a pair,
-/// whose failed host may be a second leader.
-const FAILED_VOTER_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Time between a release and its first repetition. The interval then doubles.
-const RELEASE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time for which a leader that withdraws from an election repeats its release. It delays the shutdown of the agent.
 const LAST_RELEASE_TIME: Duration = Duration::from_millis(400);
@@ -200,147 +193,6 @@ impl Elections {
         changes.max_by_key(|(_, change)| change.at)
     }
 
-    // ---- received messages ----
-
-    /// Handles a vote request, response or release. Call [`Elections::tick`] afterwards.
-    pub fn handle_ballot(
-        &mut self,
-        ballot: Ballot,
-        from: SocketAddr,
-        members: &Members,
-        now: Moment,
-        effects: &mut Effects,
-    ) {
-        let is_sender =
-            |row: &&Row| row.name != *members.local_name() && members.is_plausible_sender(&row.name, from);
-        let Some(sender) = members.row(&ballot.from).filter(is_sender) else { return };
-        self.next_step = Moment::ZERO;
-        let mut election = self.elections.iter_mut().find(|known| known.candidacy.name == ballot.election);
-        if let Some(election) = &mut election {
-            election.history.record_ballot(&ballot, now);
-        }
-        match ballot.kind {
-            BallotKind::Request { sent, hold_ms, confirmed_ms } => {
-                let request = VoteRequest::decode(sent, hold_ms, confirmed_ms);
-                if let Some(kind) = self.handle_vote_request(&ballot, request, members, now, effects) {
-                    send_ballot(
-                        Ballot { from: members.local_name().clone(), kind, ..ballot },
-                        sender,
-                        effects,
-                    );
-                }
-            }
-            BallotKind::Response { sent, is_granted, offer } => {
-                let is_current = |election: &&mut Election| {
-                    (Some(ballot.process), ballot.round) == (self.process, election.round)
-                        && sent <= now.as_nanos()
-                };
-                if let Some(election) = election.filter(is_current) {
-                    let sent = Moment::from_start(Duration::from_nanos(sent));
-                    election.group.record_response(&ballot.from, sent, is_granted, offer, self.lease, now);
-                }
-            }
-            BallotKind::Release(precedence) => {
-                handle_release(election, &mut self.voter, &ballot, precedence, now);
-            }
-            BallotKind::Settings { settings, wants_response } => {
-                let Some(election) = election else { return };
-                if let Some(record) = election.group.record_mut(&ballot.from) {
-                    record.settings = Some((settings, now));
-                }
-                if wants_response {
-                    let settings = own_settings(election, self.lease);
-                    let kind = BallotKind::Settings { settings, wants_response: false };
-                    let response = Ballot { from: members.local_name().clone(), kind, ..ballot };
-                    send_ballot(response, sender, effects);
-                }
-            }
-            BallotKind::Inquiry { .. } | BallotKind::ArpSummary { .. } => {
-                let Some(election) = election else { return };
-                for response in inquiries::handle_ballot(election, ballot, self.process, members, now) {
-                    send_ballot(response, sender, effects);
-                }
-            }
-        }
-    }
-
-    /// Decides on a vote request, and records what it shows about its sender. Returns the response, or `None` if the
-    /// request is ignored.
-    fn handle_vote_request(
-        &mut self,
-        ballot: &Ballot,
-        VoteRequest { sent, hold, purpose }: VoteRequest,
-        members: &Members,
-        now: Moment,
-        effects: &mut Effects,
-    ) -> Option<BallotKind> {
-        if hold > MAX_LEASE + MAX_STOP_TIME {
-            return None;
-        }
-        let Some(election) = self.elections.iter_mut().find(|known| known.candidacy.name == ballot.election)
-        else {
-            // A member that has the election's tag votes even if the election is not in its configuration.
-            group::voter_tag(members.local_row(), &ballot.election)?;
-            let is_granted = self.voter.try_grant_vote(ballot, hold, Duration::ZERO, now);
-            return Some(BallotKind::Response { sent, is_granted, offer: None });
-        };
-        let sender_goes_first = match purpose {
-            RequestPurpose::TestConnectivity => false,
-            RequestPurpose::Contend => ballot.from < *members.local_name(),
-            RequestPurpose::Lead { .. } => true,
-        };
-        // Withdraw the own candidacy, because the votes would be split otherwise.
-        if election.stage == ContestStage::Candidate && sender_goes_first {
-            begin_release(election, now);
-            send_release(election, self.process, &mut self.voter, members, now, effects);
-            election.stage = ContestStage::Standby;
-        }
-        let is_granted = self.voter.try_grant_vote(ballot, hold, election.vote_hold_time(self.lease), now)
-            && !pair::must_withhold_vote(&election.candidacy);
-        if election.is_pair() {
-            election.pair.record_request(&ballot.from, purpose, now);
-        }
-        match purpose {
-            RequestPurpose::Lead { quorum_age } => {
-                let confirmed = Moment::from_start(now.since_start().saturating_sub(quorum_age));
-                election.record_leader(&ballot.from, confirmed, hold);
-            }
-            RequestPurpose::TestConnectivity | RequestPurpose::Contend => {
-                election.record_resignation(&ballot.from)
-            }
-        }
-        Some(BallotKind::Response { sent, is_granted, offer: election.leadership_offer(now) })
-    }
-
-    /// Treats a ping from a leader that runs an earlier release as a sign that it still leads. Such a leader pings all
-    /// voters regularly instead of requesting their votes.
-    pub fn handle_ping(&mut self, ping: &Ping, now: Moment) {
-        for election in &mut self.elections {
-            let sender = election.group.peer(&ping.source.node);
-            if sender.is_some_and(|peer| !peer.can_vote && peer.role == Role::Active) {
-                election.record_leader(&ping.source.node, now, election.vote_hold_time(self.lease));
-                self.next_step = Moment::ZERO;
-            }
-        }
-    }
-
-    /// Handles an ack. Returns whether it belongs to a ping that an election has sent.
-    pub fn handle_ack(&mut self, ack: &Ack, from: SocketAddr, members: &Members, now: Moment) -> bool {
-        let Some((node, sent, counts)) = self.pings.match_ack(ack, from, members) else { return false };
-        if counts {
-            for election in &mut self.elections {
-                if election.group.peer(&node).is_some_and(|peer| !peer.can_vote) {
-                    let is_granted = sent >= election.round_since;
-                    election.group.record_response(&node, sent, is_granted, None, self.lease, now);
-                }
-            }
-            self.next_step = Moment::ZERO;
-        }
-        true
-    }
-
-    // ---- steps ----
-
     /// Returns the time at which [`Elections::tick`] has to be called next.
     pub fn next_deadline(&self, members: &Members) -> Moment {
         if self.elections.is_empty() {
@@ -446,140 +298,10 @@ impl Elections {
             ctx.next.set(ctx.now);
         }
     }
-
-    fn request_votes(
-        &mut self,
-        election: &mut Election,
-        ctx: &StepContext<'_>,
-        rng: &mut Rng,
-        effects: &mut Effects,
-    ) {
-        let members = ctx.members;
-        let now = ctx.now;
-        let usual = election.vote_hold_time(self.lease);
-        let hold = if election.is_testing_connectivity(ctx) {
-            Duration::ZERO
-        } else if let Some(expires) = election.candidacy.address_expires {
-            election.holds.hold_time_for_address(usual, self.lease, expires, now)
-        } else {
-            usual
-        };
-        election.holds.record_request(hold, self.lease, now);
-        election.has_claimed = election.is_active(now);
-        let confirmed_ms =
-            election.confirmed.filter(|_| election.has_claimed).map(|at| to_millis(now.since(at)));
-        let kind = BallotKind::Request { sent: now.as_nanos(), hold_ms: to_millis(hold), confirmed_ms };
-        let request = build_ballot(election, *self.process.get_or_insert_with(|| rng.u64(..)), kind, members);
-        if self.voter.try_grant_vote(&request, hold, hold, now) {
-            election.group.own_vote = Some(now);
-        }
-        election.last_requests = now;
-        election.reach.record_request(now);
-        let mut settings = None;
-        let may_lead_soon = election.stage != ContestStage::Standby || election.may_replace_leader();
-        if may_lead_soon && election.settings_sent.is_none_or(|at| now >= at + SETTINGS_INTERVAL) {
-            election.settings_sent = Some(now);
-            let kind =
-                BallotKind::Settings { settings: own_settings(election, self.lease), wants_response: true };
-            settings = Some(Ballot { kind, ..request.clone() });
-        }
-        let is_pair = election.is_pair();
-        for peer in election.group.voters_mut() {
-            // Failed members are asked as well, because they may be reachable again long before the table lists them as
-            // alive.
-            let is_silent = peer.has_failed && peer.record.responded < peer.record.asked;
-            let must_wait =
-                is_silent && !is_pair && peer.record.asked.is_some_and(|at| now < at + FAILED_VOTER_INTERVAL);
-            let Some(row) = members.row(&peer.name).filter(|_| !must_wait) else { continue };
-            peer.record.asked = Some(now);
-            if peer.can_vote && row.versions.supports_native_dialect() {
-                send_ballot(request.clone(), row, effects);
-            } else {
-                self.pings.send(row, rng.u32(..), ctx, effects);
-            }
-            // A failed member may have returned with an earlier release.
-            if let Some(settings) =
-                settings.clone().filter(|_| !peer.has_failed && row.versions.supports_election_settings())
-            {
-                send_ballot(settings, row, effects);
-            }
-        }
-    }
-}
-
-fn handle_release(
-    election: Option<&mut Election>,
-    voter: &mut Voter,
-    ballot: &Ballot,
-    precedence: Precedence,
-    now: Moment,
-) {
-    voter.release_vote(ballot, precedence, now);
-    let is_free = voter
-        .latest_vote(&ballot.election)
-        .is_none_or(|vote| vote.holder != ballot.from || vote.released.is_some());
-    if let Some(election) = election.filter(|_| is_free) {
-        election.record_resignation(&ballot.from);
-        if election.is_pair() {
-            election.pair.handle_release(precedence, &mut election.group, now);
-        }
-    }
 }
 
 fn table_version(members: &Members) -> TableVersion {
     (members.digest(), members.num_failed(), members.num_left())
-}
-
-/// Ends the current round, and chooses the voter that should be the next candidate.
-fn begin_release(election: &mut Election, now: Moment) {
-    let ends_term = matches!(election.stage, ContestStage::Leader | ContestStage::Resigning(_));
-    let has_yielded = election.stage == ContestStage::Resigning(Reason::HigherPriority);
-    // The responses to the latest requests may still be on their way.
-    let since =
-        Moment::from_start(election.last_requests.since_start().saturating_sub(election.result.lease / 3));
-    // A candidate that has not won proposes a successor only if the successor outranks it. Otherwise two
-    // candidates that cannot win would keep proposing each other.
-    let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);
-    let best = election.group.highest_priority_offer(since, has_yielded).filter(is_better);
-    // The successor in a pair would take the address without asking for it, although another program has it here.
-    let successor =
-        best.filter(|_| !pair::must_withhold_vote(&election.candidacy)).map(|(peer, _)| peer.name.clone());
-    if ends_term {
-        election.history.proposed_successor.clone_from(&successor);
-    }
-    election.release = Some(Release { successor, ends_term, since: now, next: now });
-}
-
-/// Sends the release of the last round to the voters, and schedules its repetition.
-fn send_release(
-    election: &mut Election,
-    process: Option<u64>,
-    voter: &mut Voter,
-    members: &Members,
-    now: Moment,
-    effects: &mut Effects,
-) {
-    let Some(release) = &mut election.release else { return };
-    let is_first = release.next == release.since;
-    let best = release.successor.clone();
-    release.next = now + now.since(release.since).max(RELEASE_INTERVAL);
-    let Some(process) = process else { return };
-    let precedence = |name| {
-        best.as_ref().map_or(Precedence::ByName, |best| {
-            if best == name { Precedence::First } else { Precedence::Later }
-        })
-    };
-    let release = |name| build_ballot(election, process, BallotKind::Release(precedence(name)), members);
-    voter.release_vote(&release(members.local_name()), precedence(members.local_name()), now);
-    let round = Some(election.round_since);
-    let asked = election.group.voters().filter(|peer| {
-        peer.can_vote
-            && peer.record.asked >= round
-            && (is_first || !peer.has_failed || peer.record.responded >= round)
-    });
-    for row in asked.filter_map(|peer| members.row(&peer.name)) {
-        send_ballot(release(&row.name), row, effects);
-    }
 }
 
 /// Handle to the elections of this member. Each thread has a clone.

@@ -6,9 +6,12 @@ mod pair;
 use super::*;
 use crate::membership::Transmit;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, name};
+use crate::model::Role;
 use crate::model::{HardwareAddress, NodeName, Tags, Versions};
 use crate::wire::arp_summary::{Claim, LeaderNote};
 use crate::wire::ballot::Offer;
+use crate::wire::ballot::{Ballot, BallotKind, Precedence};
+use crate::wire::message::{Ack, Ping};
 use crate::wire::message::{Alive, Message, ProbeMessage, Source};
 
 /// A member called `me`. Its scripts end at once.

@@ -1,22 +1,21 @@
 //! Runs the scripts of an election. The `start` script runs while this member holds the lease and is healthy. The
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
+//!
+//! This file has the state, and the phases of a term. Its modules decide what happens in each phase.
 
+mod addresses;
 mod condition;
 mod config;
 mod effect;
+mod reports;
+mod scripts;
 
-use super::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
-use super::floating::{
-    AddressConfig, AddressResult, AddressSchedule, AddressStep, AddressTask, ArpBudget, ArpResult, ArpTask,
-    Segments, Tenure,
-};
-use crate::election::{
-    Candidacy, CandidacyDetails, Cause, ElectionResult, Readiness, Reason, TermLimit, VotingRules,
-};
-use crate::model::{CheckState, JobResult, Moment, Role, Text, VoterState, format_duration};
-use crate::telemetry::metrics::ADDRESS_LAPSES;
+use super::execution::{Action, ElectionScript, ExecutionState};
+use super::floating::{AddressSchedule, ArpBudget, Segments, Tenure};
+use crate::election::{Cause, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
+use crate::model::{CheckState, Moment, Role, Text};
 pub use config::{ElectionConfig, IfCheckFails};
-use effect::{StartEffect, StopOutcome};
+use effect::StartEffect;
 use std::time::Duration;
 
 /// Minimum time between a failure as the leader and this member's next candidacy.
@@ -24,12 +23,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Time for which this member ranks behind all other candidates after a failure as the leader.
 const FAILURE_PENALTY_TIME: Duration = Duration::from_secs(30);
-
-/// Interval at which a due `start` script checks whether the lease has been renewed.
-const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Interval between two attempts to launch the `stop` script.
-const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// State of the health check of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,10 +113,10 @@ pub(super) struct ElectionSchedule {
     election_result: ElectionResult,
     /// Latest term that is completely over, which includes running the `stop` script.
     finished_term: u32,
-    /// See [`Candidacy::retest_from`].
+    /// See [`crate::election::Candidacy::retest_from`].
     pub(super) retest_from: Moment,
     condition: Condition,
-    /// See [`CandidacyDetails::exclusion`].
+    /// See [`crate::election::CandidacyDetails::exclusion`].
     exclusion: Option<Cause>,
 }
 
@@ -330,216 +323,12 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns the task that closes the local connections to removed addresses, once these are gone for good. After a
-    /// lapse or a restart, the addresses may return to this host, and the connections would then go on.
-    fn next_disconnection(&mut self) -> Option<AddressTask> {
-        let has_withdrawn = matches!(
-            self.condition.readiness,
-            Readiness::Excluded(Reason::Excluded | Reason::CheckNotPassing)
-        );
-        let is_final = match self.phase {
-            TermPhase::Idle => has_withdrawn || self.election_result.has_other_leader,
-            // A reload may have dropped some of the addresses.
-            TermPhase::Active => self.address.holds_addresses(self.config.address.as_ref()),
-            TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
-        };
-        let config = self.address.removed.take_if(|_| is_final)?;
-        Some(AddressTask { election: self.config.name.clone(), config, step: AddressStep::Disconnect })
-    }
-
-    fn next_address_task(&mut self, budget: &ArpBudget, now: Moment) -> Option<AddressTask> {
-        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
-        let (config, is_wanted) = match self.phase {
-            // The addresses stay while `stop` runs, even if a reload has removed them.
-            _ if must_stop && self.address.expires.is_some() => (self.address.present.clone(), true),
-            // The old `start` script may have added the very address that a reload has configured.
-            _ if self.old_stop.is_some() => (None, false),
-            phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
-        };
-        let task = self.address.tick(config.as_ref(), is_wanted, &self.election_result, budget, now);
-        if self.address.expires.is_none() {
-            let is_voluntary = match self.phase {
-                TermPhase::Starting | TermPhase::Active => false,
-                TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
-                    !matches!(reason, Reason::NoQuorum | Reason::LateVotes | Reason::AnotherLeader)
-                }
-                TermPhase::Idle => true,
-            };
-            self.tenure
-                .record_loss(&self.config.name, self.config.address.as_ref().filter(|_| !is_voluntary));
-        }
-        task
-    }
-
-    /// Updates and returns the schedule of the ARP requests for the floating addresses. A member sends these requests
-    /// even if it cannot lead, because the leader needs its results.
-    pub(super) fn update_arp_requests(&mut self, budget: &ArpBudget, now: Moment) -> Option<&mut Segments> {
-        if self.questions.as_ref().map(|questions| &questions.config) != self.config.address.as_ref() {
-            self.questions =
-                self.config.address.clone().map(|it| Segments::new(self.config.name.clone(), it));
-            // Create the counter with the value 0, because Prometheus detects no increase in a counter that first
-            // appears as 1.
-            ADDRESS_LAPSES.add(&self.config.name.to_lossy(), 0);
-        }
-        let questions = self.questions.as_mut()?;
-        let arp_plan = self.election_result.arp_plan.as_ref().filter(|_| self.address.obstacle.is_none());
-        questions.update(arp_plan, self.tenure.held_since(&questions.config), budget, now);
-        Some(questions)
-    }
-
-    pub(super) fn finish_arp_step(&mut self, task: &ArpTask, result: ArpResult, now: Moment) {
-        let Some(questions) = &mut self.questions else { return };
-        if questions.finish_step(task, result, now) {
-            self.address.restart_announcements(now);
-        }
-    }
-
-    /// Returns the script to start or to interrupt, if any.
-    fn next_execution(&mut self, now: Moment) -> Option<Action> {
-        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
-        let may_start = !must_stop && self.may_start(now);
-        let (script, command, warn_after) = match self.execution {
-            // Interrupt `start`, because `stop` has to run soon, and the two scripts must not run at the same time.
-            ExecutionState::Running(ScriptId::Election(_, ElectionScript::Start)) if must_stop => {
-                return self.execution.interrupt();
-            }
-            ExecutionState::None if must_stop && self.stop_retry.is_none_or(|at| now >= at) => {
-                let command = self.old_stop.as_ref().map_or(&self.config.stop, |(command, _)| command);
-                (ElectionScript::Stop, command.clone(), Some(self.rules().stop_time))
-            }
-            _ if may_start => {
-                self.due = now + self.config.interval;
-                let is_repeated = self.phase == TermPhase::Active && !self.has_warned_of_start;
-                let warn_after = is_repeated.then(|| self.config.interval * 3 / 2);
-                (ElectionScript::Start, self.config.start.clone(), warn_after)
-            }
-            _ => return None,
-        };
-        if command.is_empty() {
-            match script {
-                ElectionScript::Start => self.finish_start(true, now),
-                ElectionScript::Stop => self.finish_stop(StopOutcome::Succeeded, now),
-            }
-            return self.next_execution(now);
-        }
-        self.overdue = warn_after.map(|time| (now + time, script));
-        let id = ScriptId::Election(self.config.name.clone(), script);
-        let launch = self.execution.start(id, command, now + self.rules().timeout);
-        Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
-    }
-
-    /// Returns whether the `start` script is due and may begin. Also records whether the script or the address waits
-    /// for more recent votes.
-    fn may_start(&mut self, now: Moment) -> bool {
-        let votes = &self.election_result;
-        let leads = matches!(self.phase, TermPhase::Starting | TermPhase::Active);
-        let is_due = leads && self.execution == ExecutionState::None && now >= self.due;
-        // If the agent is killed, the effects of the script must have this much time to expire before the next leader
-        // begins.
-        let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
-        let has_time = has_time || self.accepts_late_votes || self.config.start.is_empty();
-        let has_address = self.address.holds_addresses(self.config.address.as_ref());
-        let is_postponed = leads && !has_address || is_due && !has_time;
-        self.postponed_since = is_postponed.then(|| self.postponed_since.unwrap_or(now));
-        self.poll_at = now + RENEWAL_POLL_INTERVAL;
-        is_due && !is_postponed
-    }
-
-    fn warn_if_overdue(&mut self, now: Moment) {
-        let Some((_, script)) = self.overdue.take_if(|(at, _)| now >= *at) else { return };
-        let (setting, time, risk) = match script {
-            ElectionScript::Start => {
-                ("interval", self.config.interval, "its effect may expire between two runs")
-            }
-            ElectionScript::Stop => {
-                ("stop_time", self.rules().stop_time, "two members can act if the network fails")
-            }
-        };
-        self.has_warned_of_start |= script == ElectionScript::Start;
-        log::warn!(
-            target: "agent", "Election '{}': the script '{}' takes longer than {setting} ({}), so {risk}",
-            self.config.name, script.as_str(), format_duration(time)
-        );
-    }
-
-    pub(super) fn finish_execution(&mut self, script: ElectionScript, end: ExecutionEnd, now: Moment) {
-        self.overdue = None;
-        if !self.execution.finish() {
-            return;
-        }
-        let name = &self.config.name;
-        // The member keeps its votes until `stop` has run, so that no other member acts beside this one.
-        if script == ElectionScript::Stop && end.has_not_started {
-            if self.stop_retry.replace(now + STOP_RETRY_INTERVAL).is_none() {
-                log::error!(target: "agent", "Election '{name}': the script 'stop' cannot start, and is repeated until it can: {}", end.summary);
-            }
-            return;
-        }
-        let has_failed = end.check_state().is_some_and(|state| state != CheckState::Passing);
-        if has_failed {
-            let limit = match end.outcome.result {
-                JobResult::Timeout => {
-                    format!("; the election's \"timeout\" is {}", format_duration(self.rules().timeout))
-                }
-                _ => String::new(),
-            };
-            log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {}{limit}", script.as_str(), end.summary);
-        }
-        match script {
-            ElectionScript::Start => self.finish_start(!has_failed, now),
-            ElectionScript::Stop => self.finish_stop((&end).into(), now),
-        }
-    }
-
-    /// Makes `start` due. This has no effect unless this member leads.
-    pub(super) fn repeat_start(&mut self, now: Moment) {
-        self.due = now;
-    }
-
-    fn finish_start(&mut self, has_succeeded: bool, now: Moment) {
-        self.reports_failed_start = !has_succeeded;
-        if !has_succeeded {
-            return self.end_failed_term(Reason::StartFailed, now);
-        }
-        self.effect = StartEffect::Present;
-        if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
-            self.phase = TermPhase::Active;
-            self.failure = None;
-            self.has_start_failed = false;
-        }
-    }
-
-    /// Records the end of `stop`. The other members wait until then, whether the script succeeds or not.
-    fn finish_stop(&mut self, outcome: StopOutcome, now: Moment) {
-        self.effect = self.effect.after_stop(outcome);
-        self.old_stop = None;
-        self.stop_retry = None;
-        self.due = now;
-        if let TermPhase::Stopping(reason) = self.phase {
-            self.phase = TermPhase::Clearing(reason);
-        }
-    }
-
     /// Ends the term, because this member could not take up the leader's task.
     fn end_failed_term(&mut self, reason: Reason, now: Moment) {
         if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
             self.phase = TermPhase::Stopping(reason);
             self.failure = Some((now, reason));
             self.has_start_failed = true;
-        }
-    }
-
-    pub(super) fn finish_address_step(&mut self, task: &AddressTask, result: AddressResult, now: Moment) {
-        self.address.finish_step(task, result, now);
-        if let AddressResult::Held { was_missing, .. } = result {
-            self.tenure.record_hold(&task.election, &task.config, was_missing, now);
-            // The kernel removes routes together with their source address, so `start` has to set them up again.
-            if was_missing {
-                self.due = now;
-            }
-        }
-        if result == AddressResult::Refused && matches!(task.step, AddressStep::Hold { .. }) {
-            self.end_failed_term(Reason::AddressRefused, now);
         }
     }
 
@@ -571,61 +360,5 @@ impl ElectionSchedule {
     /// Returns whether the election was removed, and its `stop` script has ended.
     pub(super) fn has_ended(&self) -> bool {
         self.is_removed && self.phase == TermPhase::Idle
-    }
-
-    pub(super) fn candidacy(&self) -> Candidacy {
-        let Condition { role, readiness } = match self.phase {
-            TermPhase::Idle => self.condition,
-            TermPhase::Starting => Condition { role: Role::Changing, ..self.condition },
-            TermPhase::Active => Condition { role: Role::Active, ..self.condition },
-            TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
-                Condition::excluded(Role::Changing, reason)
-            }
-        };
-        let ElectionConfig { name, is_witness, address, .. } = &self.config;
-        let expires = self.address.expires.filter(|_| self.address.holds_addresses(address.as_ref()));
-        let has_address = address.is_some() || !self.address.has_no_addresses();
-        Candidacy {
-            name: name.clone(),
-            rules: self.rules(),
-            is_ending: self.is_removed,
-            is_witness: *is_witness,
-            address_digest: address.as_deref().map_or(0, AddressConfig::digest),
-            address_expires: has_address.then(|| expires.unwrap_or(Moment::ZERO)),
-            term_limit: self.term_limit(),
-            readiness,
-            role,
-            finished_term: self.finished_term,
-            retest_from: self.retest_from,
-            details: CandidacyDetails {
-                addresses: address.as_ref().map(|it| it.addresses.clone()).unwrap_or_default(),
-                check: self.config.check.clone(),
-                exclusion: self.exclusion.clone(),
-            },
-            arp_evidence: self.questions.as_ref().map(Segments::arp_evidence).unwrap_or_default(),
-            observations: self.questions.as_ref().map(Segments::observations).unwrap_or_default(),
-        }
-    }
-
-    /// Returns this member's state in the election for a rollout, or `None` if the election was removed. Unlike the
-    /// tag, the result is `starting` or `isolated` whenever the member's votes are not known to get through, even in
-    /// maintenance or after a failure.
-    pub(super) fn voter_state(&self) -> Option<VoterState> {
-        let result = &self.election_result;
-        let role = match result.reach.filter(|reach| reach.since == self.retest_from && result.grants_votes) {
-            None => Role::Starting,
-            Some(reach) if reach.is_isolated && !result.role.claims_leadership() => Role::Isolated,
-            Some(_) => result.role,
-        };
-        (!self.is_removed).then(|| VoterState {
-            election: self.config.name.clone(),
-            role,
-            voters: self.config.rules.voters.count(),
-        })
-    }
-
-    /// Returns the role to publish in the tag of the election.
-    pub(super) fn published_role(&self) -> Role {
-        self.election_result.role
     }
 }

@@ -1,0 +1,98 @@
+//! Decides in which phases of a term this host has the floating addresses, and passes on the ARP requests for them.
+
+use super::{ElectionSchedule, TermPhase};
+use crate::election::{Readiness, Reason};
+use crate::model::Moment;
+use crate::tasks::floating::{
+    AddressResult, AddressStep, AddressTask, ArpBudget, ArpResult, ArpTask, Segments,
+};
+use crate::telemetry::metrics::ADDRESS_LAPSES;
+
+impl ElectionSchedule {
+    /// Returns the task that closes the local connections to removed addresses, once these are gone for good. After a
+    /// lapse or a restart, the addresses may return to this host, and the connections would then go on.
+    pub(super) fn next_disconnection(&mut self) -> Option<AddressTask> {
+        let has_withdrawn = matches!(
+            self.condition.readiness,
+            Readiness::Excluded(Reason::Excluded | Reason::CheckNotPassing)
+        );
+        let is_final = match self.phase {
+            TermPhase::Idle => has_withdrawn || self.election_result.has_other_leader,
+            // A reload may have dropped some of the addresses.
+            TermPhase::Active => self.address.holds_addresses(self.config.address.as_ref()),
+            TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
+        };
+        let config = self.address.removed.take_if(|_| is_final)?;
+        Some(AddressTask { election: self.config.name.clone(), config, step: AddressStep::Disconnect })
+    }
+
+    pub(super) fn next_address_task(&mut self, budget: &ArpBudget, now: Moment) -> Option<AddressTask> {
+        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
+        let (config, is_wanted) = match self.phase {
+            // The addresses stay while `stop` runs, even if a reload has removed them.
+            _ if must_stop && self.address.expires.is_some() => (self.address.present.clone(), true),
+            // The old `start` script may have added the very address that a reload has configured.
+            _ if self.old_stop.is_some() => (None, false),
+            phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
+        };
+        let task = self.address.tick(config.as_ref(), is_wanted, &self.election_result, budget, now);
+        if self.address.expires.is_none() {
+            let is_voluntary = match self.phase {
+                TermPhase::Starting | TermPhase::Active => false,
+                TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
+                    !matches!(reason, Reason::NoQuorum | Reason::LateVotes | Reason::AnotherLeader)
+                }
+                TermPhase::Idle => true,
+            };
+            self.tenure
+                .record_loss(&self.config.name, self.config.address.as_ref().filter(|_| !is_voluntary));
+        }
+        task
+    }
+
+    /// Updates and returns the schedule of the ARP requests for the floating addresses. A member sends these requests
+    /// even if it cannot lead, because the leader needs its results.
+    pub(in crate::tasks) fn update_arp_requests(
+        &mut self,
+        budget: &ArpBudget,
+        now: Moment,
+    ) -> Option<&mut Segments> {
+        if self.questions.as_ref().map(|questions| &questions.config) != self.config.address.as_ref() {
+            self.questions =
+                self.config.address.clone().map(|it| Segments::new(self.config.name.clone(), it));
+            // Create the counter with the value 0, because Prometheus detects no increase in a counter that first
+            // appears as 1.
+            ADDRESS_LAPSES.add(&self.config.name.to_lossy(), 0);
+        }
+        let questions = self.questions.as_mut()?;
+        let arp_plan = self.election_result.arp_plan.as_ref().filter(|_| self.address.obstacle.is_none());
+        questions.update(arp_plan, self.tenure.held_since(&questions.config), budget, now);
+        Some(questions)
+    }
+
+    pub(in crate::tasks) fn finish_arp_step(&mut self, task: &ArpTask, result: ArpResult, now: Moment) {
+        let Some(questions) = &mut self.questions else { return };
+        if questions.finish_step(task, result, now) {
+            self.address.restart_announcements(now);
+        }
+    }
+
+    pub(in crate::tasks) fn finish_address_step(
+        &mut self,
+        task: &AddressTask,
+        result: AddressResult,
+        now: Moment,
+    ) {
+        self.address.finish_step(task, result, now);
+        if let AddressResult::Held { was_missing, .. } = result {
+            self.tenure.record_hold(&task.election, &task.config, was_missing, now);
+            // The kernel removes routes together with their source address, so `start` has to set them up again.
+            if was_missing {
+                self.due = now;
+            }
+        }
+        if result == AddressResult::Refused && matches!(task.step, AddressStep::Hold { .. }) {
+            self.end_failed_term(Reason::AddressRefused, now);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Describes the state of this member for the votes, for rollouts, and for the tag of the election.
+
+use super::{Condition, ElectionConfig, ElectionSchedule, TermPhase};
+use crate::election::{Candidacy, CandidacyDetails};
+use crate::model::{Moment, Role, VoterState};
+use crate::tasks::floating::{AddressConfig, Segments};
+
+impl ElectionSchedule {
+    pub(in crate::tasks) fn candidacy(&self) -> Candidacy {
+        let Condition { role, readiness } = match self.phase {
+            TermPhase::Idle => self.condition,
+            TermPhase::Starting => Condition { role: Role::Changing, ..self.condition },
+            TermPhase::Active => Condition { role: Role::Active, ..self.condition },
+            TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
+                Condition::excluded(Role::Changing, reason)
+            }
+        };
+        let ElectionConfig { name, is_witness, address, .. } = &self.config;
+        let expires = self.address.expires.filter(|_| self.address.holds_addresses(address.as_ref()));
+        let has_address = address.is_some() || !self.address.has_no_addresses();
+        Candidacy {
+            name: name.clone(),
+            rules: self.rules(),
+            is_ending: self.is_removed,
+            is_witness: *is_witness,
+            address_digest: address.as_deref().map_or(0, AddressConfig::digest),
+            address_expires: has_address.then(|| expires.unwrap_or(Moment::ZERO)),
+            term_limit: self.term_limit(),
+            readiness,
+            role,
+            finished_term: self.finished_term,
+            retest_from: self.retest_from,
+            details: CandidacyDetails {
+                addresses: address.as_ref().map(|it| it.addresses.clone()).unwrap_or_default(),
+                check: self.config.check.clone(),
+                exclusion: self.exclusion.clone(),
+            },
+            arp_evidence: self.questions.as_ref().map(Segments::arp_evidence).unwrap_or_default(),
+            observations: self.questions.as_ref().map(Segments::observations).unwrap_or_default(),
+        }
+    }
+
+    /// Returns this member's state in the election for a rollout, or `None` if the election was removed. Unlike the
+    /// tag, the result is `starting` or `isolated` whenever the member's votes are not known to get through, even in
+    /// maintenance or after a failure.
+    pub(in crate::tasks) fn voter_state(&self) -> Option<VoterState> {
+        let result = &self.election_result;
+        let role = match result.reach.filter(|reach| reach.since == self.retest_from && result.grants_votes) {
+            None => Role::Starting,
+            Some(reach) if reach.is_isolated && !result.role.claims_leadership() => Role::Isolated,
+            Some(_) => result.role,
+        };
+        (!self.is_removed).then(|| VoterState {
+            election: self.config.name.clone(),
+            role,
+            voters: self.config.rules.voters.count(),
+        })
+    }
+
+    /// Returns the role to publish in the tag of the election.
+    pub(in crate::tasks) fn published_role(&self) -> Role {
+        self.election_result.role
+    }
+}

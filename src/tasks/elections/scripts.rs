@@ -1,0 +1,147 @@
+//! Decides when `start` and `stop` run, and what follows from their ends.
+
+use super::effect::{StartEffect, StopOutcome};
+use super::{ElectionSchedule, TermPhase};
+use crate::election::Reason;
+use crate::model::{CheckState, JobResult, Moment, format_duration};
+use crate::tasks::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
+use std::time::Duration;
+
+/// Interval at which a due `start` script checks whether the lease has been renewed.
+const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Interval between two attempts to launch the `stop` script.
+const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+impl ElectionSchedule {
+    /// Returns the script to start or to interrupt, if any.
+    pub(super) fn next_execution(&mut self, now: Moment) -> Option<Action> {
+        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
+        let may_start = !must_stop && self.may_start(now);
+        let (script, command, warn_after) = match self.execution {
+            // Interrupt `start`, because `stop` has to run soon, and the two scripts must not run at the same time.
+            ExecutionState::Running(ScriptId::Election(_, ElectionScript::Start)) if must_stop => {
+                return self.execution.interrupt();
+            }
+            ExecutionState::None if must_stop && self.stop_retry.is_none_or(|at| now >= at) => {
+                let command = self.old_stop.as_ref().map_or(&self.config.stop, |(command, _)| command);
+                (ElectionScript::Stop, command.clone(), Some(self.rules().stop_time))
+            }
+            _ if may_start => {
+                self.due = now + self.config.interval;
+                let is_repeated = self.phase == TermPhase::Active && !self.has_warned_of_start;
+                let warn_after = is_repeated.then(|| self.config.interval * 3 / 2);
+                (ElectionScript::Start, self.config.start.clone(), warn_after)
+            }
+            _ => return None,
+        };
+        if command.is_empty() {
+            match script {
+                ElectionScript::Start => self.finish_start(true, now),
+                ElectionScript::Stop => self.finish_stop(StopOutcome::Succeeded, now),
+            }
+            return self.next_execution(now);
+        }
+        self.overdue = warn_after.map(|time| (now + time, script));
+        let id = ScriptId::Election(self.config.name.clone(), script);
+        let launch = self.execution.start(id, command, now + self.rules().timeout);
+        Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
+    }
+
+    /// Returns whether the `start` script is due and may begin. Also records whether the script or the address waits
+    /// for more recent votes.
+    fn may_start(&mut self, now: Moment) -> bool {
+        let votes = &self.election_result;
+        let leads = matches!(self.phase, TermPhase::Starting | TermPhase::Active);
+        let is_due = leads && self.execution == ExecutionState::None && now >= self.due;
+        // If the agent is killed, the effects of the script must have this much time to expire before the next leader
+        // begins.
+        let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
+        let has_time = has_time || self.accepts_late_votes || self.config.start.is_empty();
+        let has_address = self.address.holds_addresses(self.config.address.as_ref());
+        let is_postponed = leads && !has_address || is_due && !has_time;
+        self.postponed_since = is_postponed.then(|| self.postponed_since.unwrap_or(now));
+        self.poll_at = now + RENEWAL_POLL_INTERVAL;
+        is_due && !is_postponed
+    }
+
+    pub(super) fn warn_if_overdue(&mut self, now: Moment) {
+        let Some((_, script)) = self.overdue.take_if(|(at, _)| now >= *at) else { return };
+        let (setting, time, risk) = match script {
+            ElectionScript::Start => {
+                ("interval", self.config.interval, "its effect may expire between two runs")
+            }
+            ElectionScript::Stop => {
+                ("stop_time", self.rules().stop_time, "two members can act if the network fails")
+            }
+        };
+        self.has_warned_of_start |= script == ElectionScript::Start;
+        log::warn!(
+            target: "agent", "Election '{}': the script '{}' takes longer than {setting} ({}), so {risk}",
+            self.config.name, script.as_str(), format_duration(time)
+        );
+    }
+
+    pub(in crate::tasks) fn finish_execution(
+        &mut self,
+        script: ElectionScript,
+        end: ExecutionEnd,
+        now: Moment,
+    ) {
+        self.overdue = None;
+        if !self.execution.finish() {
+            return;
+        }
+        let name = &self.config.name;
+        // The member keeps its votes until `stop` has run, so that no other member acts beside this one.
+        if script == ElectionScript::Stop && end.has_not_started {
+            if self.stop_retry.replace(now + STOP_RETRY_INTERVAL).is_none() {
+                log::error!(target: "agent", "Election '{name}': the script 'stop' cannot start, and is repeated until it can: {}", end.summary);
+            }
+            return;
+        }
+        let has_failed = end.check_state().is_some_and(|state| state != CheckState::Passing);
+        if has_failed {
+            let limit = match end.outcome.result {
+                JobResult::Timeout => {
+                    format!("; the election's \"timeout\" is {}", format_duration(self.rules().timeout))
+                }
+                _ => String::new(),
+            };
+            log::warn!(target: "agent", "Election '{name}': the script '{}' has failed: {}{limit}", script.as_str(), end.summary);
+        }
+        match script {
+            ElectionScript::Start => self.finish_start(!has_failed, now),
+            ElectionScript::Stop => self.finish_stop((&end).into(), now),
+        }
+    }
+
+    /// Makes `start` due. This has no effect unless this member leads.
+    pub(in crate::tasks) fn repeat_start(&mut self, now: Moment) {
+        self.due = now;
+    }
+
+    fn finish_start(&mut self, has_succeeded: bool, now: Moment) {
+        self.reports_failed_start = !has_succeeded;
+        if !has_succeeded {
+            return self.end_failed_term(Reason::StartFailed, now);
+        }
+        self.effect = StartEffect::Present;
+        if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
+            self.phase = TermPhase::Active;
+            self.failure = None;
+            self.has_start_failed = false;
+        }
+    }
+
+    /// Records the end of `stop`. The other members wait until then, whether the script succeeds or not.
+    fn finish_stop(&mut self, outcome: StopOutcome, now: Moment) {
+        self.effect = self.effect.after_stop(outcome);
+        self.old_stop = None;
+        self.stop_retry = None;
+        self.due = now;
+        if let TermPhase::Stopping(reason) = self.phase {
+            self.phase = TermPhase::Clearing(reason);
+        }
+    }
+}
