@@ -15,6 +15,7 @@ use crate::wire::{Dialect, EncodedMessage, MessageSelection, WireError, for_each
 use log::Level;
 use mio::net::UdpSocket;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -234,15 +235,15 @@ fn parse_packet(
 
 /// Returns a hint for the log about the probable cause of a send error.
 pub(crate) fn send_error_hint(error: &io::Error) -> &'static str {
-    match error.raw_os_error() {
+    match Errno::from_io_error(error) {
         // Linux also returns EINVAL if a packet is sent from a loopback address to another host.
-        Some(22) => {
+        Some(Errno::INVAL) => {
             " (is 'bind' a loopback address? Does a link-local address lack its interface, as in fe80::1%eth0? Is the \
              neighbour table full? See net.ipv4.neigh.default.gc_thresh3)"
         }
-        Some(105) => " (is the neighbour table full? See net.ipv4.neigh.default.gc_thresh3)",
-        Some(1) => " (does a firewall rule reject it?)",
-        Some(101 | 113) => " (is there a route?)",
+        Some(Errno::NOBUFS) => " (is the neighbour table full? See net.ipv4.neigh.default.gc_thresh3)",
+        Some(Errno::PERM) => " (does a firewall rule reject it?)",
+        Some(Errno::NETUNREACH | Errno::HOSTUNREACH) => " (is there a route?)",
         _ => "",
     }
 }
