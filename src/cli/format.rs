@@ -114,6 +114,15 @@ impl OutputReader {
         [self.escape(&member.name), addr.into_bytes(), member.status.clone().into_bytes(), tags]
     }
 
+    /// Joins the names of members in a report about the cluster, of which there can be thousands. Only a person gets
+    /// a shortened list. The names are escaped even in a pipe, so that a member cannot forge a line.
+    pub(super) fn format_report_names(self, names: &[&Text]) -> String {
+        if self == OutputReader::Person && names.len() > MAX_LISTED {
+            return format!("{} (see -format=json)", String::from_utf8_lossy(&self.format_name_list(names)));
+        }
+        names.iter().map(|name| escape_unsafe_chars(&name.to_lossy())).collect::<Vec<_>>().join(", ")
+    }
+
     /// Joins the names with commas. A long list is cut after `MAX_LISTED` names, and ends with "and N more".
     pub(super) fn format_name_list(self, names: &[&Text]) -> Vec<u8> {
         let shown: Vec<Vec<u8>> = names.iter().take(MAX_LISTED).map(|name| self.escape(name)).collect();
@@ -171,6 +180,19 @@ fn escape_html(plain: &str) -> String {
 mod tests {
     use super::*;
     use std::collections::BTreeMap;
+
+    #[test]
+    fn long_list_of_members_is_shortened_only_for_a_person() {
+        let names: Vec<Text> = (1..=3000).map(|number| format!("m{number}\n").into()).collect();
+        let names: Vec<&Text> = names.iter().collect();
+        assert!(
+            OutputReader::Person
+                .format_report_names(&names)
+                .ends_with(r"m20\n and 2980 more (see -format=json)")
+        );
+        assert!(OutputReader::Program.format_report_names(&names).ends_with(r"m2999\n, m3000\n"));
+        assert_eq!(OutputReader::Person.format_report_names(&names[..2]), r"m1\n, m2\n");
+    }
 
     #[test]
     fn characters_that_reorder_text_are_escaped_for_a_person() {

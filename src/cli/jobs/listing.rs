@@ -4,7 +4,7 @@
 
 use crate::cli::console::{Console, Failure};
 use crate::cli::date::Date;
-use crate::cli::format::escape_unsafe_chars;
+use crate::cli::format::{OutputReader, escape_unsafe_chars};
 use crate::cli::run::{format_result_group, format_success_count};
 use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, decode_utf8_lossy};
 use crate::runs::{RunState, RunSummary, TargetState, TargetSummary};
@@ -137,20 +137,21 @@ impl Listing {
         if console.format.is_json() {
             return self.print_json(console);
         }
-        let mut paragraphs: Vec<String> = self.runs.iter().map(|run| self.format_run(run)).collect();
+        let mut paragraphs: Vec<String> =
+            self.runs.iter().map(|run| self.format_run(run, console.reader)).collect();
         if paragraphs.is_empty() && self.detail != Detail::Output {
             paragraphs.push("No runs were found.".into());
         }
-        let notes = self.format_notes();
+        let notes = self.format_notes(console.reader);
         if !notes.is_empty() {
             paragraphs.push(notes.join("\n"));
         }
         if paragraphs.is_empty() { Ok(()) } else { console.print_line(paragraphs.join("\n\n")) }
     }
 
-    fn format_run(&self, run: &RunSummary) -> String {
+    fn format_run(&self, run: &RunSummary, reader: OutputReader) -> String {
         let mut lines = vec![self.format_heading(&run.label)];
-        lines.extend(self.format_groups(&run.targets));
+        lines.extend(self.format_groups(&run.targets, reader));
         let is_ok = |target: &&TargetSummary| outcome_of(target).is_some_and(|it| it.result == JobResult::Ok);
         let count = format_success_count(run.targets.iter().filter(is_ok).count(), run.targets.len());
         lines.push(match &run.state {
@@ -181,7 +182,7 @@ impl Listing {
     }
 
     /// Returns the text of each group of targets with equal results. As in `serf run`, failures follow successes.
-    fn format_groups(&self, targets: &[TargetSummary]) -> Vec<String> {
+    fn format_groups(&self, targets: &[TargetSummary], reader: OutputReader) -> Vec<String> {
         let mut rows: Vec<Row> =
             targets.iter().map(|target| Row { target, description: self.describe(target) }).collect();
         compact::sort_by(&mut rows, |a, b| a.key().cmp(&b.key()));
@@ -191,7 +192,7 @@ impl Listing {
             let names: Vec<&Text> = group.iter().map(|row| &row.target.name).collect();
             let no_output = JobOutcome::default();
             texts.push(format_result_group(
-                &names,
+                &reader.format_report_names(&names),
                 description,
                 outcome_of(target).unwrap_or(&no_output),
                 INDENT,
@@ -214,17 +215,17 @@ impl Listing {
         text
     }
 
-    fn format_notes(&self) -> Vec<String> {
+    fn format_notes(&self, reader: OutputReader) -> Vec<String> {
         let mut notes = Vec::new();
-        let mut add = |heading: &str, names: Vec<String>| {
+        let mut add = |heading: &str, names: Vec<&Text>| {
             if !names.is_empty() {
-                notes.push(format!("{heading}: {}", names.join(", ")));
+                notes.push(format!("{heading}: {}", reader.format_report_names(&names)));
             }
         };
-        add("Still drained", self.drained.iter().map(escape).collect());
+        add("Still drained", self.drained.iter().collect());
         for reason in GapReason::ALL {
             let gaps = self.gaps.iter().filter(|gap| gap.reason == reason);
-            add(reason.heading(), gaps.map(|gap| escape(&gap.name)).collect());
+            add(reason.heading(), gaps.map(|gap| &gap.name).collect());
         }
         if self.detail == Detail::Results {
             notes.push("Payloads, messages and output are hidden, because this user may only read.".into());

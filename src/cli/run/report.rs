@@ -236,6 +236,8 @@ impl Report {
         let mut groups: Vec<_> = groups.into_iter().collect();
         compact::sort_by(&mut groups, |a, b| (a.0.result, &a.1).cmp(&(b.0.result, &b.1)));
         for (outcome, names) in groups {
+            // The list is complete also on a terminal, because a run cannot be repeated just to see the other names.
+            let names = OutputReader::Program.format_report_names(&names);
             console.print_line(format_result_group(&names, &outcome.to_string(), outcome, ""))?;
         }
         console.print_line(format_success_count(succeeded, self.results.len()))
@@ -245,13 +247,12 @@ impl Report {
 /// Formats members with the same result: a line with their names and `description`, and then the output of `outcome`.
 /// Each line begins with `indent`.
 pub(in crate::cli) fn format_result_group(
-    names: &[&Text],
+    names: &str,
     description: &str,
     outcome: &JobOutcome,
     indent: &str,
 ) -> String {
-    let names: Vec<String> = names.iter().map(|name| escape_except_tabs(&name.to_lossy())).collect();
-    let mut text = format!("{indent}{}: {}", names.join(", "), escape_except_tabs(description));
+    let mut text = format!("{indent}{names}: {}", escape_except_tabs(description));
     if outcome.is_truncated {
         text.extend(["\n", indent, "  (the beginning of the output was cut)"]);
     }

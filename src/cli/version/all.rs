@@ -87,13 +87,14 @@ fn ask_for_releases(client: &mut Client) -> Result<BTreeMap<Text, Release>, Clie
 fn print(releases: &BTreeMap<Text, Release>, console: &mut Console<'_>) -> Result<(), Failure> {
     let members: Vec<_> = releases.iter().map(|(name, release)| release.to_json(name)).collect();
     console.print_json(&json!({ "members": members }))?;
-    let mut groups: BTreeMap<&Release, Vec<String>> = BTreeMap::new();
+    let mut groups: BTreeMap<&Release, Vec<&Text>> = BTreeMap::new();
     for (name, release) in releases {
-        groups.entry(release).or_default().push(name.to_string());
+        groups.entry(release).or_default().push(name);
     }
     for (release, names) in groups {
+        let names = console.reader.format_report_names(&names);
         // Text from other hosts is escaped even in a pipe, so that a member cannot forge a line.
-        console.print_line(escape_unsafe_chars(&format!("{}: {}", names.join(", "), release.describe())))?;
+        console.print_line(format!("{names}: {}", escape_unsafe_chars(&release.describe())))?;
     }
     Ok(())
 }
