@@ -2,7 +2,7 @@
 
 fn main() {
     println!(
-        "\nLeft out: the tests with real agents, the simulation of clusters, and the fuzzing corpus.\n\
+        "\nLeft out: most tests with real agents, the simulation of clusters, and the fuzzing corpus.\n\
          Run them with scripts/test, or one subject with scripts/test NAME, as in scripts/test handlers.\n"
     );
 }

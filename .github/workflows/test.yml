@@ -1,4 +1,5 @@
-# Runs `scripts/test` for each change, and the parts of `scripts/test release` with new seeds once a week and on request.
+# Runs `cargo test` and `scripts/test` for each change, and the parts of `scripts/test release` with new seeds once a week
+# and on request.
 name: test
 
 on:
@@ -13,6 +14,19 @@ permissions:
   contents: read
 
 jobs:
+  # The README's test command, for a user without root on a host that has only Rust and a linker.
+  cargo-test:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: rust:1.95-slim-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v6
+      - run: useradd --create-home tester && chown -R tester .
+      - run: runuser -u tester -- cargo test
+
   test:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
     name: ${{ matrix.tests }}
@@ -20,7 +34,7 @@ jobs:
       fail-fast: false
       matrix:
         # Together, these cover all tests of `scripts/test`.
-        tests: [quick, agents, simulation]
+        tests: [quick, basics agents, simulation]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The tests install Debian's packages as root, and create network namespaces and mounts. The first process of the

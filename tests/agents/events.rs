@@ -5,65 +5,11 @@ use crate::harness::netns::Hosts;
 use crate::harness::notes::note;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client, counter};
-use crate::harness::{
-    AgentSpec, Network, Signal, check_exact_members, check_throughout, poll_until, soon, wait_until, within,
-};
+use crate::harness::{AgentSpec, Network, Signal, check_exact_members, poll_until, soon, wait_until, within};
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
-
-const TEN: [&str; 10] = ["n01", "n02", "n03", "n04", "n05", "n06", "n07", "n08", "n09", "n10"];
-
-#[test]
-fn ten_handlers_run_once_for_each_event() {
-    let net = Network::claim();
-    let records = EventRecords::new();
-    let agents = net.cluster_with(TEN, |spec| records.configure(spec));
-    let all_alive = TEN.map(|name| (name, "alive"));
-    wait_until(soon(), "the ten agents agree", || check_exact_members(&agents.each_ref(), &all_alive));
-
-    let output = agents[3].ctl(&["event", "-coalesce=false", "deploy", "abc"]);
-    assert_eq!(output.expect_success().trim(), "Event 'deploy' dispatched! Coalescing enabled: false");
-    wait_until(soon(), "ten handlers ran", || records.check_last_event(&agents, "deploy abc"));
-
-    // Of two events with the same name that are sent quickly after each other, coalescing only has to deliver the
-    // second one.
-    let mut quick = client(&agents[5]);
-    quick.event("roll", b"1", true).expect("the agent accepts the event");
-    quick.event("roll", b"2", true).expect("the agent accepts the event");
-    wait_until(soon(), "ten handlers ran for the last", || records.check_last_event(&agents, "roll 2"));
-
-    // This event has the same name and payload as the first one and uses the default coalescing.
-    let output = agents[9].ctl(&["event", "deploy", "abc"]);
-    assert_eq!(output.expect_success().trim(), "Event 'deploy' dispatched! Coalescing enabled: true");
-    wait_until(soon(), "ten handlers ran again", || records.check_last_event(&agents, "deploy abc"));
-
-    assert!(TEN.iter().any(|name| records.events(name).len() == 3), "no agent has coalesced the events");
-    let once = || {
-        for name in TEN {
-            let mut events = records.events(name);
-            // On a busy machine, the second event can reach an agent too late to replace the first.
-            if events[1] == "roll 1" {
-                events.remove(1);
-            }
-            if events != ["deploy abc", "roll 2", "deploy abc"] {
-                return Err(format!("{name} ran for {events:?}"));
-            }
-        }
-        Ok(())
-    };
-    check_throughout(Duration::from_secs(1), "each handler ran once for each", once);
-    for agent in &agents {
-        assert_eq!(
-            counter(agent, "handlers_run"),
-            records.events(agent.name()).len() as u64,
-            "{}",
-            agent.name()
-        );
-        assert_eq!(counter(agent, "handler_events_dropped"), 0, "{}", agent.name());
-    }
-}
 
 /// Number of events that are sent as fast as one RPC connection permits.
 const BURST: usize = 2000;

@@ -26,7 +26,7 @@ fn first_command_of_the_readme_starts_a_cluster() {
         readme.lines().filter(|line| line.starts_with("    ") && line.contains("  alive  role")).collect();
     assert_eq!(shown.len(), 3);
     let first_screen = readme.lines().take(45).collect::<Vec<_>>();
-    assert!(first_screen.contains(&"    scripts/try") && first_screen.contains(&"    scripts/test"));
+    assert!(first_screen.contains(&"    scripts/try") && first_screen.contains(&"    cargo test"));
     // A cluster that runs on this host already, with one of the names that the script uses.
     let text = r#"serf agent -node=db-1 -bind=0.0.0.0 > own.log & own=$!
         trap 'kill -KILL $own' EXIT
@@ -254,5 +254,20 @@ fn installation_from_source_contains_all_files() {
     for file in files {
         let length = std::fs::metadata(scratch.path().join(file)).map_or(0, |file| file.len());
         assert!(length > 0, "{file} is missing or empty");
+    }
+}
+
+#[test]
+fn scripts_refuse_other_systems_at_once() {
+    let folder = Scratch::new("other-system");
+    let uname = folder.file("uname", "#!/bin/sh\necho Darwin\n");
+    for script in ["test", "try"] {
+        let path = folder.path().display();
+        let line = format!(
+            "chmod +x {uname}; PATH={path}:$PATH '{}/scripts/{script}' absent",
+            env!("CARGO_MANIFEST_DIR")
+        );
+        let printed = crate::harness::run(Path::new("/bin/sh"), ["-c", &line]).expect_failure();
+        assert!(printed.contains("needs Linux"), "{printed}");
     }
 }

@@ -30,11 +30,12 @@ mod relay;
 pub(crate) mod rpc;
 mod scratch;
 mod spec;
+mod tests;
 pub(crate) mod virtual_host;
 mod wait;
 
 pub(crate) use agent::{Agent, Signal};
-pub(crate) use members::{check_alive_at, check_exact_members, check_statuses};
+pub(crate) use members::{check_alive_at, check_exact_members, check_statuses, has_tags};
 pub(crate) use network::{Network, free_ipv6_addresses};
 pub(crate) use notes::is_long_run;
 pub(crate) use program::{

@@ -6,7 +6,7 @@ mod servers;
 
 use crate::harness::hanging_disk::HangingDisk;
 use crate::harness::peers::tool;
-use crate::harness::{Agent, Network, Scratch, check_throughout, soon, wait_until};
+use crate::harness::{Agent, Network, Scratch, check_throughout, has_tags, soon, wait_until};
 use std::fs;
 use std::time::Duration;
 
@@ -17,13 +17,6 @@ fn wait_for_reason(agent: &Agent, check: &str, expected: &str) {
         let reason = agent.info("checks", check)?;
         if reason.starts_with(expected) { Ok(()) } else { Err(reason) }
     });
-}
-
-/// Compares the agent's own tags.
-fn has_tags(agent: &Agent, expected: &str) -> Result<(), String> {
-    let tags = agent.members()?.remove(0).tags;
-    let tags = tags.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",");
-    if tags == expected { Ok(()) } else { Err(tags) }
 }
 
 #[test]
@@ -53,36 +46,6 @@ fn a_check_that_hangs_in_the_kernel_is_critical_and_not_started_again() {
     // Without the mounted disk, the checks read the directory of the mount point.
     drop(disk);
     wait_until(soon(), "both pass again", || has_tags(&agent, "builtin=passing,program=passing"));
-}
-
-#[test]
-fn a_check_can_be_in_maintenance() {
-    let net = Network::claim();
-    let directory = Scratch::new("maintenance");
-    let file = directory.file("tags", r#"{"db": "passing", "rack": "7"}"#);
-    // The check `db` never fails often enough to get a result.
-    let spec = net
-        .agent("n1", 1)
-        .flag(format!("-tags-file={file}"))
-        .flag("-check=web=echo fine")
-        .settings(&directory, r#"{"checks": {"db": {"script": "false", "failures": 1000}}}"#);
-    let agent = spec.start();
-    agent.wait_logged(1, "[WARN] agent: Tag 'db=passing' is ignored");
-    wait_until(soon(), "only a result counts", || has_tags(&agent, "rack=7,web=passing"));
-    let refusal = agent.ctl(&["tags", "-set=web=critical"]).expect_failure();
-    assert!(
-        refusal.contains("'web' has the result of a check") && refusal.contains("maintenance"),
-        "{refusal}"
-    );
-    agent.ctl(&["tags", "-set=web=maintenance"]).expect_success();
-    wait_until(soon(), "the tag says so", || has_tags(&agent, "rack=7,web=maintenance"));
-    assert_eq!(agent.info("checks", "web").unwrap(), "passing: fine", "the check goes on");
-    drop(agent);
-    let agent = spec.start();
-    agent.wait_logged(1, "'web' is in maintenance; 'serf tags -delete web' ends that");
-    wait_until(soon(), "it outlives a restart", || has_tags(&agent, "rack=7,web=maintenance"));
-    agent.ctl(&["tags", "-delete=web"]).expect_success();
-    wait_until(soon(), "the result is back", || has_tags(&agent, "rack=7,web=passing"));
 }
 
 #[test]

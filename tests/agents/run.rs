@@ -15,10 +15,10 @@ use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
 use crate::harness::peers::{hashicorp_serf, tool};
 use crate::harness::{
-    Agent, AgentSpec, CommandOutput, Network, Scratch, check_statuses, command, run_command, serf, serf_ctl,
-    soon, wait_until,
+    Agent, AgentSpec, CommandOutput, Network, Scratch, check_statuses, command, run_command, serf_ctl, soon,
+    wait_until,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 use serf::rpc::record::{RunCall, RunRecord};
 use serf::rpc::{Client, ClientConfig};
 use std::fs;
@@ -67,62 +67,6 @@ fn handler_that_lacks_a_right_points_to_the_manual() {
     assert!(run(&agent, "other").expect_failure().starts_with("a: failed with status 1\n"));
     agent.ctl(&["event", "denied"]).expect_success();
     agent.wait_logged(1, &format!("Error invoking script 'LC_ALL=C tee {file}': exit {HINT}"));
-}
-
-#[test]
-fn each_member_gets_its_own_result_and_failures_come_last() {
-    let net = Network::claim();
-    let disk = "query:disk=case $SERF_SELF_NAME in a) echo broken >&2; exit 2;; c) kill -9 $$;; esac; cat";
-    let slow = "query:slow=echo begun; sleep 600";
-    let mut agents = net.cluster_with(["a", "b", "c", "d", "e"], |spec| {
-        let handlers = [disk, slow, "query:quiet=true", "query=echo any", "echo all"];
-        with_handlers(spec, &handlers).flag("-detection-time=5s")
-    });
-    wait_for_all(&agents);
-    assert_eq!(run(&agents[0], "quiet").expect_success(), "a, b, c, d, e: ok\n5 of 5 members succeeded\n");
-    let through_serf = agents[1].ctl_with(&serf(), &["run", "-node=b", "disk", "1%"]);
-    assert_eq!(through_serf.expect_success(), "b: ok\n    1%\n1 of 1 member succeeded\n");
-    let missing = run(&agents[0], "dsik");
-    assert_eq!(missing.stdout, "a, b, c, d, e: no-handler\n0 of 5 members succeeded\n");
-    assert!(
-        missing.expect_failure().contains("\n    {\"event_handlers\": [\"query:dsik=COMMAND\"]}\n"),
-        "{missing}"
-    );
-    let late = run(&agents[0], "-node=a -node=b -timeout=3s slow");
-    assert_eq!(late.stdout, "a, b: timeout\n    begun\n0 of 2 members succeeded\n");
-    assert!(late.expect_failure().contains("-retry="), "{late}");
-
-    agents[4].kill();
-    wait_until(soon(), "e has failed", || check_statuses(&[&agents[0]], &[("e", "failed")]));
-    let mixed = run(&agents[0], "disk 12%");
-    mixed.expect_failure();
-    assert_eq!(
-        mixed.stdout,
-        "b, d: ok\n    12%\na: failed with status 2\n    broken\nc: failed with signal 9\ne: down\n\
-         2 of 5 members succeeded\n"
-    );
-    assert_eq!(
-        run(&agents[0], "-status=alive quiet").expect_success(),
-        "a, b, c, d: ok\n4 of 4 members succeeded\n"
-    );
-    agents[3].wait_logged(1, &format!("Run 'disk' for a ({}) begins for the user '", net.gossip(1)));
-    agents[3].wait_logged(1, "', with the text \"12%\"");
-    agents[2].wait_logged(1, "Run 'disk' for a has ended: failed with signal 9");
-
-    let document = run(&agents[0], "-format=json disk x");
-    let listed = members(&document);
-    let first = json!({"name": "a", "result": "failed", "exit_status": 2, "signal": null, "message": "",
-                       "output": "broken\n", "truncated": false});
-    assert_eq!((document.code(), &listed[0], &listed[2]["signal"]), (Some(1), &first, &json!(9)));
-    let lines = run(&agents[0], "-format=jsonl disk x").stdout;
-    let mut lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    lines.sort_by_key(|line| line["name"].to_string());
-    assert_eq!(lines, listed);
-
-    // A reader that closes the pipe does not turn a failure into a success.
-    let mut piped = command(&serf_ctl());
-    piped.args(["run", &format!("-rpc-addr={}", agents[0].rpc()), "disk"]);
-    assert_eq!(piped.stdout(std::io::pipe().unwrap().1).status().unwrap().code(), Some(1));
 }
 
 #[test]

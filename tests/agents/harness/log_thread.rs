@@ -3,7 +3,6 @@
 //! The thread sleeps on a futex only when it has written its whole queue, and each new line wakes it. So the harness
 //! needs no help from the agent, and this also works with earlier releases.
 
-use super::scratch::Scratch;
 use super::wait::poll_until;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,23 +39,4 @@ fn is_writing(thread: &Path) -> bool {
 /// Reads a file of a thread. The text is empty if the thread has ended.
 fn read(thread: &Path, file: &str) -> String {
     fs::read_to_string(thread.join(file)).unwrap_or_default()
-}
-
-#[test]
-fn late_log_thread_is_awaited() {
-    const LATE_WRITER: &str = "import sys, threading, time
-open('/proc/self/comm', 'w').write('serf-log')
-time.sleep(1)
-open(sys.argv[1], 'w').write('late line')
-threading.Event().wait(60)";
-    let Some(python) = super::peers::tool("python3") else { return };
-    let scratch = Scratch::new("late-log");
-    let log = scratch.path().join("log");
-    let mut writer = super::command(&python).args(["-c", LATE_WRITER]).arg(&log).spawn().unwrap();
-    let folder = PathBuf::from(format!("/proc/{}", writer.id()));
-    poll_until(MAX_WAIT, || read(&folder, "comm") == "serf-log\n");
-    await_logged_lines(writer.id());
-    let text = fs::read_to_string(log).unwrap_or_default();
-    writer.kill().and_then(|()| writer.wait()).unwrap();
-    assert_eq!(text, "late line");
 }

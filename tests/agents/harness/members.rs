@@ -3,8 +3,8 @@
 use super::agent::Agent;
 use super::program::CommandOutput;
 use serde_json::Value;
-use serf::model::Text;
 use serf::rpc::Client;
+use serf::rpc::Text;
 use serf::rpc::record::MemberInfo;
 use std::net::SocketAddr;
 
@@ -98,4 +98,11 @@ pub(crate) fn check_exact_members(viewers: &[&Agent], expected: &[(&str, &str)])
         }
     }
     Ok(())
+}
+
+/// Compares the agent's own tags.
+pub(crate) fn has_tags(agent: &Agent, expected: &str) -> Result<(), String> {
+    let tags = agent.members()?.remove(0).tags;
+    let tags = tags.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",");
+    if tags == expected { Ok(()) } else { Err(tags) }
 }

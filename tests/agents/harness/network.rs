@@ -5,12 +5,11 @@ use super::agent::Agent;
 use super::kernel;
 use super::machine::MachineLease;
 use super::spec::AgentSpec;
-use super::wait::{soon, wait_until};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Number of hosts for agents, relays and fake members: .1 to .20.
-const HOST_COUNT: u8 = 20;
+pub(super) const HOST_COUNT: u8 = 20;
 
 /// Host whose UDP port marks the network as used.
 const RESERVATION_HOST: u8 = 254;
@@ -131,7 +130,7 @@ impl Network {
 
 /// Checks that no program uses one of the ports on a host of the network. An agent that survived a killed test process
 /// may still do so.
-fn is_free(prefix: (u8, u8), gossip_port: u16, rpc_port: u16) -> bool {
+pub(super) fn is_free(prefix: (u8, u8), gossip_port: u16, rpc_port: u16) -> bool {
     let bound = kernel::bound_addresses();
     (1..=HOST_COUNT).all(|host| {
         let ip = IpAddr::from([127, prefix.0, prefix.1, host]);
@@ -139,7 +138,7 @@ fn is_free(prefix: (u8, u8), gossip_port: u16, rpc_port: u16) -> bool {
     })
 }
 
-fn is_taken(address: SocketAddr, bound: &[SocketAddr]) -> bool {
+pub(super) fn is_taken(address: SocketAddr, bound: &[SocketAddr]) -> bool {
     bound
         .iter()
         .any(|other| *other == address || (other.port() == address.port() && other.ip().is_unspecified()))
@@ -167,25 +166,6 @@ fn free_ipv6_port() -> SocketAddr {
         }
     }
     panic!("no free port on [::1]");
-}
-
-#[test]
-fn addresses_in_use_are_not_free() {
-    let net = Network::claim();
-    let is_still_free = |gossip_port, rpc_port| is_free(net.prefix, gossip_port, rpc_port);
-    let (udp_port, tcp_port) = (net.gossip_port, net.rpc_port);
-    let unused = 1;
-    let _sockets = (UdpSocket::bind(net.gossip(1)).unwrap(), TcpListener::bind(net.rpc(HOST_COUNT)).unwrap());
-    let ipv6 = TcpListener::bind(free_ipv6_port()).unwrap();
-    // A table that changes while it is read can lack a row.
-    wait_until(soon(), "the kernel lists the sockets", || {
-        let ipv6_taken = is_taken(ipv6.local_addr().unwrap(), &kernel::bound_addresses());
-        match (is_still_free(udp_port, unused), is_still_free(unused, tcp_port), ipv6_taken) {
-            (false, false, true) => Ok(()),
-            seen => Err(format!("{seen:?}")),
-        }
-    });
-    assert!(is_still_free(unused, unused));
 }
 
 #[test]
