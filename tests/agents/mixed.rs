@@ -2,6 +2,7 @@
 
 mod agreement;
 mod arbitrary_bytes;
+mod commands;
 mod dialects;
 mod everyday_operation;
 mod keys;

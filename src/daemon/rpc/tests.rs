@@ -1,7 +1,6 @@
 //! Tests of the running RPC thread over loopback. They poll with a deadline instead of sleeping.
 
 mod events;
-mod peers;
 
 use super::actor::MAX_CLIENTS;
 use super::*;
@@ -23,7 +22,7 @@ use crate::system::thread::Service;
 use crate::telemetry::LogLine;
 use log::{Level, LevelFilter};
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::{Arc, Mutex, mpsc};

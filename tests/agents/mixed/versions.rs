@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::path::Path;
 
 /// Version vector of HashiCorp's current agent.
-const HASHICORP_VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 5];
+pub(super) const HASHICORP_VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 5];
 
 /// Creates the specification of an agent whose handlers log the events that they receive.
 fn spec(net: &Network, name: &str, host: u8) -> AgentSpec {
