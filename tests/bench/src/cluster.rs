@@ -16,6 +16,9 @@ const POLL: Duration = Duration::from_millis(10);
 /// Timeout until all agents agree. If HashiCorp's agents miss a join, they may need several syncs, 30 seconds apart.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(240);
 
+/// Text in a flag that stands for the name of each agent.
+pub const NAME_PLACEHOLDER: &str = "{name}";
+
 /// A program to measure, and additional flags for its agents.
 pub struct Program {
     pub path: PathBuf,
@@ -47,7 +50,7 @@ impl Agent {
         let mut command = Command::new(&program.path);
         command.args(["agent", "-log-level=err", &format!("-node={name}")]);
         command.args([format!("-bind={host}:{port}"), format!("-rpc-addr={host}:7373")]);
-        command.args(&program.flags);
+        command.args(program.flags.iter().map(|flag| flag.replace(NAME_PLACEHOLDER, name)));
         command.args(join.map(|join| format!("-join={join}")));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         Ok(Agent { child: command.spawn()?, host })

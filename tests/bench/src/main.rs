@@ -13,6 +13,7 @@ mod jobs;
 mod run;
 mod scenarios;
 mod takeover;
+mod usual;
 
 use cluster::{Outcome, Program};
 use scenarios::{Figure, SCENARIOS, Scenario, median};

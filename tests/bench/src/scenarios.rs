@@ -18,6 +18,7 @@ pub type Scenario = (&'static str, fn(&Program, usize) -> Outcome<Vec<Figure>>);
 
 /// All measurements.
 pub const SCENARIOS: &[Scenario] = &[
+    ("usual", crate::usual::measure),
     ("size", size),
     ("start", start),
     ("join", join),
@@ -32,14 +33,16 @@ pub const SCENARIOS: &[Scenario] = &[
     ("rpc", rpc),
 ];
 
+pub const KEY_FLAG: &str = "-encrypt=MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+
 /// Time after the start of a cluster before a measurement begins.
 const SETTLE: Duration = Duration::from_secs(5);
 
-fn ms(time: Duration) -> f64 {
+pub fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
 
-fn start_and_settle(program: &Program, members: usize) -> Outcome<Cluster> {
+pub fn start_and_settle(program: &Program, members: usize) -> Outcome<Cluster> {
     let cluster = Cluster::start(program, members)?;
     thread::sleep(SETTLE);
     Ok(cluster)
@@ -52,7 +55,7 @@ pub fn median(mut figures: Vec<f64>) -> f64 {
 }
 
 /// Returns the median of the resident memory of the agents.
-fn median_megabytes(cluster: &Cluster) -> Outcome<f64> {
+pub fn median_megabytes(cluster: &Cluster) -> Outcome<f64> {
     let resident = cluster.agents.iter().map(Agent::resident).collect::<Outcome<Vec<_>>>()?;
     Ok(median(resident) / 1e6)
 }
@@ -95,7 +98,6 @@ fn idle(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
 
 /// Measures the IP bytes of an idle member. The cluster has a key, because encryption makes each packet longer.
 fn traffic(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
-    const KEY_FLAG: &str = "-encrypt=MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
     /// Time in which the gossip about the joins ends.
     const WARM_UP: Duration = Duration::from_secs(30);
     const MEASURED: Duration = Duration::from_secs(60);
@@ -254,7 +256,7 @@ fn query(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
 ///
 /// A single time varies by a second, depending on when the first probe happens to reach the agent. The result is
 /// therefore the mean of several failures in a row, which together remove a tenth of a cluster of 50.
-fn time_to_detect(
+pub fn time_to_detect(
     program: &Program,
     members: usize,
     gone: usize,
