@@ -109,29 +109,29 @@ fn examples_of_configuration_files_are_valid() {
     }
 }
 
-/// Checks that the source code contains each log line that the tables of the manual quote. Example names and numbers in
-/// the lines are ignored.
+/// Checks that the source code contains the log lines that the manual quotes for troubleshooting. The example name in
+/// the lines is ignored.
 #[test]
 fn the_program_writes_the_log_lines_of_the_manual() {
-    let text = ["troubleshooting", "events"]
-        .map(|topic| std::fs::read_to_string(topic_path(topic)).unwrap())
-        .concat();
+    let [troubleshooting, events] =
+        ["troubleshooting", "events"].map(|topic| std::fs::read_to_string(topic_path(topic)).unwrap());
+    let table = |head: &str| -> Vec<&str> {
+        let rows = troubleshooting
+            .lines()
+            .skip_while(|line| !line.starts_with(head))
+            .take_while(|line| line.starts_with('|'));
+        rows.skip(2).filter_map(|row| row.split('`').nth(1)).collect()
+    };
+    let debugging = events.split("\n## ").find(|section| section.starts_with("Debug a handler")).unwrap();
+    let of_handlers = debugging.split('`').skip(1).step_by(2).collect();
     let code = read_production_sources().concat();
-    let tables = ["| log line |", "| after `Failed to join` |", "| its log says |", "| message in the log |"]
-        .map(|head| {
-            let rows = text
-                .lines()
-                .skip_while(move |line| !line.starts_with(head))
-                .take_while(|l| l.starts_with('|'));
-            rows.skip(2).filter_map(|row| row.split('`').nth(1)).collect::<Vec<_>>()
-        });
-    for line in tables.iter().flatten() {
-        let plain =
-            line.replace("db-2", "\n").replace("'x'", "\n").replace("'/etc/serf/agent.json', line 2", "\n");
-        let missing = plain.split('\n').find(|piece| !code.contains(piece.trim()));
-        assert_eq!(missing, None, "{line}");
+    for lines in [table("| log line |"), table("| after `Failed to join` |"), of_handlers] {
+        assert!(lines.len() > 2, "{lines:?}");
+        for line in lines {
+            let missing = line.split("db-2").find(|piece| !code.contains(piece.trim()));
+            assert_eq!(missing, None, "{line}");
+        }
     }
-    assert!(tables.iter().all(|table| table.len() > 2), "{tables:?}");
 }
 
 #[test]
