@@ -27,8 +27,8 @@ const COALESCE: Flag<bool> = option(
     SettingKind::Switch,
     "--coalesce",
     "If several events with this name are sent less than a second apart, the members run their event \
-     handlers only for the last one, or every three seconds if the events continue. With \
-     -coalesce=false, they run them for every event.",
+     handlers only for the last one, or every three seconds if the events continue. This \
+     delays each event by a second. With -coalesce=false, they run the handlers at once, and for every event.",
 )
 .default(DefaultValue::On)
 .into_flag();
