@@ -203,7 +203,7 @@ fn random_faults_in_small_clusters() {
 /// Tiny clusters run quickly and allow more seeds, which reach the rare orders of events that `script_checks` tests.
 #[test]
 fn random_faults_in_tiny_clusters() {
-    let seeds = 30_000..30_000 + runs(by_effort(6, 80));
+    let seeds = 30_000..30_000 + runs(by_effort(4, 80));
     run("random_faults_in_tiny_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=8));
 }
 

@@ -95,7 +95,7 @@ fn time_until_reported(world: &mut World, n: usize, pid: Pid) -> u64 {
 fn members_that_were_silent_themselves_report_others_as_soon() {
     for n in [5, 10] {
         let mut times = Vec::new();
-        for seed in 0..by_effort(4, 50) {
+        for seed in 0..by_effort(2, 50) {
             let mut world = cluster(n, seed, config(1000));
             for pid in (0..n).cycle().take(2 * n) {
                 times.push(time_until_reported(&mut world, n, pid));
@@ -115,7 +115,7 @@ fn one_pause_of_all_members_hardly_delays_the_report() {
     const SIZE: usize = 5;
     const PAUSE: u64 = 400;
     let mut times = Vec::new();
-    for seed in 0..by_effort(20, 300) {
+    for seed in 0..by_effort(8, 300) {
         let mut world = cluster(SIZE, seed, config(1000));
         world.pause(0, S(100_000));
         let before = world.rng.u64(..300);

@@ -50,7 +50,7 @@ const NOT_VACUOUS: &[&str] = &[
 
 #[test]
 fn members_run_each_event_of_their_cluster_once() {
-    let tally = run("event_law::members_run", 0..runs(by_effort(18, 2000)), NOT_VACUOUS, |seed| {
+    let tally = run("event_law::members_run", 0..runs(by_effort(8, 2000)), NOT_VACUOUS, |seed| {
         let mut fleet = Fleet::new(seed);
         Schedule::run(&mut fleet, seed);
         let repaired = fleet.world.now;

@@ -19,7 +19,7 @@ const S: fn(u64) -> Duration = Duration::from_secs;
 fn pause_of_3_seconds_causes_no_failure() {
     let mut suspicions = 0;
     for n in [10, 12, 20] {
-        for seed in 0..by_effort(8, 25) {
+        for seed in 0..by_effort(4, 25) {
             let mut world = cluster(n, seed, lan());
             let pid = world.rng.usize(0..n);
             world.pause(pid, S(3));
@@ -201,7 +201,7 @@ fn times_until_all_are_reported(n: usize, gone: usize, is_silent: bool) -> Vec<u
         assert_eq!(reports.len(), gone * (n - gone), "{gone} of {n}, seed {seed}");
         reports.iter().map(|(at, ..)| at.since(ended).as_millis()).max().unwrap_or(0)
     };
-    (0..by_effort(6, 30)).map(run).collect()
+    (0..by_effort(2, 30)).map(run).collect()
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn fifty_simultaneous_joins_complete_quickly() {
 fn measure(what: &str, config: Config) {
     const N: usize = 50;
     let mut took = Vec::new();
-    for seed in 0..by_effort(6, 20) {
+    for seed in 0..by_effort(3, 20) {
         let mut world = start_unjoined(N, seed, config.clone());
         let first = world.processes[0].addr;
         world.processes[0].joined = true;

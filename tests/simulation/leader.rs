@@ -10,7 +10,7 @@ mod random_faults;
 
 use crate::host::Host;
 use crate::network::NetworkFaults;
-use crate::setup::{lan, percentiles};
+use crate::setup::{by_effort, lan, percentiles};
 use contest::{Contest, MS, S, add_address, election, set_stop_time};
 use serf::election::{AddressObstacle, Reason};
 use serf::membership::Config;
@@ -402,7 +402,7 @@ fn silent_leader_is_replaced_soon() {
             contest.run_for(S(5));
             contest.vacant.as_millis()
         };
-        let times: Vec<u128> = (0..10).map(takeover).collect();
+        let times: Vec<u128> = (0..by_effort(4, 10)).map(takeover).collect();
         println!("silent leader replaced after (ms) {}", percentiles(times.clone()));
         assert!(times.iter().all(|time| *time <= limit), "{times:?}");
     }
@@ -493,7 +493,7 @@ fn address_expires_before_the_next_leader_adds_it() {
             assert_ne!(contest.leader(), leader);
             contest.vacant.as_millis()
         };
-        let times: Vec<u128> = (0..10).map(takeover).collect();
+        let times: Vec<u128> = (0..by_effort(4, 10)).map(takeover).collect();
         println!("address taken over after (ms) {}", percentiles(times.clone()));
         assert!(times.iter().all(|time| *time <= limit), "{times:?}");
     }

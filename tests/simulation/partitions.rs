@@ -35,7 +35,7 @@ pub(crate) fn halve(world: &mut World, n: usize, length: Duration) {
 #[test]
 fn short_partition_causes_no_failure() {
     for seconds in [2, 3] {
-        for seed in 0..by_effort(6, 20) {
+        for seed in 0..by_effort(3, 20) {
             let mut world = start_partitioned_cluster(seed, S(seconds));
             world.run_for(S(20));
             assert_eq!(logged_events(&world, Failed), [], "{seconds} s, seed {seed}");

@@ -57,7 +57,7 @@ struct Splits {
 #[test]
 fn reachable_members_stay_alive_during_random_partitions() {
     const TEST: &str = "reachable_members_stay_alive_during_random_partitions";
-    run(TEST, 0..runs(by_effort(6, 120)), NOT_VACUOUS, run_one);
+    run(TEST, 0..runs(by_effort(3, 120)), NOT_VACUOUS, run_one);
 }
 
 /// The two sides of a partition start one query each. After the partition has ended, both queries reach all members.

@@ -62,7 +62,7 @@ fn removed_members_stay_removed_and_no_rotation_overlooks_a_member() {
         ["checked removals", "checked prunes", "permitted rotations", "rotations that need -expect"];
     run(
         "removed_members_stay_removed_and_no_rotation_overlooks_a_member",
-        0..runs(by_effort(24, 2000)),
+        0..runs(by_effort(8, 2000)),
         &expected,
         |seed| {
             let mut fleet = Fleet::new(seed, Files::New);

@@ -342,7 +342,7 @@ impl Everyday {
 #[test]
 fn members_run_each_new_event_once_and_no_past_one() {
     let expected = ["events with duties", "events of lone senders"];
-    run("event_law::everyday::members_run", 0..runs(by_effort(24, 2000)), &expected, |seed| {
+    run("event_law::everyday::members_run", 0..runs(by_effort(12, 2000)), &expected, |seed| {
         let mut everyday = Everyday::new(seed);
         assert_eq!(everyday.run_schedule(), Ok(()));
         (everyday.fleet.world.tally, Duration::ZERO)

@@ -114,7 +114,7 @@ fn run_one(seed: u64) -> (Tally, Duration) {
 
 #[test]
 fn host_leads_and_its_check_passes_if_any_does() {
-    run("leader::last_resort", 0..runs(by_effort(20, 2000)), &["leaders that pass", "last resorts"], run_one);
+    run("leader::last_resort", 0..runs(by_effort(8, 2000)), &["leaders that pass", "last resorts"], run_one);
 }
 
 /// Returns an election with an address whose checks all fail.

@@ -441,5 +441,5 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
         "handovers",
         "setups with several sites",
     ];
-    run("leader::random_faults", 0..runs(by_effort(20, 60)), &expected, run_one);
+    run("leader::random_faults", 0..runs(by_effort(8, 60)), &expected, run_one);
 }

@@ -224,5 +224,5 @@ fn run_one(seed: u64) -> (Tally, Duration) {
 fn no_takeover_beside_a_known_holder_and_one_holder_after_the_faults() {
     let expected =
         ["takeovers", "second holders", "firewall", "deaf", "cut", "cable", "kill", "leave", "pause"];
-    run("leader::pair", 0..runs(by_effort(60, 2000)), &expected, run_one);
+    run("leader::pair", 0..runs(by_effort(24, 2000)), &expected, run_one);
 }
