@@ -90,6 +90,8 @@ fn escape_roff(text: &str) -> String {
             '`' => out.push_str("\\(ga"),
             '^' => out.push_str("\\(ha"),
             '~' => out.push_str("\\(ti"),
+            // In the locale C, groff would drop this character.
+            '…' => out.push_str("\\&..."),
             // This includes `NO_BREAK_SPACE`, which `render_inline` replaces afterwards.
             c if c.is_ascii() => out.push(c),
             c => drop(write!(out, "\\[u{:04X}]", u32::from(c))),

@@ -103,7 +103,9 @@ fn man_pages_are_valid() {
             assert_eq!(run_in_path(&mandoc, &["-T", "lint", &file]), "", "{page}");
         }
         if let Some(man) = tool("man") {
-            let output = Command::new(man).args(["--warnings", "-l", &file]).env("MANWIDTH", "80").output();
+            // The locale C has the fewest characters, and is the default in containers.
+            let environment = [("MANWIDTH", "80"), ("LC_ALL", "C")];
+            let output = Command::new(man).args(["--warnings", "-l", &file]).envs(environment).output();
             let output = output.expect("the program starts");
             assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{page}");
             let shown = String::from_utf8_lossy(&output.stdout);
