@@ -43,6 +43,7 @@ pub(crate) struct SentEvent {
     /// Duties of the members. Those that are missing have to skip the event.
     duties: BTreeMap<MemberId, Duty>,
     stay: StayId,
+    senders_contact: Contact,
     readings: Readings,
     /// Members that can date the event only as long as they know how long ago they joined.
     needs_uptime: Vec<MemberId>,
@@ -253,9 +254,15 @@ impl Observer {
         for event in self.events.iter_mut().filter(|event| event.needs_uptime.contains(&stay.member)) {
             event.excuse_loss(stay.member, Exception::UnknownDowntime);
         }
+        let had_given_up_clocks = !stay.former_readings.is_empty();
         let forgotten = std::mem::take(&mut stay.former_readings).without(&stay.readings);
         stay.joined = stay.joined.without(&forgotten);
-        for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&forgotten)) {
+        // A process gives up the clock that it had alone. A clock that it founds later has the same name in `Readings`.
+        let is_forgotten = |event: &&mut SentEvent| {
+            event.readings.shares_clock_with(&forgotten)
+                || event.sender == earlier && event.senders_contact == Contact::Never && had_given_up_clocks
+        };
+        for event in self.events.iter_mut().filter(is_forgotten) {
             event.excuse_loss(stay.member, Exception::StrangerFirst);
         }
     }
@@ -311,6 +318,7 @@ impl Observer {
             has_run_without_stamp: false,
             duties,
             stay: id,
+            senders_contact: sender.contact,
             readings,
             needs_uptime,
         });
