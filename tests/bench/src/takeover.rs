@@ -77,11 +77,11 @@ fn measure_stop_times(program: &Program, network: &Network) -> Outcome<Vec<Figur
     let calm = measure(r#", "stop_time": "8s""#)?;
     Ok(vec![
         ("takeover with `stop_time` 0s (s)", fast.takeover),
-        ("pause without a lapse with `stop_time` 0s (s)", fast.pause),
+        ("pause of the other voters without a lapse with `stop_time` 0s (s)", fast.pause),
         ("takeover without `stop_time` (s)", usual.takeover),
-        ("pause without a lapse without `stop_time` (s)", usual.pause),
+        ("pause of the other voters without a lapse without `stop_time` (s)", usual.pause),
         ("takeover with `stop_time` 8s (s)", calm.takeover),
-        ("pause without a lapse with `stop_time` 8s (s)", calm.pause),
+        ("pause of the other voters without a lapse with `stop_time` 8s (s)", calm.pause),
     ])
 }
 
