@@ -13,6 +13,7 @@
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
 //! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
 //! | `floating/` | `serf-handlers` | adds, announces and removes the floating addresses of elections |
+//! | `launcher` | `serf-launch` | starts the processes of `executor/` and `floating/` |
 //! | `history` | `serf-history` | the file with the history for `serf jobs` |
 //! | `rpc/`, `requests`, `stats` | `serf-rpc` | RPC connections, and the requests that clients can send |
 //! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
@@ -20,7 +21,7 @@
 //! | `dns/` | `serf-dns` | the DNS server |
 //!
 //! `serf-log` writes the log, and `serf-archive` completes the files of jobs that have ended. The threads for metrics,
-//! HTTP, DNS, the history and the archive exist only if their feature is used.
+//! HTTP, DNS, launches, the history and the archive exist only if their feature is used.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod assistants;
@@ -34,6 +35,7 @@ mod floating;
 mod gauges;
 mod history;
 mod http;
+mod launcher;
 mod leader;
 mod limits;
 mod main_loop;

@@ -29,13 +29,14 @@
 //! | `reach` | whether this member's messages get through to a majority |
 //! | `holds` | for how long the votes are held, how often they are renewed, and why that is safe |
 //! | `pair` | when one of two hosts leads alone, and which of two leaders gives way |
+//! | `stall` | what happens while the thread for scripts and addresses stands still |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
 //! | `address_health` | whether the leader or a candidate is unreachable in the network of the floating addresses |
 //! | `ballots` | how a message is built and sent |
 //! | `vote_request` | what a vote request means |
 //! | `reason` | why this member is not the leader |
-//! | `history`, `change` | when and why the leader has changed, for operators |
+//! | `history`, `change`, `lapse` | when and why the leader has changed or has lost its address, for operators |
 //! | `exchange`, `step` | types for the callers, and for all rules |
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
@@ -52,33 +53,39 @@ mod exchange;
 mod group;
 mod history;
 mod holds;
+mod lapse;
 mod older_agents;
 mod pair;
 mod reach;
 mod reason;
 mod receive;
 mod release;
+mod stall;
 mod step;
 mod vote_request;
 mod voter;
 
 use crate::membership::{Effects, Members, StreamRequest};
-use crate::model::{Lock, Moment, Text};
+use crate::model::{Lock, Moment, ResultTag, Text};
 use address_health::inquiries;
 pub use change::{Cause, Change};
 use contest::{Election, Release};
 pub use exchange::{
     ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, CandidacyDetails, DEFAULT_SPARE_TIME,
-    ElectionResult, ElectionStatus, Holder, LeaderHardware, MAX_STOP_TIME, MisplacedAddress, Observation,
-    Readiness, TermLimit, Voters, VotingRules,
+    ElectionResult, ElectionStatus, Holder, IfStalled, LeaderHardware, MAX_STOP_TIME, MisplacedAddress,
+    Observation, Readiness, TermLimit, Voters, VotingRules,
 };
 pub(crate) use exchange::{MAX_ADDRESSES, MIN_ADDRESS_LIFETIME};
 use fastrand::Rng;
 pub use history::LeaderHistory;
+#[cfg(feature = "programs")]
+pub(crate) use lapse::cause_of_frequent_lapses;
+pub use lapse::{Lapse, LapseCause};
 use older_agents::Pings;
 pub use reason::{AddressObstacle, Reason};
 use release::{begin_release, send_release};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use step::{ContestStage, StepContext};
@@ -113,6 +120,8 @@ pub struct Elections {
     /// Earliest time at which the table is read again.
     next_read: Moment,
     next_step: Moment,
+    /// Time of the oldest change of the results after which [`Elections::set_candidacies`] has not been called.
+    unanswered_since: Option<Moment>,
 }
 
 impl Elections {
@@ -128,12 +137,14 @@ impl Elections {
             table_version: None,
             next_read: Moment::ZERO,
             next_step: Moment::ZERO,
+            unanswered_since: None,
         }
     }
 
     /// Replaces the list of elections in which this member takes part. Remove an election from the list only after its
     /// `stop` script has ended. Returns whether [`Elections::tick`] has to be called.
     pub fn set_candidacies(&mut self, candidacies: Vec<Candidacy>) -> bool {
+        self.unanswered_since = None;
         let mut has_changed = false;
         for election in &mut self.elections {
             let is_removed = candidacies.iter().all(|new| new.name != election.candidacy.name);
@@ -178,12 +189,25 @@ impl Elections {
         self.elections.iter().map(|election| election.result.clone()).collect()
     }
 
+    /// Replaces the roles among the tags of the scripts, which are outdated if their thread stands still.
+    pub fn update_role_tags(&self, tags: &mut BTreeMap<Text, ResultTag>) {
+        for ElectionResult { name, role, .. } in self.elections.iter().map(|election| &election.result) {
+            tags.get_mut(name).into_iter().for_each(|tag| *tag = (*role).into());
+        }
+    }
+
+    /// Returns whether the thread of the scripts has stood still for long enough to change this member's role.
+    pub fn is_stalled(&self) -> bool {
+        self.elections.iter().any(|it| it.candidacy.readiness == Readiness::Excluded(Reason::Stalled))
+    }
+
     pub fn statuses(&self, now: Moment) -> Vec<ElectionStatus> {
         self.elections.iter().map(|election| election.status(self.lease, now)).collect()
     }
 
     pub fn history(&self, election: &Text, now: Moment) -> Option<LeaderHistory> {
-        Some(self.elections.iter().find(|it| it.candidacy.name == *election)?.history.to_copy(now))
+        let election = self.elections.iter().find(|it| it.candidacy.name == *election)?;
+        Some(election.history.to_copy(&election.candidacy, now))
     }
 
     /// Returns the latest change of any leader, with the name of its election.
@@ -222,6 +246,9 @@ impl Elections {
             if must_read {
                 election.group.update_from_table(&election.candidacy, members, now);
             }
+            if let Some(since) = self.unanswered_since {
+                stall::handle_stall(election, since, &ctx);
+            }
             self.advance_election(election, &ctx, rng, effects);
             inquiries::update_address_health(election, &ctx);
             inquiries::send_inquiries_if_due(election, self.process, &ctx, effects);
@@ -244,6 +271,9 @@ impl Elections {
         });
         self.elections = elections;
         self.next_step = ctx.next.get();
+        if has_changed && !self.elections.is_empty() {
+            self.unanswered_since.get_or_insert(now);
+        }
         has_changed
     }
 

@@ -21,6 +21,7 @@ pub(crate) mod service;
 pub(crate) mod shell;
 pub(crate) mod socket_owner;
 pub(crate) mod sockets;
+pub(crate) mod spawn;
 pub(crate) mod thread;
 
 use std::fmt::Display;

@@ -4,6 +4,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `handlers` | an [`EventScript`] runs for each matching event, in the order of the events |
+//! | `launches` | a slow launch is abandoned, or extends the time limit of its script |
 //! | `progress` | reports tell the snapshot which handlers a user event still waits for |
 //! | `event_names`, `drop_log` | the log names the user events that are dropped, kept or restored |
 //! | `responses` | the output of the first handler that succeeds is the response to a query |
@@ -17,9 +18,9 @@
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
 //! The owner executes the [`Action`]s of [`Scripts::tick`], and then passes [`Scripts::take_progress`] to the snapshot.
-//! It reports the end of each execution to [`Scripts::finish_execution`], or its failure to start to
-//! [`Scripts::fail_start`]. Each handler, check and election has at most one run at a time, even if a reload changes
-//! its configuration.
+//! It reports the end of each launch to [`Scripts::confirm_launch`] or [`Scripts::fail_start`], and the end of each
+//! execution to [`Scripts::finish_execution`]. Each handler, check and election has at most one run at a time, even if a
+//! reload changes its configuration.
 
 mod checks;
 mod drains;
@@ -31,6 +32,7 @@ mod execution;
 pub mod floating;
 mod handlers;
 mod jobs;
+mod launches;
 mod progress;
 mod responses;
 mod storage;
@@ -53,8 +55,8 @@ pub use endpoint::Endpoint;
 pub(crate) use endpoint::Protocol;
 pub use event_names::EventSummary;
 pub use execution::{
-    Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Launch, NetworkAttempt, ScriptId, StartError,
-    StartErrorKind,
+    Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Lack, Launch, NetworkAttempt, ScriptId,
+    StartError, StartErrorKind,
 };
 #[cfg(feature = "programs")]
 pub(crate) use execution::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
@@ -65,6 +67,7 @@ use handlers::HandlerQueues;
 pub use handlers::MAX_QUEUED_BYTES;
 pub use handlers::{EventScript, MAX_QUEUED_EVENTS};
 use jobs::ScriptJobs;
+pub use launches::{LaunchOutcome, LaunchReport, Launches};
 #[cfg(test)]
 pub(crate) use responses::RESPONSE_MARGIN;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +89,15 @@ pub struct ScriptConfig {
     /// Whether scripts may use `serf as-root`. Once the agent has been unprotected, it stays unprotected until it
     /// restarts.
     pub protection: Protection,
+}
+
+impl ScriptConfig {
+    /// Returns whether the configuration may need any process. An election can need one even without scripts.
+    pub fn needs_processes(&self) -> bool {
+        !self.handlers.is_empty()
+            || self.checks.iter().any(|check| matches!(check.method, CheckMethod::Script(_)))
+            || !self.elections.is_empty()
+    }
 }
 
 /// Input of [`Scripts`] that has to arrive in order.
@@ -209,7 +221,7 @@ impl Scripts {
     /// Removes the user events from the queues when the agent stops, so that they stay in the snapshot for the next
     /// process.
     pub fn postpone_user_events(&mut self) {
-        self.handlers.postpone_user_events();
+        self.handlers.postpone_user_events(&mut self.actions);
     }
 
     /// Drops the events that wait for a handler. They count as dropped, and queries among them get no response.
@@ -265,24 +277,44 @@ impl Scripts {
         self.handlers.drop_log.add_all(DropReason::ChannelFull, events);
     }
 
-    /// Returns the reports about the user events that have entered or left a queue since the last call. Call this after
-    /// executing the actions of [`Scripts::tick`], because only then is it known which handlers have really started.
-    pub fn take_progress(&mut self) -> Vec<EventProgress> {
-        self.handlers.take_progress()
+    /// Returns the reports about the user events that have begun or ceased to wait for a handler since the last call.
+    pub fn take_progress(&mut self, now: Moment) -> Vec<EventProgress> {
+        self.handlers.take_progress(now)
     }
 
-    /// Records that the process of an [`Action::Start`] could not be created. Call this before any other input.
-    ///
-    /// If the error is temporary, a user event or a member event returns to the front of its handler's queue. In all
-    /// other cases, the execution has failed.
-    pub fn fail_start(&mut self, id: &ScriptId, error: StartError, now: Moment) {
+    /// Records that the process of an [`Action::Start`] has been created, and that its time limit has moved by
+    /// `extension`.
+    pub fn confirm_launch(&mut self, id: &ScriptId, extension: Duration) {
         match id {
-            ScriptId::Handler(queue) => self.handlers.fail_start(*queue, &error, now, &mut self.actions),
-            _ => self.finish_execution(id, ExecutionEnd::not_started(error.message), now),
+            ScriptId::Handler(queue) => self.handlers.confirm_launch(*queue),
+            ScriptId::Election(name, _) => {
+                self.elections.get_mut(name).into_iter().for_each(ElectionSchedule::confirm_launch)
+            }
+            ScriptId::Job(job, _) => self.jobs.confirm_launch(*job, extension),
+            ScriptId::Check(_) => {}
         }
     }
 
-    /// Records that the process of a job's handler has really started.
+    /// Records that the process of an [`Action::Start`] could not be created.
+    ///
+    /// If the error is temporary, a user event or a member event returns to the front of its handler's queue, and a
+    /// repeated `start` is tried again. A `stop` is tried again after any error. In all other cases, the execution has
+    /// failed.
+    pub fn fail_start(&mut self, id: &ScriptId, error: StartError, now: Moment) {
+        match id {
+            ScriptId::Handler(queue) => self.handlers.fail_start(*queue, &error, now, &mut self.actions),
+            ScriptId::Election(name, script) => {
+                if let Some(election) = self.elections.get_mut(name) {
+                    election.fail_launch(*script, error, now);
+                }
+            }
+            ScriptId::Job(..) | ScriptId::Check(_) => {
+                self.finish_execution(id, ExecutionEnd::not_started(error.message), now)
+            }
+        }
+    }
+
+    /// Records that the script of a job has really started. With a keeper, that is later than the end of its launch.
     pub fn confirm_start(&mut self, id: JobId) {
         self.jobs.confirm_start(id, &mut self.actions);
     }
@@ -467,7 +499,7 @@ impl Scripts {
         self.select_elections(ElectionSchedule::has_lowered_priority)
     }
 
-    /// Returns the elections whose `stop` script cannot be launched. A leader keeps its votes meanwhile.
+    /// Returns the elections whose `stop` script cannot be launched.
     pub fn blocked_stops(&self) -> Vec<Text> {
         self.select_elections(ElectionSchedule::is_stop_blocked)
     }

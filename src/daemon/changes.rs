@@ -140,6 +140,7 @@ impl Daemon {
         self.services.failed_stops.store(results.stuck_elections, self.handle.clock().now());
         let write = self.store_drains(results.drains);
         self.drain_file.add_stored_drains(&mut results.tags);
+        self.handle.elections().lock().update_role_tags(&mut results.tags);
         if self.tags.update_results(results.tags)
             && let Err(why) = self.handle.set_tags(self.tags.effective_tags())
         {

@@ -9,7 +9,19 @@
 //! | events on their way to the thread | [`EVENTS_CAPACITY`] events, `MAX_EVENT_BYTES`; new events are refused and counted |
 //! | events that wait for a script | `MAX_QUEUED_EVENTS` events, `MAX_QUEUED_BYTES`; the oldest events are dropped and counted |
 //!
-//! Architecture invariant: the thread waits only for its poll, and never for a script or a disk.
+//! Architecture invariant: the thread waits only for its poll, and never for a script or a disk. Other threads and
+//! processes do the work that can wait for a disk:
+//!
+//! | work | done by |
+//! | --- | --- |
+//! | starting scripts, guards, readers of late output and the sweeper | `daemon/launcher.rs` |
+//! | closing connections, for which the kernel may load a module | `daemon/launcher.rs` |
+//! | reading the files of jobs and drains | the main thread, before this one starts |
+//! | writing them | keepers, `serf-archive` and the main thread |
+//! | resolving the names in checks | `serf-check-dns` |
+//!
+//! The thread itself reads only `/proc` and, under systemd, `/run`. It still stands still if its own code or memory has
+//! to be read back from the disk; `election/stall.rs` has the rule for that.
 //!
 //! [`ExecutorSender`] sends an event to the thread, whose state is [`ExecutorActor`]. [`Scripts`] decides when each
 //! script runs. The thread also holds the floating addresses of elections, through `daemon/floating.rs`.
@@ -19,6 +31,7 @@
 //! | `sender`, `status` | what other threads send to this one, and the results that they read |
 //! | `kind` | the kinds of executions, and the table of their rules |
 //! | `invocation`, `script_command`, `environment` | the command, the variables and the input of a script |
+//! | `launching` | the beginning and the end of a launch |
 //! | `running`, `orphans`, `late_output` | all child processes, and the processes that scripts leave behind |
 //! | `execution`, `pipes`, `output`, `guard` | one process, from its start to its outcome |
 //! | `network_checks` | the checks `http` and `tcp`, which need no process |
@@ -26,6 +39,7 @@
 //! | `report`, `exit_code` | the log lines and the summary about the end of a script |
 //! | `keeper`, `job_files` | with a snapshot, the process that lets a script of `serf run` outlive the agent |
 //! | `archive` | the thread that completes the files of jobs after their end |
+//! | `shutdown` | what happens to scripts and waiting events when the agent stops |
 
 mod archive;
 mod environment;
@@ -37,6 +51,7 @@ mod job_files;
 mod keeper;
 mod kind;
 mod late_output;
+mod launching;
 mod network_checks;
 mod orphans;
 mod output;
@@ -45,12 +60,14 @@ mod report;
 mod running;
 mod script_command;
 mod sender;
+mod shutdown;
 mod start_error;
 mod status;
 #[cfg(test)]
 mod tests;
 
 use super::floating::{FloatingAddresses, IsMemberAddress};
+use super::launcher::Launcher;
 use crate::channel::Receiver;
 use crate::election::SharedElections;
 use crate::model::{
@@ -60,17 +77,15 @@ use crate::model::{
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
-use crate::tasks::{
-    Action, ExecutionEnd, Launch, ScriptConfig, ScriptId, ScriptInput, Scripts, StartError, StartErrorKind,
-};
-use crate::telemetry::{RateLimit, counters};
+use crate::tasks::{Action, ExecutionEnd, ScriptConfig, ScriptId, ScriptInput, Scripts};
+use crate::telemetry::RateLimit;
 use archive::Archive;
 pub(crate) use environment::{
     EVENT as EVENT_VARIABLE, is_script_variable, is_unprotected_handler, remove_untrusted_tags,
 };
 use fastrand::Rng;
 pub(super) use guard::{KILLER_FLAG, run_killer};
-use invocation::{Invocation, LaunchContext};
+use invocation::Invocation;
 use job_files::RecordedJob;
 pub(crate) use job_files::{JobFiles, KEEPER_FLAG};
 pub(super) use keeper::run_keeper;
@@ -89,10 +104,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Minimum time for scripts to finish after the reply to `serf leave`. A handler that has run this command may have
-/// used up [`STOP_TIMEOUT`] while it waited for the reply.
-const LEAVE_REPLY_GRACE: Duration = Duration::from_millis(500);
-
 /// Time between SIGTERM and SIGKILL for scripts that still run when the agent stops.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(1);
 
@@ -104,6 +115,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
+
+/// Folder that exists if systemd has booted the host. Without systemd, `/run` can be on a disk.
+const SYSTEMD_MARK: &str = "/run/systemd/system";
 
 const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
 /// Key in the rate limiter for warnings that do not concern a particular script.
@@ -166,6 +180,8 @@ pub(crate) fn spawn(
     sender.configure(scripts);
     let running = RunningScripts::new(poll.registry())?;
     let keeps_jobs = settings.job_files.as_ref().is_some_and(JobFiles::can_keep_jobs);
+    let waker = sender.events.clone();
+    let launcher = Launcher::new(move || waker.wake(), clock);
     let mut actor = ExecutorActor {
         poll,
         sender: sender.clone(),
@@ -176,11 +192,12 @@ pub(crate) fn spawn(
             HostFacts { boot: settings.boot, keeps_jobs },
         ),
         running,
+        launcher,
         network_checks: NetworkChecks::new(sender.events.clone()),
         archive: Archive::default(),
         addresses: FloatingAddresses::new(clock),
         has_elections: false,
-        is_shutdown_scheduled: false,
+        is_shutdown_scheduled: Path::new(SYSTEMD_MARK).exists().then_some(false),
         stop_deadline: None,
         settings,
         warning_limit: RateLimit::new(1, WARNING_INTERVAL),
@@ -207,13 +224,14 @@ pub(crate) struct ExecutorActor {
     config: Arc<ScriptConfig>,
     scripts: Scripts,
     running: RunningScripts,
+    launcher: Launcher,
     network_checks: NetworkChecks,
     archive: Archive,
     addresses: FloatingAddresses,
     /// Whether `scripts` or `settings.elections` had an election after the last call of `advance_scripts`.
     has_elections: bool,
-    /// Latest value that was reported as [`JobUpdate::ShutdownScheduled`].
-    is_shutdown_scheduled: bool,
+    /// Latest value that was reported as [`JobUpdate::ShutdownScheduled`]. `None` on a host without systemd.
+    is_shutdown_scheduled: Option<bool>,
     /// Deadline for running scripts to finish while the agent stops. `None` until the agent begins to stop.
     stop_deadline: Option<Moment>,
     settings: ExecutorSettings,
@@ -241,6 +259,8 @@ impl Actor for ExecutorActor {
             // Take the finish request before reading the channel, so that all events that were sent before the request
             // are queued when the request is handled.
             let finish_request = self.sender.take_finish_request();
+            // A reload must not abandon a launch that has already ended.
+            self.finish_launches();
             self.update_config();
             self.enqueue_events();
             if !keep_running {
@@ -266,6 +286,7 @@ impl ExecutorActor {
         let deadline = limit
             .min(self.scripts.next_deadline())
             .min(self.running.deadline())
+            .min(self.launcher.deadline())
             .min(self.network_checks.deadline());
         let timeout = if busy { Some(Duration::ZERO) } else { self.clock.time_until(deadline) };
         wait_for_events(Self::NAME, &mut self.poll, polled, timeout)
@@ -276,7 +297,8 @@ impl ExecutorActor {
         for (id, end) in self.network_checks.poll(self.poll.registry(), self.clock.now()) {
             self.scripts.finish_execution(&id, end, self.clock.now());
         }
-        self.running.poll(&mut self.scripts, self.sender.status(), self.poll.registry(), self.clock.now())
+        let (status, registry) = (self.sender.status(), self.poll.registry());
+        self.running.poll(&mut self.scripts, status, &mut self.launcher, registry, self.clock.now())
     }
 
     /// Takes over the drains and the jobs of earlier agents. For a job that is still running, starts a process that
@@ -293,7 +315,8 @@ impl ExecutorActor {
                     Some(outcome) => outcome,
                     None => {
                         let waiter = Invocation::for_waiter(files, &record, part);
-                        let Err(why) = self.running.start(id.clone(), waiter, self.poll.registry(), now)
+                        let Err(why) =
+                            self.running.launch_and_wait(id.clone(), waiter, self.poll.registry(), now)
                         else {
                             continue;
                         };
@@ -312,6 +335,10 @@ impl ExecutorActor {
         if !Arc::ptr_eq(&config, &self.config) {
             self.scripts.configure(&config, self.clock.now());
             self.has_elections |= !config.elections.is_empty();
+            if config.needs_processes() {
+                // After an error, each launch tries again, and reports its error.
+                let _ = self.launcher.prepare();
+            }
             self.config = config;
         }
     }
@@ -366,7 +393,7 @@ impl ExecutorActor {
         let is_busy = !actions.is_empty();
         for action in actions {
             match action {
-                Action::Start(launch) => self.start_execution(&launch),
+                Action::Start(launch) => self.begin_launch(&launch),
                 Action::Connect(attempt) => self.network_checks.start(attempt, self.clock.now()),
                 Action::Respond(query, response) => (self.settings.on_response)(query, response),
                 Action::Report(update) => {
@@ -381,7 +408,8 @@ impl ExecutorActor {
                     }
                 }
                 Action::Address(task) => {
-                    let result = self.addresses.execute(&task, &self.settings.is_member_address);
+                    let result =
+                        self.addresses.execute(&task, &self.settings.is_member_address, &mut self.launcher);
                     self.scripts.finish_address_step(&task, result, self.clock.now());
                 }
                 Action::Arp(task) => {
@@ -389,12 +417,16 @@ impl ExecutorActor {
                     self.scripts.finish_arp_step(&task, result, self.clock.now());
                 }
                 Action::Interrupt(id) => {
-                    self.running.interrupt(&id, self.clock.now(), INTERRUPT_GRACE);
+                    self.running.interrupt(&id, &mut self.scripts, self.clock.now(), INTERRUPT_GRACE);
                     self.network_checks.interrupt(&id);
                 }
             }
         }
-        let reports = self.scripts.take_progress();
+        if !is_busy {
+            // Only now is it certain that the term of a `start` script has outlasted its launch.
+            self.running.release_guarded_scripts();
+        }
+        let reports = self.scripts.take_progress(self.clock.now());
         if let Some(store) = self.settings.event_store.as_ref().filter(|_| !reports.is_empty()) {
             (store.on_progress)(reports);
         }
@@ -403,8 +435,9 @@ impl ExecutorActor {
 
     /// Reports to the member if a shutdown of the host has been scheduled or cancelled since the last call.
     fn report_scheduled_shutdown(&mut self) {
+        let Some(reported) = &mut self.is_shutdown_scheduled else { return };
         let is_scheduled = Path::new(SCHEDULED_SHUTDOWN).exists();
-        if std::mem::replace(&mut self.is_shutdown_scheduled, is_scheduled) != is_scheduled {
+        if std::mem::replace(reported, is_scheduled) != is_scheduled {
             (self.settings.on_job_update)(JobUpdate::ShutdownScheduled(is_scheduled));
         }
     }
@@ -424,107 +457,6 @@ impl ExecutorActor {
         };
         if self.sender.status().publish_results(&self.config, results, diagnosis) {
             (self.settings.on_results)();
-        }
-    }
-
-    /// Starts a script. If this is impossible, [`Scripts`] decides whether there is another attempt.
-    fn start_execution(&mut self, launch: &Launch) {
-        let now = self.clock.now();
-        let Err(e) = self.try_start_execution(launch, now) else { return };
-        self.sender.status().record_run(&launch.id, &launch.command, false);
-        if let ScriptId::Job(_, number) = launch.id {
-            counters::HANDLERS_FAILED.inc();
-            // The limit applies per script, because a script that fails to start usually fails for all events.
-            if let Some(passed) = self.warning_limit.allow(number, "start", now) {
-                log::error!(target: "agent", "Error invoking script '{}': {}{passed}", launch.command, e.message);
-            }
-        }
-        self.scripts.fail_start(&launch.id, e, now);
-    }
-
-    fn try_start_execution(&mut self, launch: &Launch, now: Moment) -> Result<(), StartError> {
-        // Do not start a script whose previous execution still hangs, because hanging processes would accumulate.
-        if self.running.is_hanging(launch) {
-            let message = "its last run hangs and cannot be ended".to_string();
-            return Err(StartError { kind: StartErrorKind::Temporary, message });
-        }
-        let context = LaunchContext {
-            me: &(self.settings.local_member)(),
-            response_limit: self.settings.response_limit,
-            job_files: self.settings.job_files.as_ref().filter(|files| files.can_keep_jobs()),
-            protection: self.scripts.protection(&launch.id),
-            now,
-        };
-        let invocation = Invocation::for_launch(launch, &context);
-        self.running.start(launch.id.clone(), invocation, self.poll.registry(), now)
-    }
-
-    /// Waits up to [`STOP_TIMEOUT`] until the event handlers have started for all queued user events. With a snapshot,
-    /// the remaining events are kept for the next process.
-    fn finish_user_events(&mut self, polled: &mut Events) {
-        let give_up = self.clock.now() + STOP_TIMEOUT;
-        self.wait_for_handlers(polled, give_up, Scripts::has_queued_user_events);
-        self.postpone_user_events();
-        self.advance_scripts();
-        self.stop_deadline = Some(give_up.max(self.clock.now() + LEAVE_REPLY_GRACE));
-    }
-
-    fn postpone_user_events(&mut self) {
-        if self.settings.event_store.is_some() {
-            self.scripts.postpone_user_events();
-        }
-    }
-
-    /// Ends the work of the thread. Afterwards, each script has ended or continues without the agent, and each event
-    /// that no handler has received is in the snapshot or is counted as dropped.
-    fn stop(&mut self, polled: &mut Events) {
-        self.scripts.shut_down();
-        self.has_elections = false;
-        self.running.begin_exit(self.clock.now(), STOP_GRACE);
-        let give_up = self.stop_deadline.unwrap_or(self.clock.now() + STOP_TIMEOUT);
-        self.wait_for_handlers(polled, give_up, |_| true);
-        self.drop_pending_work();
-        self.running.detach_or_interrupt(self.poll.registry(), self.clock.now(), STOP_GRACE);
-        self.reap_interrupted_scripts(polled);
-        // Events may have arrived while the scripts were being ended, and the queries of the interrupted scripts still
-        // have to be reported as having no response.
-        self.drop_pending_work();
-    }
-
-    /// Waits for the running event handlers and starts those that still have queued events, as long as `has_work`
-    /// returns true, but not beyond `give_up`.
-    fn wait_for_handlers(&mut self, polled: &mut Events, give_up: Moment, has_work: fn(&Scripts) -> bool) {
-        let mut busy = self.advance_scripts();
-        while (busy || self.running.delays_exit())
-            && has_work(&self.scripts)
-            && self.clock.now() < give_up
-            && self.wait_for_work(polled, busy, give_up)
-        {
-            busy = self.poll_executions();
-            busy |= self.advance_scripts();
-        }
-    }
-
-    /// Drops the events and the jobs that wait in the channel or in a queue, and reports that they get no response.
-    /// With a snapshot, user events are kept there instead.
-    fn drop_pending_work(&mut self) {
-        self.enqueue_events();
-        // The events from the channel may have applied a new configuration or queued a job. Shut down again, so that
-        // neither starts a script.
-        self.scripts.shut_down();
-        self.postpone_user_events();
-        self.scripts.drop_queued_events();
-        self.advance_scripts();
-    }
-
-    fn reap_interrupted_scripts(&mut self, polled: &mut Events) {
-        let give_up = self.clock.now() + STOP_GRACE + REAP_TIMEOUT;
-        let mut busy = true;
-        while !self.running.is_empty() {
-            if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
-                return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
-            }
-            busy = self.poll_executions();
         }
     }
 }

@@ -10,6 +10,7 @@ mod requester;
 mod routes;
 mod sweeper;
 
+use super::launcher::{Launcher, Pending};
 use crate::election::AddressObstacle;
 use crate::model::{Network, Text};
 use crate::system::clock::Clock;
@@ -47,6 +48,8 @@ pub(super) struct FloatingAddresses {
     routes: Routes,
     /// Interfaces that were last found for the addresses of each election.
     last_interfaces: BTreeMap<Text, Vec<u32>>,
+    /// Elections whose local connections are being closed, each with the number of closed connections.
+    disconnections: Vec<(Text, Pending<io::Result<usize>>)>,
     error_limit: RateLimit<usize>,
     clock: Clock,
     #[cfg(target_os = "linux")]
@@ -62,6 +65,7 @@ impl FloatingAddresses {
             link_local: LinkLocalPlaces::default(),
             routes: Routes::default(),
             last_interfaces: BTreeMap::new(),
+            disconnections: Vec::new(),
             error_limit: RateLimit::new(1, ERROR_INTERVAL),
             clock,
             #[cfg(target_os = "linux")]
@@ -91,14 +95,15 @@ impl FloatingAddresses {
         &mut self,
         task: &AddressTask,
         is_member_address: &IsMemberAddress,
+        launcher: &mut Launcher,
     ) -> AddressResult {
         if task.step == AddressStep::Disconnect {
-            if let Err(why) = self.disconnect(task) {
-                self.log_error(&task.election, "close the local connections to", &why);
+            if let Err(why) = self.disconnect(task, launcher) {
+                self.log_disconnection(&task.election, Err(why));
             }
             return AddressResult::Done;
         }
-        if let Err(why) = self.prepare_sweeper(task) {
+        if let Err(why) = self.prepare_sweeper(task, launcher) {
             self.log_error(&task.election, "start the sweeper for", &why);
             return AddressResult::Unfit(AddressObstacle::NoSweeper);
         }
@@ -112,26 +117,52 @@ impl FloatingAddresses {
         })
     }
 
-    /// Closes the local connections to those addresses of the task that this host does not have.
-    fn disconnect(&mut self, AddressTask { election, config, .. }: &AddressTask) -> io::Result<()> {
+    /// Begins to close the local connections to those addresses of the task that this host does not have.
+    fn disconnect(
+        &mut self,
+        AddressTask { election, config, .. }: &AddressTask,
+        launcher: &mut Launcher,
+    ) -> io::Result<()> {
         // An agent that could not open this socket has never had the addresses.
         let Some(netlink) = &mut self.netlink else { return Ok(()) };
         let all = netlink.addresses()?;
         let addresses = config.addresses.iter().map(|address| address.ip);
         let gone: Vec<_> = addresses.filter(|ip| all.iter().all(|own| own.network.ip != *ip)).collect();
-        if !gone.is_empty() && close_local_connections(&gone)? > 0 {
-            log::info!(target: "agent", "Election '{election}': closed the connections of this host to its former address");
+        if !gone.is_empty() {
+            // The kernel may first have to load its module for this request from the disk.
+            let closed = launcher.submit(move || close_local_connections(&gone))?;
+            self.disconnections.push((election.clone(), closed));
         }
         Ok(())
     }
 
+    /// Logs the results of the disconnections that have ended.
+    pub(super) fn finish_disconnections(&mut self) {
+        for (election, closed) in std::mem::take(&mut self.disconnections) {
+            match closed.take() {
+                Some(result) => self.log_disconnection(&election, result),
+                None => self.disconnections.push((election, closed)),
+            }
+        }
+    }
+
+    fn log_disconnection(&mut self, election: &Text, closed: io::Result<usize>) {
+        match closed {
+            Ok(0) => {}
+            Ok(_) => {
+                log::info!(target: "agent", "Election '{election}': closed the connections of this host to its former address")
+            }
+            Err(why) => self.log_error(election, "close the local connections to", &why),
+        }
+    }
+
     /// Makes sure that IPv6 addresses are removed in time if the agent is killed or frozen after this task.
-    fn prepare_sweeper(&mut self, task: &AddressTask) -> io::Result<()> {
+    fn prepare_sweeper(&mut self, task: &AddressTask, launcher: &mut Launcher) -> io::Result<()> {
         match task.step {
             _ if task.config.addresses.iter().all(|address| address.ip.is_ipv4()) => Ok(()),
             AddressStep::Remove | AddressStep::Disconnect => Ok(()),
-            AddressStep::Inspect => self.sweeper.start().map(drop),
-            AddressStep::Hold { .. } => self.sweeper.activate(),
+            AddressStep::Inspect => self.sweeper.start(launcher).map(drop),
+            AddressStep::Hold { .. } => self.sweeper.activate(launcher),
         }
     }
 
@@ -190,7 +221,7 @@ impl FloatingAddresses {
             }
             announcer.prepare(*interface)?;
         }
-        let AddressStep::Hold { held_until, renews, announces } = *step else {
+        let AddressStep::Hold { gone_by, renews, announces } = *step else {
             return Ok(AddressResult::Done);
         };
         let is_present = |placement: &Placement| {
@@ -206,7 +237,7 @@ impl FloatingAddresses {
                 log::info!(target: "agent", "Election '{election}': turned on promote_secondaries on the interface of {address}");
             }
             // Read the clock as late as possible, because the lifetime counts from the request.
-            lifetime = address_lifetime(held_until, self.clock.now());
+            lifetime = address_lifetime(gone_by, self.clock.now());
             if lifetime.is_zero() {
                 return Ok(AddressResult::Done);
             }

@@ -1,6 +1,7 @@
 //! Startup of the daemon. If an error occurs, the threads that are already running stop in reverse order.
 
 use super::dump::MetricsDump;
+use super::executor::ExecutorSender;
 use super::floating::check_listeners;
 use super::limits;
 use super::main_loop::{Daemon, DaemonPhase};
@@ -13,10 +14,12 @@ use super::terminal::{print_banner, print_line};
 use crate::agent::{Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
 use crate::channel::{Mailbox, bounded};
 use crate::config::{AgentConfig, ConfigSources, Flags};
+use crate::election::SharedElections;
 use crate::system::sockets::is_local_address;
 use crate::system::with_context;
 use crate::tasks::{DrainFile, ScriptInput, WriteRetry, initial_tags};
 use crate::telemetry::Logger;
+use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
@@ -63,7 +66,11 @@ pub(super) fn start(
     let main = mailbox.clone();
     let [handlers, for_jobs] = [(); 2].map(|()| services.executor.sender.clone());
     let running = prepared.start(Hooks {
-        on_election_results: Box::new(move || handlers.notify_standings_changed()),
+        on_election_results: Box::new(forward_election_results(
+            handlers,
+            handle.elections().clone(),
+            mailbox.clone(),
+        )),
         on_job_event: Box::new(move |event| for_jobs.send_input(ScriptInput::Job(event))),
         on_history: Box::new(services.history_writer()),
         watchdog: notify::watchdog_from_environment(),
@@ -98,6 +105,23 @@ pub(super) fn start(
     };
     daemon.configure_scripts();
     Ok(daemon)
+}
+
+/// Returns the callback for new results of the elections. It wakes `serf-handlers`, which passes new roles on to the main
+/// thread. While that thread stands still, and once afterwards, the callback wakes the main thread itself.
+fn forward_election_results(
+    handlers: ExecutorSender,
+    elections: SharedElections,
+    main: Mailbox<ToMain>,
+) -> impl Fn() + Send {
+    let was_stalled = Cell::new(false);
+    move || {
+        handlers.notify_standings_changed();
+        let is_stalled = elections.lock().is_stalled();
+        if was_stalled.replace(is_stalled) || is_stalled {
+            main.wake();
+        }
+    }
 }
 
 /// Opens the gossip sockets. With `wait_for_address`, waits until all configured addresses exist on this host.

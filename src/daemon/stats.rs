@@ -5,7 +5,7 @@ use super::executor::ScriptStatus;
 use super::gauges;
 use crate::agent::Handle;
 use crate::config::{AgentConfig, EventScript, Flags, KeySource, SettingsChecksum};
-use crate::election::{ElectionStatus, Voters};
+use crate::election::{ElectionStatus, Voters, cause_of_frequent_lapses};
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Lock, Moment, ResultTag, Text, format_duration};
@@ -177,7 +177,7 @@ impl StatsSource {
         for election in &diagnosis.blocked_stops {
             out.add_text(
                 election,
-                "the script 'stop' cannot be launched, which blocks a handover; see the log",
+                "the script 'stop' cannot be launched, which can block a handover; see the log",
             );
         }
         out.end_group_unless_empty("blocked_stops");
@@ -305,6 +305,7 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
     write("leader_pair_hosts", &|status| {
         (status.configured_voters == Voters::Pair).then(|| status.reachable.to_string().into())
     });
+    write("frequent_lapses", &|status| Some(cause_of_frequent_lapses(&status.lapses, now)?.as_str().into()));
     // `serf leader` reads the remaining groups.
     write("leader_names", &|status| Some(status.leader.as_ref().map(Text::from).unwrap_or_default()));
     write("leader_confirmed", &|status| Some(status.confirmed.map_or("never".into(), age).into()));
@@ -320,6 +321,13 @@ fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWrite
         out.add_text("election", election);
         out.add_formatted("message", &change.kind);
         out.end_group("leader_change");
+    }
+    let lapses = statuses.iter().filter_map(|status| Some((&status.name, status.lapses.last()?)));
+    if let Some((election, lapse)) = lapses.max_by_key(|(_, lapse)| lapse.at) {
+        out.add_text("age", age(lapse.at));
+        out.add_text("election", election);
+        out.add_formatted("message", lapse);
+        out.end_group("leader_lapse");
     }
 }
 
@@ -339,7 +347,7 @@ fn go_arch(arch: &'static str) -> &'static str {
 mod tests {
     use super::*;
     use crate::agent::{PreparedMember, Sockets};
-    use crate::election::{Candidacy, Readiness, TermLimit, VotingRules};
+    use crate::election::{Candidacy, IfStalled, Readiness, TermLimit, VotingRules};
     use crate::membership::Contact;
     use crate::model::Role;
     use crate::rpc::codec::decode;
@@ -371,6 +379,7 @@ mod tests {
             address_digest: 0,
             address_expires: None,
             term_limit: TermLimit::Lease,
+            if_stalled: IfStalled::GiveUpVotes,
             readiness: Readiness::Ready,
             role: Role::Standby,
             finished_term: 0,

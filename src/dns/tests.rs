@@ -453,6 +453,7 @@ fn voter_names_the_leader_that_its_votes_confirm() {
         confirmed,
         warnings,
         has_intruder: false,
+        lapses: Default::default(),
     }];
     agent.check(&[("job.leader.serf", A, EMPTY)]);
     agent.elections[0].leader = Some(name("b"));

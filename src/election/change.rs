@@ -135,6 +135,8 @@ impl Display for Departure {
             Cause::Other(Reason::HigherPriority) => "it had a lower priority",
             Cause::Other(Reason::AnotherLeader) => "it gave way when two leaders met",
             Cause::Other(Reason::StartFailed) => "its script 'start' failed",
+            Cause::Other(Reason::StartNotLaunched) => "it could not launch its script 'start'",
+            Cause::Other(Reason::Stalled) => "its thread for scripts and addresses stood still",
             Cause::Other(Reason::Unreachable) => "the other candidates did not reach it at the address",
             Cause::Other(Reason::Address(AddressObstacle::NoLink)) => "its interface lost the link",
             Cause::Other(Reason::Address(AddressObstacle::NoNetwork)) => {

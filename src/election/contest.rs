@@ -181,6 +181,9 @@ impl Election {
             reunions: self.group.reunions,
             former_rivals: self.former_rivals,
             has_other_leader: self.stage == ContestStage::Standby && self.leader(now).is_some(),
+            has_ready_partner: self.is_pair()
+                && matches!(self.stage, ContestStage::Leader | ContestStage::Resigning(_))
+                && self.group.highest_priority_offer(now.minus(lease), false).is_some(),
             role: self.role_and_reason(now).0,
             grants_votes: self.can_vote && !self.withholds_vote,
             reach: (self.reach.valid_from >= since).then_some(reach),
@@ -196,6 +199,7 @@ impl Election {
         let has_changed = summary(&new) != summary(&self.result)
             || new.is_unreachable != self.result.is_unreachable
             || new.former_rivals != self.result.former_rivals
+            || new.has_ready_partner != self.result.has_ready_partner
             || new.arp_plan != self.result.arp_plan;
         self.result = new;
         has_changed
@@ -410,6 +414,9 @@ impl Election {
             Some(reason)
         } else if self.is_removed || ctx.members.local_row().status() != Status::Alive {
             Some(Reason::Excluded)
+        } else if self.candidacy.finished_term < self.term {
+            // The votes were given up during a stall, and the scripts have not noticed that yet.
+            Some(Reason::Stalled)
         } else if self.candidacy.rules.voters == Voters::Unset && ctx.members.has_witnessed_nobody() {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
             Some(Reason::NoOtherMember)

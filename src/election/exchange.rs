@@ -1,6 +1,7 @@
 //! The two messages that `Elections` and `Scripts` exchange, and the status for operators.
 
 use super::change::Cause;
+use super::lapse::Lapse;
 use super::reason::Reason;
 use crate::model::{HardwareAddress, Moment, Network, NodeName, Role, Text};
 use crate::wire::arp_summary::ArpSummary;
@@ -70,6 +71,14 @@ pub enum TermLimit {
     Lease,
     /// The leader has a floating address and no `stop` script, so the term lasts until the address has to be removed.
     Address,
+}
+
+/// Treatment of the votes of a member whose thread for scripts and addresses stands still (`stall.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfStalled {
+    GiveUpVotes,
+    /// A `stop` script has to run before another member may lead.
+    KeepVotes,
 }
 
 /// Whether a member may become the leader.
@@ -202,6 +211,7 @@ pub struct Candidacy {
     /// election without an address.
     pub address_expires: Option<Moment>,
     pub term_limit: TermLimit,
+    pub if_stalled: IfStalled,
     pub readiness: Readiness,
     /// Role of this member based on the state of the election's scripts, without regard to the votes.
     pub role: Role,
@@ -226,6 +236,8 @@ pub struct CandidacyDetails {
     pub check: Option<Text>,
     /// Cause behind [`Reason::Excluded`] or [`Reason::CheckNotPassing`].
     pub exclusion: Option<Cause>,
+    /// Latest lapses of the address on this host, the oldest first.
+    pub lapses: Arc<Vec<Lapse>>,
 }
 
 /// Result of the test whether this member reaches a majority of the voters.
@@ -258,6 +270,8 @@ pub struct ElectionResult {
     pub former_rivals: u32,
     /// Whether another member is known to be the leader. Only an election with an address is notified of a change.
     pub has_other_leader: bool,
+    /// Whether this member has the votes of a pair, and the other host offers to lead.
+    pub has_ready_partner: bool,
     /// Role to publish in the tag of the election.
     pub role: Role,
     /// Whether this member grants votes, which it does only after a delay at the start of the agent. `role` does not
@@ -301,6 +315,8 @@ pub struct ElectionStatus {
     pub warnings: Vec<String>,
     /// Whether a host that is not the leader answers for a floating address.
     pub has_intruder: bool,
+    /// See [`CandidacyDetails::lapses`].
+    pub lapses: Arc<Vec<Lapse>>,
 }
 
 impl std::fmt::Display for ElectionStatus {

@@ -3,6 +3,7 @@
 
 use super::change::{Cause, Change, ChangeKind, Departure};
 use super::exchange::Candidacy;
+use super::lapse::Lapse;
 use super::reason::Reason;
 use super::step::StepContext;
 use crate::membership::Row;
@@ -27,6 +28,8 @@ pub struct LeaderHistory {
     pub since: Moment,
     /// Changes, the oldest first.
     pub changes: Vec<Change>,
+    /// Lapses of the address on this host, the oldest first. They have their own limit, so they displace no change.
+    pub lapses: Vec<Lapse>,
 }
 
 /// State of an election after a step.
@@ -80,11 +83,12 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn to_copy(&self, now: Moment) -> LeaderHistory {
+    pub(super) fn to_copy(&self, candidacy: &Candidacy, now: Moment) -> LeaderHistory {
         let hidden = self.changes.len().saturating_sub(MAX_CHANGES);
         LeaderHistory {
             since: self.since.unwrap_or(now),
             changes: self.changes.iter().skip(hidden).cloned().collect(),
+            lapses: candidacy.details.lapses.to_vec(),
         }
     }
 

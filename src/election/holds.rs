@@ -11,16 +11,17 @@
 //!    all candidates whenever it is longer, as the manual demands. Whatever this module adds to that sum ends at the
 //!    minimum, so it is safe beside members that add less or nothing, such as those of release 1.2.0.
 //! 3. **Everything ends by [`Holds::until`], even without the agent.** The lifetime of an address ends
-//!    [`ADDRESS_EXPIRY_DELAY`] earlier (`address/addresses.rs`), and `start` receives the time as `SERF_LEASE_MS`. This
+//!    [`ADDRESS_EXPIRY_DELAY`] earlier (`tasks/floating/addresses.rs`), and `start` receives the time as `SERF_LEASE_MS`. This
 //!    covers an agent that is killed or frozen. For IPv6, the kernel alone can be later, so a second process helps it
-//!    (`daemon/floating/sweeper.rs`).
+//!    (`daemon/floating/sweeper.rs`). In a pair, which promises no single leader, the address can stay a second longer,
+//!    because the other host waits while the address answers its ARP requests.
 //! 4. **A running leader stops in time.** With a `stop` script, its term ends with the lease, which is `stop_time`
 //!    before the end of the hold. With only an address to remove, it ends [`ADDRESS_EXPIRY_DELAY`] before the end of
 //!    the hold, or with the lease if that is later.
 //! 5. **A term has no gaps.** Votes extend a term only if they arrive before its end. Up to then, no other term can
 //!    have begun.
 //!
-//! # Which pauses an address outlasts
+//! # Which pauses of the other voters an address outlasts
 //!
 //! The address can stay until [`ADDRESS_EXPIRY_DELAY`] before the end of the hold. A pause can begin when the votes are
 //! one [`renewal_interval`] old, and after a loss of packets the next request follows within a sixteenth of the lease.

@@ -30,6 +30,12 @@ pub enum Reason {
     CheckNotPassing,
     WaitsForCheck,
     StartFailed,
+    /// A shortage has kept the repeated `start` script from running.
+    StartNotLaunched,
+    /// This member has handed over without its `stop` script, which still has to run.
+    StopNotLaunched,
+    /// The thread for scripts and addresses stands still.
+    Stalled,
     /// The votes left too little time to run the `start` script or to add the address.
     LateVotes,
     /// The kernel has refused the address for a reason that an inspection would not find.
@@ -57,6 +63,9 @@ impl Display for Reason {
             Reason::CheckNotPassing => "the check is not passing",
             Reason::WaitsForCheck => "waits for the check",
             Reason::StartFailed => "the script 'start' has failed",
+            Reason::StartNotLaunched => "the script 'start' could not be launched",
+            Reason::StopNotLaunched => "the script 'stop' could not be launched, and has yet to run",
+            Reason::Stalled => "the agent's thread for scripts and addresses stands still",
             Reason::LateVotes => "the votes arrive too late",
             Reason::AddressRefused => "the address could not be added",
             Reason::Unreachable => {

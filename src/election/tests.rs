@@ -51,6 +51,7 @@ impl Candidate {
             address_digest: 0,
             address_expires: None,
             term_limit: TermLimit::Lease,
+            if_stalled: IfStalled::GiveUpVotes,
             readiness,
             role,
             finished_term: 0,

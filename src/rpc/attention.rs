@@ -11,6 +11,7 @@ mod summary;
 mod tests;
 
 use super::record::{AgentInfo, Transport, VoterCounts};
+use crate::election::LapseCause;
 use crate::membership::Contact;
 use crate::model::{CheckState, ResultTag, Role, TagKind, Text, compact};
 pub(crate) use concern::{Concern, ConcernKey, ConcernKind};
@@ -279,7 +280,13 @@ impl Concerns {
                 format!("The script 'start' of {name} has failed, so this host may be unable to take over");
             self.add(ConcernKind::FailedStart, message, advice);
         }
-        for name in agent.failed_stops() {
+        for name in agent.blocked_stops() {
+            let message =
+                format!("The script 'stop' of {name} cannot be launched, so this host may act as a leader");
+            let advice = "Free processes, files or memory on this host. The agent has logged the error, and keeps trying";
+            self.add(ConcernKind::FailedStop, message, advice);
+        }
+        for name in agent.failed_stops().filter(|name| agent.blocked_stops().all(|it| it != *name)) {
             let message = format!("The script 'stop' of {name} has failed, so this host may act as a leader");
             let advice = "Undo 'start' by hand, correct the error that the agent has logged, and reload the agent. If \
                           'stop' had nothing to undo, end it with: || true";
@@ -292,6 +299,21 @@ impl Concerns {
     }
 
     fn add_losses(&mut self, agent: &AgentInfo) {
+        for (name, cause) in agent.frequent_lapses() {
+            let summary = format!("The address of {name} has lapsed three or more times in ten minutes");
+            let advice = match cause {
+                LapseCause::Stall | LapseCause::LateVotes => {
+                    "Raise \"stop_time\" on all its hosts, or \"detection_time\" if it has a script 'stop'. See: serf \
+                     help busy hosts"
+                }
+                LapseCause::OtherProgram => {
+                    "Keep that program, such as a network manager, from removing addresses that it has not added"
+                }
+            };
+            let concern =
+                Concern::new(ConcernKind::Lapses, format!("{summary}, last because {cause}"), advice);
+            self.0.push(concern.with_key(summary));
+        }
         for content in agent.unwritten_contents() {
             let advice = "Check the free space and the log of the agent";
             self.add(ConcernKind::UnwrittenFile, format!("This agent cannot store the {content}"), advice);

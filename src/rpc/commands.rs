@@ -92,7 +92,7 @@ commands! {
     "stats" Stats(StatsCall) -> Stats, Usual;
     /// Returns whether the agent is ready. Needs no auth key.
     "ready" Ready(ReadyCall) -> ReadyReply, Usual;
-    /// Returns the latest changes of the leader of an election.
+    /// Returns the latest changes of the leader of an election, and the lapses of its address.
     "leader-history" LeaderHistory(LeaderHistoryCall) -> LeaderHistoryReply, Usual;
     /// Returns the network coordinate of a member.
     "get-coordinate" GetCoordinate(CoordinateCall) -> CoordinateReply, Usual;

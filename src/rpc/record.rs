@@ -24,7 +24,9 @@ mod runs;
 mod session;
 mod startup;
 
-pub(crate) use agent_info::{AgentInfo, BrokenHandler, Confirmation, ReportedLeader, Transport, VoterCounts};
+pub(crate) use agent_info::{
+    AgentInfo, BrokenHandler, Confirmation, ElectionEvent, ReportedLeader, Transport, VoterCounts,
+};
 pub use coordinates::*;
 pub(crate) use jobs::{JobsCall, JobsReply, VersionsCall};
 pub use keys::*;

@@ -3,6 +3,7 @@
 //! The programs in the packages contain the C library musl, which cannot load the modules of the Name Service Switch.
 //! On a host with glibc, `getent` also finds the names that only such a module knows, for example `pi.local`.
 
+use super::spawn::spawn;
 use crate::model::{canonical_addr, format_duration};
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -43,12 +44,13 @@ fn read_output(program: &str, arguments: &[&str], timeout: Duration) -> io::Resu
     // Unlike a pipe, a socket has a timeout for reads.
     let (reader, writer) = UnixStream::pair()?;
     reader.set_read_timeout(Some(timeout))?;
-    let mut child = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .stdout(OwnedFd::from(writer))
-        .stderr(Stdio::null())
-        .spawn()?;
+    let mut child = spawn(
+        Command::new(program)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(OwnedFd::from(writer))
+            .stderr(Stdio::null()),
+    )?;
     let mut output = Vec::new();
     let read = reader.take(MAX_OUTPUT_BYTES).read_to_end(&mut output);
     if read.is_err() {

@@ -1,10 +1,11 @@
-//! Supervision of a shell command: enforces its time limit by sending SIGTERM and then SIGKILL. No function blocks.
+//! Supervision of a shell command: enforces its time limit by sending SIGTERM and then SIGKILL. Only its start blocks.
 //!
 //! A command usually leads its own process group, so that it can be ended together with the processes that it has
 //! started (`process_groups.rs`). After SIGTERM, the shell process is not reaped until the group has also received
 //! SIGKILL. This keeps the group id reserved, so that SIGKILL cannot hit an unrelated process group.
 
 use super::process_groups::{ProcessGroups, TimeoutGroups};
+use super::spawn::spawn;
 use crate::model::{Moment, Text};
 use crate::telemetry::explain_spawn_error;
 use rustix::process::{self, Pid, Signal, WaitId, WaitIdOptions};
@@ -118,7 +119,7 @@ impl ShellProcess {
         if group == ProcessGroup::Own {
             command.process_group(0);
         }
-        let child = command.spawn()?;
+        let child = spawn(command)?;
         let groups = (group == ProcessGroup::Own).then(|| ProcessGroups::below(Pid::from_child(&child)));
         Ok(ShellProcess {
             child,
@@ -195,6 +196,18 @@ impl ShellProcess {
 
     pub(crate) fn into_child(self) -> Child {
         self.child
+    }
+
+    /// Sends SIGKILL at once. Returns the process, which the caller has to reap.
+    pub(crate) fn kill(mut self) -> Child {
+        self.send_signal(Signal::KILL);
+        self.child
+    }
+
+    pub(crate) fn extend_time_limit(&mut self, extension: Duration) {
+        if let ProcessStage::Running { until } = &mut self.stage {
+            *until += extension;
+        }
     }
 
     /// Sends SIGTERM unless it was already sent, and schedules SIGKILL for no later than `grace` from now. Returns

@@ -9,6 +9,7 @@ mod config;
 mod effect;
 mod reports;
 mod scripts;
+mod shortage;
 
 use super::execution::{Action, ElectionScript, ExecutionState};
 use super::floating::{AddressSchedule, ArpBudget, Segments, Tenure};
@@ -70,6 +71,17 @@ enum TermPhase {
     Stopping(Reason),
     /// The `stop` script has ended or has been postponed, and the addresses have to be removed.
     Clearing(Reason),
+    /// This member of a pair has handed over before its `stop` script could be launched. The script still has to run.
+    LateStop,
+}
+
+/// State of a `stop` script that is due, and has not been launched yet.
+#[derive(Clone, Copy, Debug)]
+struct UnlaunchedStop {
+    /// Time of the first attempt.
+    since: Moment,
+    /// Time of the next attempt. `None` until an attempt has failed.
+    retry: Option<Moment>,
 }
 
 #[derive(Debug)]
@@ -93,8 +105,9 @@ pub(super) struct ElectionSchedule {
     /// Whether the `start` script runs even if the votes are old, because no other member has taken over when this
     /// member stepped down for that reason.
     accepts_late_votes: bool,
-    /// Time of the next attempt to launch the `stop` script, after one has failed.
-    stop_retry: Option<Moment>,
+    /// Time since which the repeated `start` script could not be launched.
+    start_blocked_since: Option<Moment>,
+    unlaunched_stop: Option<UnlaunchedStop>,
     /// Time after which the running script is overdue, and the kind of that script.
     overdue: Option<(Moment, ElectionScript)>,
     /// Whether the log has a warning about a slow `start` script in this term.
@@ -143,7 +156,8 @@ impl ElectionSchedule {
             poll_at: Moment::ZERO,
             postponed_since: None,
             accepts_late_votes: false,
-            stop_retry: None,
+            start_blocked_since: None,
+            unlaunched_stop: None,
             overdue: None,
             has_warned_of_start: false,
             failure: None,
@@ -162,6 +176,9 @@ impl ElectionSchedule {
         let Some(new) = config else { return };
         let old = std::mem::replace(&mut self.config, new.clone());
         self.has_start_failed &= old == *new;
+        if old.address != new.address {
+            self.tenure.close_loss();
+        }
         // If both scripts have changed, the new `stop` is unlikely to undo the old `start`.
         let is_other_task = new.is_witness || new.start != old.start && new.stop != old.stop;
         if !matches!(self.phase, TermPhase::Idle | TermPhase::Clearing(_)) && is_other_task && !old.is_witness
@@ -181,7 +198,7 @@ impl ElectionSchedule {
 
     /// Returns whether the `stop` script has failed in a way that the operator has to know.
     pub(super) fn has_failed_stop(&self) -> bool {
-        self.effect.needs_attention()
+        self.effect.needs_attention() || self.phase == TermPhase::LateStop
     }
 
     /// Returns whether a failure as the leader has turned the configured priority off.
@@ -191,12 +208,13 @@ impl ElectionSchedule {
 
     /// Returns whether the `stop` script is due, but cannot be launched.
     pub(super) fn is_stop_blocked(&self) -> bool {
-        self.stop_retry.is_some() && self.execution == ExecutionState::None
+        self.stop_retry().is_some()
     }
 
     /// Returns whether the `stop` script has failed to undo a `start`.
     pub(super) fn is_stuck(&self) -> bool {
         self.effect == StartEffect::Stuck
+            || self.effect == StartEffect::Present && self.phase == TermPhase::LateStop
     }
 
     /// Records that a `stop` script had failed before this schedule began, so that any failure of the next one counts.
@@ -216,10 +234,21 @@ impl ElectionSchedule {
         }
     }
 
+    fn has_stop_script(&self) -> bool {
+        self.old_stop.as_ref().is_some_and(|(script, _)| !script.is_empty()) || !self.config.stop.is_empty()
+    }
+
+    /// Returns whether a `stop` script is due or running.
+    fn must_stop(&self) -> bool {
+        matches!(self.phase, TermPhase::Stopping(_) | TermPhase::LateStop) || self.old_stop.is_some()
+    }
+
     fn term_limit(&self) -> TermLimit {
-        let has_old_stop = self.old_stop.as_ref().is_some_and(|(script, _)| !script.is_empty());
-        let has_stop = has_old_stop || !self.config.stop.is_empty();
-        if has_stop || self.config.address.is_none() { TermLimit::Lease } else { TermLimit::Address }
+        if self.has_stop_script() || self.config.address.is_none() {
+            TermLimit::Lease
+        } else {
+            TermLimit::Address
+        }
     }
 
     /// Returns the maximum time for which the `start` script or the address waits for more recent votes. The limit is
@@ -280,7 +309,15 @@ impl ElectionSchedule {
                 if is_taken && self.execution == ExecutionState::None && self.old_stop.is_none() =>
             {
                 self.effect = StartEffect::Foreign;
-                self.stop_retry = None;
+                self.unlaunched_stop = None;
+                self.phase = TermPhase::Clearing(reason);
+            }
+            (TermPhase::Stopping(reason), _) if self.forced_handover_time().is_some_and(|at| now >= at) => {
+                log::warn!(
+                    target: "agent",
+                    "Election '{}': handing over although the script 'stop' has not started, so both hosts may act",
+                    self.config.name
+                );
                 self.phase = TermPhase::Clearing(reason);
             }
             // The address has moved to another member, so the postponed `stop` is due.
@@ -289,13 +326,14 @@ impl ElectionSchedule {
             {
                 self.phase = TermPhase::Stopping(Reason::AnotherLeader);
             }
-            (TermPhase::Idle, Some(_)) => self.finished_term = votes.term,
+            (TermPhase::Idle, Some(_)) | (TermPhase::LateStop, _) => self.finished_term = votes.term,
             (TermPhase::Idle, None) if votes.term > self.finished_term => {
                 self.phase = TermPhase::Starting;
                 self.due = now;
                 self.postponed_since = None;
                 self.accepts_late_votes = self.failure.is_some_and(|(_, reason)| reason == Reason::LateVotes);
                 self.has_warned_of_start = false;
+                self.start_blocked_since = None;
             }
             (TermPhase::Starting | TermPhase::Active, Some(reason)) => {
                 self.phase = TermPhase::Stopping(reason)
@@ -316,7 +354,8 @@ impl ElectionSchedule {
             // pair could find the address vacant.
             (TermPhase::Clearing(Reason::Address(_)), _) if self.address.awaits_other_program(now) => {}
             (TermPhase::Clearing(_), _) if self.address.has_no_addresses() => {
-                self.phase = TermPhase::Idle;
+                let owes_stop = self.unlaunched_stop.is_some() || self.execution != ExecutionState::None;
+                self.phase = if owes_stop { TermPhase::LateStop } else { TermPhase::Idle };
                 self.finished_term = votes.term;
             }
             _ => {}
@@ -350,10 +389,13 @@ impl ElectionSchedule {
                 at + RETRY_DELAY
             }
             (TermPhase::Idle, Some((at, _))) => at + FAILURE_PENALTY_TIME,
-            (TermPhase::Idle | TermPhase::Stopping(_) | TermPhase::Clearing(_), _) => Moment::NEVER,
+            (TermPhase::Idle | TermPhase::Stopping(_) | TermPhase::Clearing(_) | TermPhase::LateStop, _) => {
+                Moment::NEVER
+            }
         };
         let question = self.questions.as_ref().and_then(|questions| questions.next_deadline(budget));
-        let others = [self.stop_retry.filter(|_| is_idle), self.overdue.map(|(at, _)| at), question];
+        let stop_retry = self.stop_retry().filter(|_| is_idle && self.must_stop());
+        let others = [stop_retry, self.forced_handover_time(), self.overdue.map(|(at, _)| at), question];
         others.into_iter().flatten().fold(by_phase.min(self.address.deadline), Moment::min)
     }
 

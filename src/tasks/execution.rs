@@ -65,7 +65,7 @@ pub struct EndedJob {
 }
 
 /// Request to start a script.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Launch {
     pub id: ScriptId,
     /// Command that is passed to the shell.
@@ -84,6 +84,11 @@ impl Launch {
     pub(super) fn new(id: ScriptId, command: Text, deadline: Moment) -> Launch {
         Launch { id, command, deadline, event: None, job: None, held_until: None }
     }
+
+    /// Returns whether the time limit of the script is the deadline of its query.
+    pub(crate) fn ends_with_query(&self) -> bool {
+        matches!(self.event.as_deref(), Some(Event::Query(query)) if query.deadline == self.deadline)
+    }
 }
 
 /// Request to test the server of a check once. It is interrupted and finished like the execution of a script.
@@ -99,7 +104,7 @@ pub struct NetworkAttempt {
 pub enum Action {
     Start(Launch),
     Connect(NetworkAttempt),
-    /// Ends a running script, because another script has to take its place.
+    /// Ends a script that is running or being launched, because it is no longer wanted.
     Interrupt(ScriptId),
     /// Sends a handler's response to a query, or reports that no handler responds.
     Respond(QueryKey, Option<Vec<u8>>),
@@ -114,7 +119,7 @@ pub enum Action {
 /// Whether another attempt to start a script can succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartErrorKind {
-    /// The agent or its host has run out of file descriptors, processes or memory.
+    /// The agent or its host has run out of file descriptors, processes or memory, or the launch takes too long.
     Temporary,
     /// Waiting does not help, for example because the environment is too large or there is no shell.
     Permanent,
@@ -127,6 +132,14 @@ pub struct StartError {
     pub message: String,
 }
 
+/// Cause of a failure that the output of a script shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lack {
+    Permission,
+    /// File descriptors, processes or memory.
+    Resources,
+}
+
 /// End of a script of any kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionEnd {
@@ -134,8 +147,7 @@ pub struct ExecutionEnd {
     pub outcome: JobOutcome,
     /// For checks and elections: one line with the output, and the reason if the script has failed.
     pub summary: String,
-    /// Whether the script has failed, and has printed that it lacks a permission.
-    pub is_denied: bool,
+    pub lack: Option<Lack>,
     /// Whether the script is known not to have started.
     pub has_not_started: bool,
 }
@@ -146,14 +158,21 @@ impl ExecutionEnd {
         ExecutionEnd {
             outcome: JobResult::Failed.with_message(format!("the script could not start: {why}")),
             summary: why,
-            is_denied: false,
+            lack: None,
             has_not_started: true,
         }
     }
 
-    /// Returns whether the exit status of the shell means that it could not start a program.
+    /// Returns the end of a script that was interrupted during its launch.
+    pub fn abandoned() -> ExecutionEnd {
+        ExecutionEnd::not_started("it was interrupted during its launch".into())
+    }
+
+    /// Returns whether a program of the script is missing or not executable. A shell exits with the same statuses if a
+    /// shortage keeps it from starting a program.
     pub(crate) fn lacks_program(&self) -> bool {
         matches!(self.outcome.exit_status.map(i32::from), Some(EXIT_NOT_EXECUTABLE | EXIT_NOT_FOUND))
+            && self.lack != Some(Lack::Resources)
     }
 
     /// Returns the result of a check or an election script, if it has one.

@@ -3,7 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `addresses` | the leader adds, renews and removes the addresses of an [`AddressConfig`] |
-//! | `tenure` | the lapses of these addresses are counted |
+//! | `tenure` | the lapses of these addresses are recorded |
 //! | `segments`, `requests` | each candidate sends ARP requests on each interface of the addresses, and sums up the replies |
 //! | `budget` | how many ARP packets the agent sends |
 //!
@@ -18,7 +18,7 @@ mod segments;
 mod tenure;
 
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
-pub(crate) use addresses::{AddressSchedule, MAX_ADDRESS_LIFETIME};
+pub(crate) use addresses::{AddressSchedule, Loss, MAX_ADDRESS_LIFETIME, Safeguard};
 pub(crate) use budget::ArpBudget;
 pub use requests::{ArpResult, ArpSender, ArpStep, ArpTask, Arrivals};
 pub(super) use segments::{Segments, next_arp_tasks};

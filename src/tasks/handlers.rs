@@ -29,6 +29,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between two attempts to start a handler while the system lacks the resources for its process.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Maximum time for which the first report about a user event waits for the launches of its handlers. Without the
+/// wait, the snapshot would get a copy of each event, only to mark it as started a millisecond later.
+const MAX_REPORT_DELAY: Duration = Duration::from_millis(100);
+
 /// Script that handles events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventScript {
@@ -73,11 +77,17 @@ pub(super) fn handler_key(script: &EventScript, num_equal: usize) -> HandlerKey 
 #[derive(Debug)]
 enum Activity {
     Idle,
-    /// The script runs for this event. The event is kept, because it returns to the queue if the start fails.
-    Running {
+    /// The script is being launched. The event still counts as waiting, and returns to the queue if the launch fails.
+    Launching {
         position: u64,
         event: Arc<Event>,
+        since: Moment,
     },
+    Running {
+        position: u64,
+    },
+    /// The launch is being abandoned.
+    Interrupted,
     /// The script could not start, and the next attempt is due at this time.
     AwaitingRetry(Moment),
 }
@@ -116,8 +126,9 @@ impl Queue {
         let size = event.memory_size();
         let mut dropped = Vec::new();
         while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
-            && let Some((oldest, oldest_event)) = self.pop_before(u64::MAX, unreported)
+            && let Some((oldest, oldest_event)) = self.pop_before(u64::MAX)
         {
+            unreported.record_dequeued(oldest, &oldest_event);
             drop_log.add(DropReason::QueueFull(self.script.script.clone()), &oldest_event);
             dropped.push(oldest);
         }
@@ -127,7 +138,36 @@ impl Queue {
     }
 
     fn is_running(&self) -> bool {
-        matches!(self.activity, Activity::Running { .. })
+        !matches!(self.activity, Activity::Idle | Activity::AwaitingRetry(_))
+    }
+
+    /// Returns the event whose script is being launched, and the queued events.
+    fn unstarted_events(&self) -> impl Iterator<Item = &Arc<Event>> {
+        let launching =
+            if let Activity::Launching { event, .. } = &self.activity { Some(event) } else { None };
+        launching.into_iter().chain(self.waiting.iter().map(|(_, event)| event))
+    }
+
+    fn put_back(&mut self, position: u64, event: Arc<Event>) {
+        self.bytes += event.memory_size();
+        self.waiting.push_front((position, event));
+    }
+
+    /// Abandons the launch of the script, if there is one, and returns its event to the queue.
+    fn abandon_launch(&mut self, actions: &mut Vec<Action>) {
+        if let Activity::Launching { position, event, .. } = &self.activity {
+            self.put_back(*position, Arc::clone(event));
+            self.activity = Activity::Interrupted;
+            actions.push(Action::Interrupt(ScriptId::Handler(self.id)));
+        }
+    }
+
+    /// Returns the time until which the first report about the event at this position waits for this handler.
+    fn report_time(&self, wanted: u64) -> Moment {
+        match self.activity {
+            Activity::Launching { position, since, .. } if position == wanted => since + MAX_REPORT_DELAY,
+            _ => Moment::ZERO,
+        }
     }
 
     /// Returns the time of the next attempt to start the script, or the earlier deadline of a query that waits for it.
@@ -144,8 +184,10 @@ impl Queue {
         Some(position)
     }
 
-    fn contains(&self, position: u64) -> bool {
-        self.waiting.binary_search_by_key(&position, |(position, _)| *position).is_ok()
+    /// Returns whether the event at this position waits for the script.
+    fn contains(&self, wanted: u64) -> bool {
+        matches!(self.activity, Activity::Launching { position, .. } if position == wanted)
+            || self.waiting.binary_search_by_key(&wanted, |(position, _)| *position).is_ok()
     }
 
     fn has_event_before(&self, limit: u64) -> bool {
@@ -153,10 +195,9 @@ impl Queue {
     }
 
     /// Removes the oldest event from the queue if its position is less than `limit`.
-    fn pop_before(&mut self, limit: u64, unreported: &mut UnreportedEvents) -> Option<(u64, Arc<Event>)> {
+    fn pop_before(&mut self, limit: u64) -> Option<(u64, Arc<Event>)> {
         let (position, event) = self.has_event_before(limit).then(|| self.waiting.pop_front())??;
         self.bytes -= event.memory_size();
-        unreported.record_dequeued(position, &event);
         Some((position, event))
     }
 }
@@ -210,7 +251,7 @@ impl HandlerQueues {
     }
 
     /// Replaces the handlers. Unchanged handlers keep their queued events. The events of removed handlers are dropped,
-    /// and their running scripts may finish.
+    /// and their launches are abandoned. Their running scripts may finish.
     pub(super) fn configure(&mut self, scripts: &[EventScript], actions: &mut Vec<Action>) {
         let mut before = std::mem::take(&mut self.queues);
         for script in scripts {
@@ -245,7 +286,9 @@ impl HandlerQueues {
 
     /// Drops all events of a queue, and records that its script does not respond to them.
     fn clear_queue(&mut self, queue: &mut Queue, names: &mut EventNames, actions: &mut Vec<Action>) {
-        while let Some((position, event)) = queue.pop_before(u64::MAX, &mut self.unreported) {
+        queue.abandon_launch(actions);
+        while let Some((position, event)) = queue.pop_before(u64::MAX) {
+            self.unreported.record_dequeued(position, &event);
             self.dropped += 1;
             names.add(position, &event);
             self.responses.record(position, queue.id, None, actions);
@@ -297,17 +340,18 @@ impl HandlerQueues {
     }
 
     pub(super) fn has_queued_user_events(&self) -> bool {
-        self.queues
-            .iter()
-            .flat_map(|queue| &queue.waiting)
-            .any(|(_, event)| matches!(**event, Event::User(_)))
+        self.queues.iter().flat_map(Queue::unstarted_events).any(|event| matches!(**event, Event::User(_)))
     }
 
     /// Removes the user events from the queues without reporting this, so that the snapshot keeps them.
-    pub(super) fn postpone_user_events(&mut self) {
-        self.early_reports = self.take_progress();
+    pub(super) fn postpone_user_events(&mut self, actions: &mut Vec<Action>) {
+        self.early_reports = self.take_progress(Moment::NEVER);
         let mut names = EventNames::default();
         for queue in &mut self.queues {
+            if matches!(&queue.activity, Activity::Launching { event, .. } if matches!(**event, Event::User(_)))
+            {
+                queue.abandon_launch(actions);
+            }
             queue.waiting.iter().for_each(|(position, event)| names.add(*position, event));
             queue.waiting.retain(|(_, event)| !matches!(**event, Event::User(_)));
             queue.bytes = queue.waiting.iter().map(|(_, event)| event.memory_size()).sum();
@@ -316,23 +360,35 @@ impl HandlerQueues {
     }
 
     /// Returns a report for each user event that has entered or left a queue since the last call.
-    pub(super) fn take_progress(&mut self) -> Vec<EventProgress> {
+    pub(super) fn take_progress(&mut self, now: Moment) -> Vec<EventProgress> {
         let mut reports = std::mem::take(&mut self.early_reports);
         let handlers_at = |position| {
             self.queues.iter().filter(|queue| queue.contains(position)).map(|queue| queue.key).collect()
         };
         let protection = |position| protection_at(position, self.last_unprotected);
-        while let Some(progress) = self.unreported.pop_report(handlers_at, protection) {
+        while now >= self.next_report_time()
+            && let Some(progress) = self.unreported.pop_report(handlers_at, protection)
+        {
             reports.push(progress);
         }
         reports
+    }
+
+    fn next_report_time(&self) -> Moment {
+        match self.unreported.next_new_event() {
+            Some(position) => {
+                self.queues.iter().map(|queue| queue.report_time(position)).fold(Moment::ZERO, Moment::max)
+            }
+            None if self.unreported.is_empty() => Moment::NEVER,
+            None => Moment::ZERO,
+        }
     }
 
     /// Returns whether the script that is about to start is protected, which allows it to use `serf as-root`.
     pub(super) fn protection(&self, id: &ScriptId) -> Protection {
         let queue = self.queues.iter().find(|queue| ScriptId::Handler(queue.id) == *id);
         match queue.map(|queue| &queue.activity) {
-            Some(Activity::Running { position, .. }) => protection_at(*position, self.last_unprotected),
+            Some(Activity::Launching { position, .. }) => protection_at(*position, self.last_unprotected),
             _ => protection_at(u64::MAX, self.last_unprotected),
         }
     }
@@ -434,8 +490,7 @@ impl HandlerQueues {
                 }
             }
             while matches!(queue.activity, Activity::Idle)
-                && let Some((position, event)) =
-                    queue.pop_before(first_job(&queue.script), &mut self.unreported)
+                && let Some((position, event)) = queue.pop_before(first_job(&queue.script))
             {
                 let query_ends = event_deadline(&event);
                 if query_ends <= now {
@@ -445,7 +500,7 @@ impl HandlerQueues {
                 let deadline = self.timeout.map_or(query_ends, |timeout| now + timeout);
                 let launch = Launch::new(ScriptId::Handler(queue.id), queue.script.script.clone(), deadline);
                 actions.push(Action::Start(Launch { event: Some(Arc::clone(&event)), ..launch }));
-                queue.activity = Activity::Running { position, event };
+                queue.activity = Activity::Launching { position, event, since: now };
             }
             for position in late_queries {
                 self.dropped += 1;
@@ -463,11 +518,22 @@ impl HandlerQueues {
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        if !self.unreported.is_empty() || !self.early_reports.is_empty() {
+        if !self.early_reports.is_empty() {
             return Moment::ZERO;
         }
-        let earliest = self.responses.next_deadline().min(self.drop_log.next_deadline());
+        let earliest =
+            self.responses.next_deadline().min(self.drop_log.next_deadline()).min(self.next_report_time());
         self.queues.iter().map(Queue::next_deadline).fold(earliest, Moment::min)
+    }
+
+    /// Records that the process of a handler has started, so that its event no longer waits.
+    pub(super) fn confirm_launch(&mut self, id: usize) {
+        if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
+            && let Activity::Launching { position, event, .. } = &queue.activity
+        {
+            self.unreported.record_dequeued(*position, event);
+            queue.activity = Activity::Running { position: *position };
+        }
     }
 
     /// Records that the process of a handler could not be created. If the error is temporary, the event is put back at
@@ -481,7 +547,8 @@ impl HandlerQueues {
         actions: &mut Vec<Action>,
     ) {
         let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id) else { return };
-        let Activity::Running { position, event } = std::mem::replace(&mut queue.activity, Activity::Idle)
+        let Activity::Launching { position, event, .. } =
+            std::mem::replace(&mut queue.activity, Activity::Idle)
         else {
             return;
         };
@@ -498,13 +565,13 @@ impl HandlerQueues {
                     "Error invoking script '{script}': {why}; its events wait until it can start{passed}"
                 );
             }
-            queue.bytes += event.memory_size();
-            queue.waiting.push_front((position, event));
+            queue.put_back(position, event);
             queue.activity = Activity::AwaitingRetry(now + RETRY_INTERVAL);
         } else {
             if let Some(passed) = self.warning_limit.allow(id, "start", now) {
                 log::error!(target: "agent", "Error invoking script '{script}': {why}{passed}");
             }
+            self.unreported.record_dequeued(position, &event);
             self.drop_log.add(DropReason::CannotStart(script.clone()), &event);
             self.responses.record(position, id, None, actions);
         }
@@ -514,9 +581,8 @@ impl HandlerQueues {
     /// response, unless the output is empty.
     pub(super) fn finish_execution(&mut self, id: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
-            && let Activity::Running { position, .. } = queue.activity
+            && let Activity::Running { position } = std::mem::replace(&mut queue.activity, Activity::Idle)
         {
-            queue.activity = Activity::Idle;
             let response =
                 Some(outcome.output).filter(|output| outcome.result == JobResult::Ok && !output.is_empty());
             self.responses.record(position, id, response, actions);

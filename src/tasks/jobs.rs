@@ -37,9 +37,20 @@ enum NextStep {
     GiveUp(JobOutcome),
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LaunchStage {
+    /// No handler of the job has a process yet.
+    Launching,
+    /// The launches are being abandoned, because the caller has withdrawn the job.
+    Withdrawn,
+    /// A handler has a process. The value is the time by which its launch has moved the deadline.
+    Launched(Duration),
+}
+
 #[derive(Debug)]
 struct RunningJob {
     record: JobRecord,
+    stage: LaunchStage,
     deadline: Moment,
     /// Outcome of each handler that has ended, in the order of the configuration.
     outcomes: Vec<Option<JobOutcome>>,
@@ -87,6 +98,7 @@ impl ScriptJobs {
             self.running.push(RunningJob {
                 outcomes: vec![None; job.record.parts],
                 record: job.record,
+                stage: LaunchStage::Launched(Duration::ZERO),
                 deadline: Moment::ZERO,
                 replaced_drains: None,
                 needs_archiving: !job.is_logged,
@@ -143,11 +155,13 @@ impl ScriptJobs {
 
     pub(super) fn withdraw(&mut self, id: JobId, actions: &mut Vec<Action>) {
         if let Some(at) = self.waiting.iter().position(|job| job.id == id) {
-            self.end_waiting_job(
-                at,
-                JobResult::Skipped.with_message("withdrawn before the script started"),
-                actions,
-            );
+            self.end_waiting_job(at, withdrawn_outcome(), actions);
+        }
+        if let Some(job) = self.running.iter_mut().find(|job| job.record.id == id)
+            && job.stage == LaunchStage::Launching
+        {
+            job.stage = LaunchStage::Withdrawn;
+            actions.extend((0..job.outcomes.len()).map(|part| Action::Interrupt(ScriptId::Job(id, part))));
         }
     }
 
@@ -288,6 +302,7 @@ impl ScriptJobs {
         }
         self.running.push(RunningJob {
             record,
+            stage: LaunchStage::Launching,
             deadline: now + time,
             outcomes: vec![None; parts],
             replaced_drains: Some(replaced),
@@ -295,9 +310,18 @@ impl ScriptJobs {
         });
     }
 
+    pub(super) fn confirm_launch(&mut self, id: JobId, extension: Duration) {
+        if let Some(job) = self.running.iter_mut().find(|job| job.record.id == id) {
+            job.stage = LaunchStage::Launched(extension);
+        }
+    }
+
     pub(super) fn confirm_start(&self, id: JobId, actions: &mut Vec<Action>) {
-        let job = self.running.iter().find(|job| job.record.id == id);
-        actions.extend(job.map(|job| Action::Report(JobUpdate::Started(id, job.deadline))));
+        if let Some(job) = self.running.iter().find(|job| job.record.id == id)
+            && let LaunchStage::Launched(extension) = job.stage
+        {
+            actions.push(Action::Report(JobUpdate::Started(id, job.deadline + extension)));
+        }
     }
 
     pub(super) fn finish_execution(
@@ -312,7 +336,8 @@ impl ScriptJobs {
             return;
         };
         if let Some(place) = job.outcomes.get_mut(part) {
-            *place = Some(end.outcome);
+            *place =
+                Some(if job.stage == LaunchStage::Withdrawn { withdrawn_outcome() } else { end.outcome });
         }
         if !end.has_not_started {
             job.replaced_drains = None;
@@ -381,6 +406,10 @@ impl ScriptJobs {
         let checks = self.check_jobs.iter().map(|job| job.deadline);
         self.waiting.iter().map(|job| self.deadline_of(job)).chain(checks).min().unwrap_or(Moment::NEVER)
     }
+}
+
+fn withdrawn_outcome() -> JobOutcome {
+    JobResult::Skipped.with_message("withdrawn before the script started")
 }
 
 /// Returns the worse outcome of two handlers, or the first if they are equally bad, with the output of both.

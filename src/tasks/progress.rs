@@ -32,6 +32,12 @@ impl UnreportedEvents {
         self.0.is_empty()
     }
 
+    /// Returns the position of the event of the next report, if that is the first report about the event.
+    pub(super) fn next_new_event(&self) -> Option<u64> {
+        let (position, change) = self.0.first_key_value()?;
+        matches!(change, Change::Queued(_)).then_some(*position)
+    }
+
     /// Removes the oldest change, and returns its report. `handlers_at` returns the handlers whose queues contain the
     /// event at a position. `protection_at` returns whether the agent was protected when that event arrived.
     pub(super) fn pop_report(

@@ -3,6 +3,7 @@
 mod addresses;
 mod drops;
 mod jobs;
+mod launches;
 mod progress;
 mod retries;
 mod stops;
@@ -94,8 +95,13 @@ impl Bench {
             | Action::Arp(_) => None,
         };
         let text = actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",");
-        self.scripts.take_progress();
+        self.scripts.take_progress(Moment::NEVER);
         text
+    }
+
+    /// Reports that the oldest run has a process.
+    fn confirm_launch(&mut self) {
+        self.scripts.confirm_launch(&self.running[0], Duration::ZERO);
     }
 
     /// Reports that the oldest run could not start.
@@ -113,6 +119,7 @@ impl Bench {
     fn exit(&mut self, status: u8) -> String {
         let result = if status == 0 { JobResult::Ok } else { JobResult::Failed };
         let outcome = JobOutcome { exit_status: Some(status), ..result.with_message("") };
+        self.confirm_launch();
         self.scripts.finish_execution(
             &self.running.remove(0),
             ExecutionEnd { outcome, summary: "said".into(), ..ExecutionEnd::default() },

@@ -110,7 +110,7 @@ fn address_moves_after_each_kind_of_failure_and_the_neighbours_learn_of_it() {
     assert!(servers[0].run("ip route get 10.99.0.4").contains("src 10.99.0.1 "));
     assert!(servers[0].run("ip route get fd00::101").contains("src fd00::1 "));
     wait_for_success(&servers[0], "ip addr del 10.99.0.100/32 dev eth0");
-    wait_until(soon(), "the leader repairs it", || agents[0].logged("the address was missing"));
+    wait_until(soon(), "the leader repairs it", || agents[0].logged("because another program removed it"));
 
     servers[0].run("ip link set eth0 down");
     let second = wait_for(&[2, 3]);

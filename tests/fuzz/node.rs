@@ -5,7 +5,7 @@ use super::hostile::{Choices, ELECTION, Liar, Scene};
 use super::simulated::Node;
 use super::simulated::NodeSettings;
 use super::simulated::Outbox;
-use serf::election::{Candidacy, Readiness, TermLimit, Voters, VotingRules};
+use serf::election::{Candidacy, IfStalled, Readiness, TermLimit, Voters, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
@@ -252,6 +252,7 @@ impl Environment {
             address_digest: 0,
             address_expires: (script.below(2) == 0).then_some(Moment::ZERO),
             term_limit: [TermLimit::Lease, TermLimit::Address][script.below(2)],
+            if_stalled: IfStalled::GiveUpVotes,
             readiness,
             role,
             finished_term: 0,

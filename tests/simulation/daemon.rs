@@ -5,6 +5,7 @@ use crate::chronicle::Entry;
 use crate::host::{CHECK, Fact, Host, HostId};
 use crate::node::Node;
 use crate::process::Pid;
+use crate::shortage::SlowLaunch;
 use crate::world::{Event, Start, World};
 use serf::messaging::event_filter::EventFilter;
 use serf::model::{
@@ -14,7 +15,7 @@ use serf::model::{
 use serf::node::inputs::EventInput;
 use serf::runs::history::payload::decode_file;
 use serf::tasks::{
-    Action, DrainFile, DrainWrite, ElectionScript, EventScript, ExecutionEnd, OwnTags, ScriptConfig,
+    Action, DrainFile, DrainWrite, EventScript, ExecutionEnd, Launch, Launches, OwnTags, ScriptConfig,
     ScriptId, ScriptInput, Scripts, initial_tags,
 };
 use std::time::Duration;
@@ -37,6 +38,9 @@ pub(crate) enum Signal {
 #[derive(Debug)]
 pub(crate) struct Daemon {
     pub scripts: Scripts,
+    pub launches: Launches<SlowLaunch>,
+    /// `start` script that has been launched, and waits until it may begin.
+    pub guarded_start: Option<Launch>,
     tags: OwnTags,
     drain_file: DrainFile,
     /// Signal that is stopping the agent.
@@ -125,8 +129,15 @@ impl World {
                 );
             }
         }
-        let daemon =
-            Daemon { scripts, tags, drain_file: DrainFile::default(), exit: None, wakes_at: Moment::NEVER };
+        let daemon = Daemon {
+            scripts,
+            launches: Launches::default(),
+            guarded_start: None,
+            tags,
+            drain_file: DrainFile::default(),
+            exit: None,
+            wakes_at: Moment::NEVER,
+        };
         host.daemon = Some(Box::new(daemon));
     }
 
@@ -154,6 +165,7 @@ impl World {
             && let Some(mut daemon) = self.hosts[at].daemon.take()
         {
             self.step_scripts(at, &mut daemon);
+            self.finish_launches(at, &mut daemon);
             daemon.scripts.postpone_user_events();
             self.step_scripts(at, &mut daemon);
         }
@@ -222,6 +234,12 @@ impl World {
     pub(crate) fn advance_scripts(&mut self, at: HostId) {
         let pid = self.hosts[at].pid;
         let Some(mut daemon) = self.hosts[at].daemon.take_if(|_| !self.processes[pid].paused) else { return };
+        if self.hosts[at].is_stalled() {
+            self.publish_results(at, &mut daemon);
+            self.excuse_stuck_stop(at);
+            self.hosts[at].daemon = Some(daemon);
+            return;
+        }
         let mut steps = 0;
         while self.has_agent(at) && self.step_scripts(at, &mut daemon) {
             steps += 1;
@@ -230,19 +248,25 @@ impl World {
         let Some(node) = &self.processes[pid].node else { return };
         let has_elections = !daemon.scripts.candidacies().is_empty()
             || !node.datagram_protocol.elections.lock().election_results().is_empty();
-        let deadline = daemon.scripts.next_deadline().min(daemon.drain_file.retry.next_deadline());
+        let deadline = daemon
+            .scripts
+            .next_deadline()
+            .min(daemon.drain_file.retry.next_deadline())
+            .min(daemon.launches.next_deadline());
         let due = self.processes[pid].clock.global(deadline);
         assert!(due > self.now, "at {}, the scripts of process {pid} are due, but do nothing", self.now);
         if std::mem::replace(&mut daemon.wakes_at, due) != due && due != Moment::NEVER {
             self.calendar.enter(due, Event::Host(at));
         }
         let exit = daemon.exit.filter(|_| !has_elections);
+        let launches_job = daemon.launches.wanted().any(|id| matches!(id, ScriptId::Job(..)));
         self.hosts[at].daemon = Some(daemon);
         match exit {
             Some(Signal::Interrupt) if self.processes[pid].is_active() => {
                 self.with_node(pid, Node::leave);
             }
-            Some(Signal::Terminate) => {
+            // The agent waits for the launches of its jobs.
+            Some(Signal::Terminate) if !launches_job => {
                 self.hosts[at].daemon = None;
                 self.terminate(pid);
             }
@@ -282,22 +306,21 @@ impl World {
         let results = elections.lock().election_results();
         let actions = scripts.tick(&results, now, &mut self.rng);
         let mut is_busy = !actions.is_empty();
-        for action in actions {
-            self.execute_action(at, action, scripts);
+        if !is_busy {
+            self.release_guarded_start(at, daemon);
         }
-        for progress in scripts.take_progress() {
+        for action in actions {
+            self.execute_action(at, action, daemon);
+        }
+        is_busy |= self.finish_launches(at, daemon);
+        let scripts = &mut daemon.scripts;
+        for progress in scripts.take_progress(now) {
             if let Some(node) = &mut self.processes[pid].node {
                 let lines = node.record_progress(progress, now);
                 self.append_to_snapshot(pid, &lines);
             }
         }
-        if let Some(votes) = results.first().filter(|_| self.hosts[at].has_stuck_stop()) {
-            // Nobody can stop such a host. The guarantee covers only the time for which it holds its votes.
-            let limit = self.processes[pid].clock.global(votes.held_until);
-            let host = &mut self.hosts[at];
-            host.effect_limit = host.effect_limit.max(limit);
-            host.is_unattended = true;
-        }
+        self.excuse_stuck_stop(at);
         if elections.lock().set_candidacies(self.hosts[at].release.adapt_candidacies(scripts.candidacies())) {
             is_busy = true;
             self.with_node(pid, Node::tick);
@@ -308,37 +331,26 @@ impl World {
             || elections.lock().election_results() != results
     }
 
-    fn execute_action(&mut self, at: HostId, action: Action, scripts: &mut Scripts) {
+    /// Nobody can stop a host whose `stop` is stuck. The guarantee covers only the time for which it holds its votes.
+    fn excuse_stuck_stop(&mut self, at: HostId) {
+        let host = &mut self.hosts[at];
+        let process = &self.processes[host.pid];
+        let Some(node) = process.node.as_ref().filter(|_| host.has_stuck_stop()) else { return };
+        if let Some(votes) = node.datagram_protocol.elections.lock().election_results().first() {
+            host.effect_limit = host.effect_limit.max(process.clock.global(votes.held_until));
+            host.is_unattended = true;
+        }
+    }
+
+    fn execute_action(&mut self, at: HostId, action: Action, daemon: &mut Daemon) {
+        let scripts = &mut daemon.scripts;
         let pid = self.hosts[at].pid;
         let clock = self.processes[self.hosts[at].pid].clock;
         if !matches!(&action, Action::Start(launch) if matches!(launch.id, ScriptId::Check(_))) {
             self.trace(|| format!("{}: {:.300}", self.hosts[at].name, format!("{action:?}")));
         }
         let input = match action {
-            Action::Start(launch) => {
-                match launch.id {
-                    ScriptId::Job(..) if self.hosts[at].refuses(&launch) => {
-                        let end = ExecutionEnd::not_started("the disk is full".into());
-                        return scripts.finish_execution(&launch.id, end, clock.local(self.now));
-                    }
-                    ScriptId::Job(id, _) => scripts.confirm_start(id),
-                    ScriptId::Election(..) if self.hosts[at].cannot_launch => {
-                        self.tally.count("scripts that could not be launched");
-                        return scripts.finish_execution(
-                            &launch.id,
-                            ExecutionEnd::not_started("no files".into()),
-                            clock.local(self.now),
-                        );
-                    }
-                    ScriptId::Election(_, ElectionScript::Start) => {
-                        // Maximum time that the manual permits.
-                        self.hosts[at].effect_limit =
-                            launch.held_until.map_or(Moment::ZERO, |at| clock.global(at));
-                    }
-                    _ => {}
-                }
-                return self.start_script(at, launch);
-            }
+            Action::Start(launch) => return self.begin_launch(at, launch, daemon),
             Action::Archive(job) => {
                 let files = self.hosts[at].runs.iter_mut().filter(|run| run.query == Some(job.record.id));
                 return files.for_each(|run| run.is_logged = true);
@@ -359,6 +371,9 @@ impl World {
             }
             Action::Connect(_) => panic!("the checks of simulated hosts are scripts"),
             Action::Interrupt(id) => {
+                if daemon.launches.abandon(&id) || daemon.guarded_start.take_if(|it| it.id == id).is_some() {
+                    return scripts.finish_execution(&id, ExecutionEnd::abandoned(), clock.local(self.now));
+                }
                 for run in self.hosts[at].runs.iter_mut().filter(|run| run.id == id) {
                     run.ends = run.ends.min(self.now + INTERRUPT_TIME);
                     run.outcome = JobResult::Lost.with_message("");
@@ -390,6 +405,9 @@ impl World {
         }
         let mut results = daemon.scripts.tags();
         daemon.drain_file.add_stored_drains(&mut results);
+        if let Some(node) = &self.processes[pid].node {
+            node.datagram_protocol.elections.lock().update_role_tags(&mut results);
+        }
         let has_new_tags = daemon.tags.update_results(results);
         if has_new_tags {
             self.announce_tags(at, &daemon.tags);

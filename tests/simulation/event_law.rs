@@ -23,8 +23,11 @@ use crate::chronicle::CLUSTER_LINE;
 use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::by_effort;
+use crate::shortage::{Resources, Shortage};
+use crate::tally::Tally;
 use fleet::Fleet;
 use schedule::Schedule;
+use std::time::Duration;
 use verdict::{Breach, Verdict};
 
 /// Beginnings of the lines from which a restarted agent learns which events it has handled.
@@ -48,18 +51,28 @@ const NOT_VACUOUS: &[&str] = &[
     "stops without a leave",
 ];
 
+fn check_schedule(seed: u64, resources: Resources) -> (Tally, Duration) {
+    let mut fleet = Fleet::new(seed);
+    Schedule::run(&mut fleet, seed, resources);
+    let repaired = fleet.world.now;
+    let verdict = Verdict::after_syncs(&mut fleet);
+    verdict.assert_lawful();
+    fleet.world.tally.absorb(&verdict.tally);
+    (fleet.world.tally, fleet.world.now.since(repaired))
+}
+
 #[test]
 fn members_run_each_event_of_their_cluster_once() {
-    let tally = run("event_law::members_run", 0..runs(by_effort(8, 2000)), NOT_VACUOUS, |seed| {
-        let mut fleet = Fleet::new(seed);
-        Schedule::run(&mut fleet, seed);
-        let repaired = fleet.world.now;
-        let verdict = Verdict::after_syncs(&mut fleet);
-        verdict.assert_lawful();
-        fleet.world.tally.absorb(&verdict.tally);
-        (fleet.world.tally, fleet.world.now.since(repaired))
-    });
+    let seeds = 0..runs(by_effort(8, 2000));
+    let tally =
+        run("event_law::members_run", seeds, NOT_VACUOUS, |seed| check_schedule(seed, Resources::Plenty));
     assert_eq!(exception::above_ceiling(&tally), [""; 0]);
+}
+
+#[test]
+fn law_holds_on_hosts_with_shortages() {
+    let seeds = 0..runs(by_effort(6, 2000));
+    run("event_law::shortages", seeds, &Shortage::NAMES, |seed| check_schedule(seed, Resources::Scarce));
 }
 
 /// Checks that some schedules break the law in each of these ways, after `damage` has changed the fleet.
@@ -68,7 +81,7 @@ fn assert_law_fails(mut missing: Vec<Breach>, damage: impl Fn(&mut Fleet)) {
     for seed in 0..40 {
         let mut fleet = Fleet::new(seed);
         damage(&mut fleet);
-        Schedule::run(&mut fleet, seed);
+        Schedule::run(&mut fleet, seed, Resources::Plenty);
         let verdict = Verdict::after_syncs(&mut fleet);
         missing.retain(|breach| !verdict.has(*breach));
         if missing.is_empty() {

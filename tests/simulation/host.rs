@@ -5,6 +5,7 @@ use crate::chronicle::Entry;
 use crate::daemon::{Daemon, Signal};
 use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
+use crate::shortage::Shortage;
 use crate::switch::Port;
 use crate::world::{Event, World};
 use serf::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle};
@@ -107,8 +108,10 @@ pub(crate) struct Host {
     pub start_fails: bool,
     pub start_takes: Duration,
     pub stop_takes: Duration,
-    /// Whether the scripts of the election cannot be launched.
-    pub cannot_launch: bool,
+    pub shortage: Option<Shortage>,
+    pub has_had_shortage: bool,
+    /// Whether a shortage also hits the check. Otherwise the check stands for one by HTTP or TCP.
+    pub check_needs_process: bool,
     /// Whether the interface of the floating address has a link.
     pub has_link: bool,
     pub port: Port,
@@ -159,7 +162,9 @@ impl Host {
             start_fails: false,
             start_takes: Duration::from_millis(50),
             stop_takes: Duration::from_millis(50),
-            cannot_launch: false,
+            shortage: None,
+            has_had_shortage: false,
+            check_needs_process: false,
             has_link: true,
             port: Port::default(),
             address_until: Moment::ZERO,
@@ -192,13 +197,13 @@ impl Host {
         needs_record && self.keeps_jobs() && self.is_disk_full
     }
 
-    /// Returns whether the election's `stop` cannot be launched, or takes longer than `stop_time`.
+    /// Returns whether the election's `stop` cannot be launched in time, or takes longer than `stop_time`.
     pub(crate) fn has_stuck_stop(&self) -> bool {
         let is_stuck = |run: &Execution| {
             matches!(run.id, ScriptId::Election(_, ElectionScript::Stop))
                 && run.outcome.result == JobResult::Timeout
         };
-        self.cannot_launch || self.runs.iter().any(is_stuck)
+        self.shortage.is_some() || self.runs.iter().any(is_stuck)
     }
 
     /// Acts as the kernel does, and lets an address expire as late as the kernel may.
@@ -216,8 +221,8 @@ impl Host {
             AddressStep::Hold { renews: false, announces, .. } if now < self.address_until => {
                 self.announcements += u32::from(announces);
             }
-            AddressStep::Hold { held_until, announces, .. } => {
-                let lifetime = address_lifetime(held_until, clock.local(now));
+            AddressStep::Hold { gone_by, announces, .. } => {
+                let lifetime = address_lifetime(gone_by, clock.local(now));
                 let was_missing = self.address_until <= now;
                 assert!(!lifetime.is_zero(), "the kernel refuses an address without a lifetime");
                 self.address_until = clock.global(clock.local(now) + lifetime + ADDRESS_EXPIRY_DELAY);

@@ -7,10 +7,12 @@ mod pair;
 mod pauses;
 mod ports;
 mod random_faults;
+mod shortages;
 
 use crate::host::Host;
 use crate::network::NetworkFaults;
 use crate::setup::{by_effort, lan, percentiles};
+use crate::shortage::Shortage;
 use contest::{Contest, MS, S, add_address, election, set_stop_time};
 use serf::election::{AddressObstacle, Reason};
 use serf::membership::Config;
@@ -173,10 +175,11 @@ const OPERATIONS: &[Scenario] = &[
         }
     }),
     scenario("`stop` cannot be launched for a while", &[3], 100, |contest, leader, _| {
-        contest.reload(leader, |host| (host.cannot_launch, host.maintenance) = (true, Some("vip")));
+        contest.world.set_shortage(leader, Some(Shortage::NoProcess));
+        contest.reload(leader, |host| host.maintenance = Some("vip"));
         contest.run_for(S(10));
         assert_eq!(contest.leaders(), [leader]);
-        contest.world.hosts[leader].cannot_launch = false;
+        contest.world.set_shortage(leader, None);
         contest.run_for(MS(400));
         assert_ne!(contest.leader(), leader);
     }),

@@ -63,6 +63,7 @@ mod scenario;
 mod script_checks;
 mod seeds;
 mod setup;
+mod shortage;
 mod sites;
 mod streams;
 mod switch;

@@ -16,6 +16,7 @@ use crate::network::NetworkFaults;
 use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
+use crate::shortage::{Resources, Shortage};
 use crate::sites::Sites;
 use crate::tally::Tally;
 use crate::world::World;
@@ -171,7 +172,7 @@ fn keep_handler_busy(trial: &mut Trial, at: usize) {
         .start_query(host.pid, QueryParams { name, nodes, timeout: Some(S(15)), ..QueryParams::default() });
 }
 
-fn run_with_faults(seed: u64) -> (Tally, Duration) {
+fn run_with_faults(seed: u64, resources: Resources) -> (Tally, Duration) {
     let mut rng = Rng::with_seed(seed);
     let mut options = random_options(&mut rng);
     let is_mixed = rng.u8(..4) == 0;
@@ -232,6 +233,13 @@ fn run_with_faults(seed: u64) -> (Tally, Duration) {
             trial.observe();
             disturb(&mut trial, &mut rng);
         }
+        if resources == Resources::Scarce && rng.usize(..100) == 0 {
+            // Earlier releases have no launches that they could abandon.
+            let at = rng.usize(..n);
+            if trial.world.hosts[at].release == Release::Current {
+                trial.world.cause_shortage(at, MS(rng.u64(100..30_000)), &mut rng);
+            }
+        }
         trial.step();
         step += 1;
     }
@@ -262,5 +270,15 @@ fn laws_hold_under_all_faults() {
     ];
     let faults = ["cancelled runs", "maintenance", "pause", "reboot", "reload", "signal", "split"];
     let expected = [&results[..], &events, &faults].concat();
-    run("runs::laws_hold", 0..runs(by_effort(80, 500)), &expected, run_with_faults);
+    run("runs::laws_hold", 0..runs(by_effort(80, 500)), &expected, |seed| {
+        run_with_faults(seed, Resources::Plenty)
+    });
+}
+
+#[test]
+fn laws_hold_on_hosts_with_shortages() {
+    let expected = [&Shortage::NAMES[..], &["scripts that could not be launched"]].concat();
+    run("runs::shortages", 0..runs(by_effort(30, 500)), &expected, |seed| {
+        run_with_faults(seed, Resources::Scarce)
+    });
 }

@@ -85,6 +85,8 @@ pub(crate) enum Event {
     Wakes(Pid),
     /// A script of a host ends, or a timer of its scripts expires.
     Host(HostId),
+    /// The shortage of a host ends.
+    ShortageEnds(HostId),
     /// A paused process resumes.
     Resumes(Pid),
     /// A process retries its join.
@@ -411,6 +413,7 @@ impl World {
                 }
             }
             Event::Host(at) => self.tick_host(at),
+            Event::ShortageEnds(at) => self.set_shortage(at, None),
             Event::Resumes(pid) => self.resume(pid),
             Event::Joins(pid) => self.join_somewhere(pid),
             Event::RetriesJoin(pid) => self.advance_retry_join(pid),

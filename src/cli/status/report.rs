@@ -6,7 +6,7 @@ use crate::cli::format::OutputReader;
 use crate::model::compact::{self, CollectMap};
 use crate::model::{ResultTag, Status, TagKind, Text};
 use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, Expectation, find_concerns, shorten};
-use crate::rpc::record::{AgentInfo, MemberInfo};
+use crate::rpc::record::{AgentInfo, ElectionEvent, MemberInfo};
 use crate::rpc::{Client, ClientError};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use std::time::Duration;
 const MAX_LISTED: usize = 2;
 /// Maximum number of left members in the text.
 const MAX_LISTED_LEFT: usize = 5;
-/// Maximum age of the change of a leader in a report.
-const MAX_CHANGE_AGE: Duration = Duration::from_secs(24 * 3600);
+/// Maximum age of a change of a leader or of a lapse in a report.
+const MAX_EVENT_AGE: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -45,19 +45,34 @@ struct Overview {
     /// Leader of each election, unless it has none or several.
     elections: BTreeMap<Text, Option<Text>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    leader_change: Option<RecentChange>,
+    leader_change: Option<RecentEvent>,
+    /// Latest lapse of a floating address on this host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lapse: Option<RecentEvent>,
     /// Elections in which a failure has turned the priority of this host off.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lowered_priorities: Vec<Text>,
 }
 
 #[derive(Serialize)]
-struct RecentChange {
+struct RecentEvent {
     election: Text,
     #[serde(skip)]
     age: Duration,
     time: Date,
     message: Text,
+}
+
+impl RecentEvent {
+    /// Returns `None` for an event that is too old for a report.
+    fn new(ElectionEvent { age, election, message }: ElectionEvent<'_>) -> Option<RecentEvent> {
+        (age < MAX_EVENT_AGE).then(|| RecentEvent {
+            election: election.clone(),
+            age,
+            time: Date::from_age(age),
+            message: message.clone(),
+        })
+    }
 }
 
 #[derive(Serialize)]
@@ -153,14 +168,8 @@ impl Overview {
             keys: agent.keyring_size,
             lowered_priorities: agent.lowered_priorities().cloned().collect(),
             checks: cluster.tags.names(TagKind::Check).map(|tag| (tag.clone(), count(tag))).collect_map(),
-            leader_change: agent.leader_change().filter(|it| it.age < MAX_CHANGE_AGE).map(|it| {
-                RecentChange {
-                    election: it.election.clone(),
-                    age: it.age,
-                    time: Date::from_age(it.age),
-                    message: it.message.clone(),
-                }
-            }),
+            leader_change: agent.leader_change().and_then(RecentEvent::new),
+            lapse: agent.latest_lapse().and_then(RecentEvent::new),
             elections: leaders
                 .map(|(name, mut it)| (name, it.names.pop().filter(|_| it.count == 1)))
                 .collect_map(),
@@ -193,8 +202,10 @@ impl Overview {
             None => format!("{name} has no single leader"),
         });
         lines.extend(list_items("Elections:", elections.collect(), MAX_LISTED));
-        if let Some(RecentChange { election, time, message, .. }) = &self.leader_change {
-            lines.push(format!("Changed:   {election} at {time}, {message}"));
+        for (label, event) in [("Changed:", &self.leader_change), ("Lapsed: ", &self.lapse)] {
+            if let Some(RecentEvent { election, time, message, .. }) = event {
+                lines.push(format!("{label}   {election} at {time}, {message}"));
+            }
         }
         let lowered = self.lowered_priorities.iter().map(Text::to_string).collect();
         if let Some(line) = list_items("Priority:  off in", lowered, MAX_LISTED) {

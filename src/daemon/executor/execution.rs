@@ -1,4 +1,4 @@
-//! A single run of a script, with its process, pipes and deadlines. No function blocks. The thread calls
+//! A single run of a script, with its process, pipes and deadlines. Only [`Execution::start`] blocks. The thread calls
 //! [`Execution::poll`] when a pipe, a signal or a deadline may be ready. `kind.rs` has the rules in which executions
 //! differ.
 //!
@@ -10,7 +10,7 @@
 //! glibc starts. A script does not run in the foreground process group of the terminal, so Ctrl-C reaches only the
 //! agent.
 
-use super::exit_code::{choose_hint, shows_denial};
+use super::exit_code::{choose_hint, find_lack};
 use super::guard::Guard;
 use super::invocation::Invocation;
 use super::job_files::JobFiles;
@@ -52,6 +52,8 @@ pub(super) struct Execution {
     slow_at: Moment,
     stop_reason: Option<StopReason>,
     guard: Option<Guard>,
+    /// Whether the script waits for [`Guard::READY`].
+    awaits_release: bool,
     /// Whether the warning has been logged that the script runs although its job could not be stored.
     is_missing_record_logged: bool,
 }
@@ -76,7 +78,8 @@ pub(super) enum ExecutionProgress {
 }
 
 impl Execution {
-    /// Starts a process, and registers its pipes with a poll. If an error is returned, no process is running.
+    /// Starts a process, and registers its pipes with a poll. If an error is returned, no process is running. A script
+    /// with a [`Guard`] begins only after [`Execution::release`].
     pub(super) fn start(
         invocation: Invocation,
         registry: &Registry,
@@ -94,14 +97,14 @@ impl Execution {
         let mut process =
             ShellProcess::spawn(&mut command, ProcessGroup::Own, deadline).map_err(spawn_error)?;
         process.at_time_limit = rules.at_time_limit;
-        let mut guard = None;
-        if rules.is_guarded {
-            guard = Guard::spawn(&mut process).ok();
-            match guard {
-                Some(_) => pipes.set_input(Guard::READY.to_vec()),
-                None => pipes.close_input(),
+        let guard = match rules.is_guarded.then(|| Guard::spawn(&mut process)).transpose() {
+            Ok(guard) => guard,
+            Err(why) => {
+                // The status is of no use, because the script has not begun.
+                let _ = process.kill().wait();
+                return Err(spawn_error(why));
             }
-        }
+        };
         let mut slow_at = Moment::NEVER;
         if rules.starts_handler {
             counters::HANDLERS_RUN.inc();
@@ -115,9 +118,29 @@ impl Execution {
             started: now,
             slow_at,
             stop_reason: None,
+            awaits_release: guard.is_some(),
             guard,
             is_missing_record_logged: false,
         })
+    }
+
+    /// Moves the start and the time limit of the script, because its launch has taken this long.
+    pub(super) fn postpone(&mut self, delay: Duration) {
+        self.started += delay;
+        self.slow_at += delay;
+        self.process.extend_time_limit(delay);
+    }
+
+    /// Lets a script with a [`Guard`] begin, unless it is being ended already.
+    pub(super) fn release(&mut self) {
+        if self.stop_reason.is_none() && std::mem::take(&mut self.awaits_release) {
+            self.pipes.set_input(Guard::READY.to_vec());
+        }
+    }
+
+    /// Kills an execution that is no longer wanted. Returns its processes, which the caller has to reap.
+    pub(super) fn kill(mut self) -> impl Iterator<Item = Child> {
+        self.dismiss_guard().into_iter().chain([self.process.kill()])
     }
 
     /// Returns whether the script itself has started. For a job, the keeper process that runs the script starts
@@ -154,7 +177,9 @@ impl Execution {
     pub(super) fn poll(&mut self, now: Moment, children: Children) -> ExecutionProgress {
         let has_more_output = self.pipes.read_output(MAX_OUTPUT_PER_POLL);
         self.log_missing_record();
-        self.pipes.write_input();
+        if !self.awaits_release {
+            self.pipes.write_input();
+        }
         if now >= self.slow_at {
             self.slow_at = Moment::NEVER;
             let limit = format_duration(SLOW_SCRIPT_THRESHOLD);
@@ -215,13 +240,8 @@ impl Execution {
         // Report "not started" only if the keeper has exited successfully. A keeper that was killed may have started
         // the script before it could print `JobFiles::STARTED`.
         let has_exited = self.process.exit_status().is_some_and(|status| status.success());
-        let is_denied = outcome.result == JobResult::Failed && shows_denial(&outcome.output);
-        ExecutionEnd {
-            outcome,
-            summary,
-            is_denied,
-            has_not_started: has_exited && !self.has_script_started(),
-        }
+        let lack = if outcome.result == JobResult::Failed { find_lack(&outcome.output) } else { None };
+        ExecutionEnd { outcome, summary, lack, has_not_started: has_exited && !self.has_script_started() }
     }
 
     fn outcome_of_process(&self) -> JobOutcome {

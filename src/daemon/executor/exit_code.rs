@@ -2,7 +2,7 @@
 //! denied".
 
 use crate::system::privileges::is_root;
-use crate::tasks::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
+use crate::tasks::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, Lack};
 use std::process::ExitStatus;
 
 /// Errors that the C library, `sudo` and `systemctl` print if the user or the sandbox of the service forbids something.
@@ -15,22 +15,38 @@ const DENIALS: [&str; 6] = [
     "Interactive authentication required",
 ];
 
-/// Returns whether the output of a script shows that the script lacks a permission.
-pub(super) fn shows_denial(output: &[u8]) -> bool {
+/// Errors that shells and dynamic loaders print if the host has run out of files, processes or memory. The loader of
+/// glibc prints only the numbers of the two errors about files.
+const SHORTAGES: [&str; 8] = [
+    "Too many open files",
+    "No file descriptors available",
+    "shared object file: Error 23",
+    "shared object file: Error 24",
+    "Resource temporarily unavailable",
+    "Cannot allocate memory",
+    "Out of memory",
+    "failed to map segment",
+];
+
+/// Returns what a failed script has lacked, if its output shows that.
+pub(super) fn find_lack(output: &[u8]) -> Option<Lack> {
     let output = String::from_utf8_lossy(output);
-    DENIALS.iter().any(|denial| output.contains(denial))
+    let shows = |errors: &[&str]| errors.iter().any(|error| output.contains(error));
+    if shows(&DENIALS) { Some(Lack::Permission) } else { shows(&SHORTAGES).then_some(Lack::Resources) }
 }
 
 /// Returns a hint at the likely causes of a failure, or an empty text. This function looks at no file, because its
 /// thread has to be able to run the `stop` script of an election while a disk hangs.
 pub(super) fn choose_hint(status: ExitStatus, output: &[u8]) -> &'static str {
-    match status.code() {
-        Some(0) => "",
-        Some(EXIT_NOT_EXECUTABLE) if shows_denial(output) => "the agent may not run a file; try chmod +x",
-        Some(EXIT_NOT_FOUND) => {
+    if status.success() {
+        return "";
+    }
+    match (status.code(), find_lack(output)) {
+        (Some(EXIT_NOT_EXECUTABLE), Some(Lack::Permission)) => "the agent may not run a file; try chmod +x",
+        (Some(EXIT_NOT_FOUND), None | Some(Lack::Permission)) => {
             "a command or its interpreter may be missing, or its lines may end with CR LF"
         }
-        _ if !is_root() && shows_denial(output) => {
+        (_, Some(Lack::Permission)) if !is_root() => {
             "the user or the sandbox of the agent may forbid this; see 'serf help root'"
         }
         _ => "",

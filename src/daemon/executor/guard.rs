@@ -5,6 +5,7 @@ use super::script_command::{IfMultiline, script_command};
 use crate::model::Text;
 use crate::system::process_groups::ProcessGroups;
 use crate::system::shell::{OWN_PROGRAM, ShellProcess};
+use crate::system::spawn::spawn;
 use rustix::process::{Pid, Signal, getpgrp, setpgid};
 use std::fs::File;
 use std::io::{self, Write};
@@ -12,7 +13,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
 
 /// Beginning of a guarded script, which waits for [`Guard::READY`].
-const AWAIT_GUARD: &str = "read -r _ || { echo 'the agent could not start a second process'; exit 1; }; ";
+const AWAIT_GUARD: &str = "read -r _ || exit 1; ";
 
 /// First argument of the program when a guard runs it. It is internal, and may change with each release.
 pub(in crate::daemon) const KILLER_FLAG: &str = "--kill-script";
@@ -38,7 +39,7 @@ impl Guard {
         let mut command = script_command("", &text.into(), IfMultiline::Evaluate);
         command.process_group(script.pid().as_raw_nonzero().get());
         command.stdout(File::open(OWN_PROGRAM).map_or(Stdio::null(), Stdio::from));
-        let guard = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let guard = spawn(command.stdin(Stdio::piped()).stderr(Stdio::null()))?;
         script.guard = Some(Pid::from_child(&guard));
         Ok(Guard(guard))
     }

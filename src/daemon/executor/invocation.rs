@@ -5,7 +5,7 @@ use super::guard::Guard;
 use super::job_files::JobFiles;
 use super::kind::Kind;
 use super::script_command::{IfMultiline, script_command};
-use crate::model::{Event, JobRecord, Member, Moment, Protection, Text};
+use crate::model::{JobRecord, Member, Moment, Protection, Text};
 use crate::system::children::SERVICE_MANAGER_VARIABLES;
 use crate::tasks::{ElectionScript, Launch, ScriptId};
 use std::process::Command;
@@ -43,9 +43,8 @@ impl Invocation {
     pub(super) fn for_launch(launch: &Launch, context: &LaunchContext<'_>) -> Invocation {
         let event = launch.event.as_deref();
         let keeper = context.job_files.and_then(|files| files.keeper_command(launch, context.now));
-        let ends_with_query = matches!(event, Some(Event::Query(query)) if query.deadline == launch.deadline);
         let kind = match &launch.id {
-            ScriptId::Handler(_) if ends_with_query => Kind::Query,
+            ScriptId::Handler(_) if launch.ends_with_query() => Kind::Query,
             ScriptId::Handler(_) => Kind::Handler(event_type(event)),
             ScriptId::Job(..) if keeper.is_some() => Kind::Keeper,
             ScriptId::Job(..) => Kind::Job,

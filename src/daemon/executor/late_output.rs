@@ -2,11 +2,14 @@
 //! reads its output, so a `cat` process drops it. Unlike a thread, that process outlives the agent.
 
 use super::kind::LateOutput;
+use crate::daemon::launcher::{Launcher, Pending};
 use crate::model::{Moment, Text};
 use crate::system::shell::shell_command;
+use crate::system::spawn::spawn;
 use crate::tasks::ScriptId;
 use crate::telemetry::RateLimit;
 use mio::unix::pipe::Receiver;
+use std::fmt::Display;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
@@ -31,34 +34,65 @@ pub(super) fn spawn_reader(pipe: Receiver) -> io::Result<Child> {
     pipe.set_nonblocking(false)?;
     let mut command = shell_command(&"exec cat".into());
     command.stdin(OwnedFd::from(pipe)).process_group(0);
-    command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+    spawn(command.stdout(Stdio::null()).stderr(Stdio::null()))
+}
+
+/// Process of [`spawn_reader`] that is being launched.
+struct NewReader {
+    id: ScriptId,
+    script: Text,
+    process: Pending<io::Result<Child>>,
 }
 
 /// The agent's processes of [`spawn_reader`], until they have been reaped.
 pub(super) struct OutputReaders {
+    new_readers: Vec<NewReader>,
     readers: Vec<(ScriptId, Child)>,
     warning_limit: RateLimit<Text>,
 }
 
 impl OutputReaders {
     pub(super) fn new() -> OutputReaders {
-        OutputReaders { readers: Vec::new(), warning_limit: RateLimit::new(1, WARNING_INTERVAL) }
+        let warning_limit = RateLimit::new(1, WARNING_INTERVAL);
+        OutputReaders { new_readers: Vec::new(), readers: Vec::new(), warning_limit }
     }
 
     /// Passes the pipe to a new reader. If that is not possible, closes the pipe and logs a warning.
-    pub(super) fn discard(&mut self, id: &ScriptId, output: OpenOutput, now: Moment) {
+    pub(super) fn discard(
+        &mut self,
+        id: &ScriptId,
+        output: OpenOutput,
+        launcher: &mut Launcher,
+        now: Moment,
+    ) {
         let OpenOutput { pipe, script, rule } = output;
-        let count = self.readers.iter().filter(|(other, _)| other == id).count();
-        let why = if rule == LateOutput::DiscardedUpToLimit && count >= MAX_READERS {
-            format!(
+        let ids = self.readers.iter().map(|(id, _)| id).chain(self.new_readers.iter().map(|it| &it.id));
+        if rule == LateOutput::DiscardedUpToLimit && ids.filter(|other| *other == id).count() >= MAX_READERS {
+            let why = format!(
                 "{MAX_READERS} earlier runs have left programs behind; start a program only if it does not run yet"
-            )
-        } else {
-            match spawn_reader(pipe) {
-                Ok(reader) => return self.readers.push((id.clone(), reader)),
-                Err(why) => why.to_string(),
+            );
+            return self.warn_of_closed_pipe(&script, &why, now);
+        }
+        match launcher.submit(|| spawn_reader(pipe)) {
+            Ok(process) => self.new_readers.push(NewReader { id: id.clone(), script, process }),
+            Err(why) => self.warn_of_closed_pipe(&script, &why, now),
+        }
+    }
+
+    /// Takes over the readers whose launches have ended. Returns whether there were any.
+    pub(super) fn collect_launches(&mut self, now: Moment) -> bool {
+        let num_readers = self.readers.len();
+        for new in std::mem::take(&mut self.new_readers) {
+            match new.process.take() {
+                Some(Ok(reader)) => self.readers.push((new.id, reader)),
+                Some(Err(why)) => self.warn_of_closed_pipe(&new.script, &why, now),
+                None => self.new_readers.push(new),
             }
-        };
+        }
+        self.readers.len() > num_readers
+    }
+
+    fn warn_of_closed_pipe(&mut self, script: &Text, why: &dyn Display, now: Moment) {
         if let Some(passed) = self.warning_limit.allow(script.clone(), "closed", now) {
             log::warn!(
                 target: "agent", "A program of the script '{script}' may end when it next prints something: {why}{passed}"

@@ -1,18 +1,16 @@
 //! Processes that outlive the script that started them. They become children of process 1 or of the nearest subreaper.
 //! If the agent is that process, for example in a container, it has to reap the orphans.
 //!
-//! Only the thread `serf-handlers` starts processes, so it can distinguish its scripts from such orphans.
+//! A script can be told from an orphan only after its launch has been reported, so nothing is reaped during a launch.
 
 use crate::system::shell::ShellProcess;
+use crate::system::spawn::reap_any_child;
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
-use rustix::process::{self, WaitOptions};
 use signal_hook::consts::SIGCHLD;
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
 use std::io;
-use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
 
 pub(super) type SigchldSignals = SignalDelivery<UnixStream, SignalOnly>;
 
@@ -31,7 +29,7 @@ pub(super) fn process_adopts_orphans() -> bool {
 
 #[cfg(target_os = "linux")]
 fn is_subreaper() -> bool {
-    matches!(process::child_subreaper(), Ok(Some(_)))
+    matches!(rustix::process::child_subreaper(), Ok(Some(_)))
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -48,10 +46,10 @@ pub(super) fn reap_children<'a>(scripts: impl Iterator<Item = &'a mut ShellProce
     let mut scripts: Vec<&mut ShellProcess> = scripts.collect();
     let mut has_reaped_script = false;
     while !scripts.iter().any(|script| script.is_terminating())
-        && let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG)
+        && let Some((pid, status)) = reap_any_child()
     {
         if let Some(script) = scripts.iter_mut().find(|script| script.pid() == pid) {
-            script.record_exit(ExitStatus::from_raw(status.as_raw()));
+            script.record_exit(status);
             has_reaped_script = true;
         }
     }

@@ -1,4 +1,5 @@
-//! All child processes of `serf-handlers`: the running executions, and the processes that finished ones leave behind.
+//! All child processes of `serf-handlers`: the launches, the running executions, and the processes that finished ones
+//! leave behind.
 
 use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
@@ -6,15 +7,19 @@ use super::kind::AtExit;
 use super::late_output::OutputReaders;
 use super::orphans::{self, SigchldSignals, register_sigchld};
 use super::pipes::PIPES;
-use super::start_error::setup_error;
+use super::start_error::{setup_error, thread_error};
 use super::status::ScriptStatus;
+use crate::daemon::launcher::{Launcher, Pending};
 use crate::model::{JobId, Moment, Text};
 use crate::system::process_groups::is_running_timeout;
-use crate::tasks::{Launch, ScriptId, Scripts, StartError};
+use crate::tasks::{
+    ExecutionEnd, Launch, LaunchReport, Launches, ScriptId, Scripts, StartError, StartErrorKind,
+};
 use mio::{Registry, Token};
 use rustix::process::Pid;
 use std::io;
 use std::process::Child;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 1);
@@ -38,16 +43,22 @@ struct Entry {
 }
 
 pub(super) struct RunningScripts {
+    launches: Launches<Pending<Result<Execution, StartError>>>,
     running: Vec<Entry>,
     /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
     hanging: Vec<Entry>,
-    /// Guards of finished `start` scripts, and spared `timeout` processes, until they have been reaped.
+    /// Guards of finished `start` scripts, spared `timeout` processes, and the processes of abandoned launches, until
+    /// they have been reaped.
     unreaped: Vec<Child>,
     spared_stops: Vec<SparedStop>,
     readers: OutputReaders,
     /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
     /// because an agent without scripts does not need the file descriptors.
     sigchld: Option<SigchldSignals>,
+    /// Handle of the poll for the threads that launch scripts. It is a file descriptor too, so it is opened as late.
+    shared_registry: Option<Arc<Registry>>,
+    /// Whether the next poll has to look at all children. A new one may have ended before its launch was reported.
+    children: Children,
     /// Whether orphaned processes become children of this process.
     adopts_orphans: bool,
 }
@@ -57,42 +68,97 @@ impl RunningScripts {
         let adopts_orphans = orphans::process_adopts_orphans();
         let sigchld = adopts_orphans.then(|| register_sigchld(registry, SIGCHLD_TOKEN)).transpose()?;
         Ok(RunningScripts {
+            launches: Launches::default(),
             running: Vec::new(),
             hanging: Vec::new(),
             unreaped: Vec::new(),
             spared_stops: Vec::new(),
             readers: OutputReaders::new(),
             sigchld,
+            shared_registry: None,
+            children: Children::Unchanged,
             adopts_orphans,
         })
     }
 
-    /// Starts an execution for the script `id`. If an error is returned, no process is running.
-    pub(super) fn start(
+    /// Begins the launch of a script. Unless an error is returned, [`RunningScripts::poll_launches`] reports its end.
+    pub(super) fn launch(
+        &mut self,
+        launch: &Launch,
+        invocation: Invocation,
+        launcher: &mut Launcher,
+        registry: &Registry,
+        now: Moment,
+    ) -> Result<(), StartError> {
+        // Do not start a script whose previous execution still hangs, because hanging processes would accumulate.
+        if self.is_hanging(launch) {
+            let message = "its last run hangs and cannot be ended".to_string();
+            return Err(StartError { kind: StartErrorKind::Temporary, message });
+        }
+        let registry = self.prepare_poll(registry).map_err(setup_error)?;
+        let start = move || Execution::start(invocation, &registry, now);
+        self.launches.begin(launch, now, || launcher.submit(start).map_err(thread_error))
+    }
+
+    /// Starts an execution, and waits for its launch. Call this only before the thread has started.
+    pub(super) fn launch_and_wait(
         &mut self,
         id: ScriptId,
         invocation: Invocation,
         registry: &Registry,
         now: Moment,
     ) -> Result<(), StartError> {
-        if self.sigchld.is_none() {
-            self.sigchld = Some(register_sigchld(registry, SIGCHLD_TOKEN).map_err(setup_error)?);
-        }
-        let execution = Execution::start(invocation, registry, now)?;
-        let unconfirmed_job = if let ScriptId::Job(job, _) = id { Some(job) } else { None };
-        self.running.push(Entry { id, execution, unconfirmed_job });
+        self.prepare_poll(registry).map_err(setup_error)?;
+        self.add(id, Execution::start(invocation, registry, now)?);
         Ok(())
     }
 
+    /// Makes the poll report the ends of children, and returns a handle of the poll for another thread.
+    fn prepare_poll(&mut self, registry: &Registry) -> io::Result<Arc<Registry>> {
+        if self.sigchld.is_none() {
+            self.sigchld = Some(register_sigchld(registry, SIGCHLD_TOKEN)?);
+        }
+        let shared = self.shared_registry.take().map_or_else(|| registry.try_clone().map(Arc::new), Ok)?;
+        Ok(Arc::clone(self.shared_registry.insert(shared)))
+    }
+
+    /// Returns the news about launches. Pass each execution to [`RunningScripts::add`] or [`RunningScripts::kill`].
+    pub(super) fn poll_launches(&mut self, now: Moment) -> Vec<LaunchReport<Execution>> {
+        if self.readers.collect_launches(now) {
+            self.children = Children::MayHaveEnded;
+        }
+        self.launches.poll(now, Pending::take)
+    }
+
+    pub(super) fn add(&mut self, id: ScriptId, execution: Execution) {
+        let unconfirmed_job = if let ScriptId::Job(job, _) = id { Some(job) } else { None };
+        self.running.push(Entry { id, execution, unconfirmed_job });
+        self.children = Children::MayHaveEnded;
+    }
+
+    pub(super) fn kill(&mut self, execution: Execution) {
+        self.unreaped.extend(execution.kill());
+    }
+
+    /// Lets the scripts begin that wait for the confirmation that they are still wanted.
+    pub(super) fn release_guarded_scripts(&mut self) {
+        self.running.iter_mut().for_each(|entry| entry.execution.release());
+    }
+
     /// Returns whether an earlier execution of the script that `launch` would start has survived SIGKILL.
-    pub(super) fn is_hanging(&mut self, launch: &Launch) -> bool {
+    fn is_hanging(&mut self, launch: &Launch) -> bool {
         self.hanging.iter_mut().any(|Entry { id, execution, .. }| {
             *id == launch.id && execution.script == launch.command && execution.is_hanging()
         })
     }
 
+    /// Returns the scripts that are being launched, and are still wanted.
+    pub(super) fn launching(&self) -> impl Iterator<Item = &ScriptId> {
+        self.launches.wanted()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty()
+        self.running.is_empty() && self.launches.is_empty()
     }
 
     /// Returns the time at which [`RunningScripts::poll`] has to be called even if no event occurs.
@@ -102,7 +168,7 @@ impl RunningScripts {
             .iter()
             .map(|entry| entry.execution.deadline())
             .chain(polls)
-            .fold(Moment::NEVER, Moment::min)
+            .fold(self.launches.next_deadline(), Moment::min)
     }
 
     /// Polls all executions, and reports their starts and ends to `scripts` and `status`. Returns whether an execution
@@ -111,12 +177,15 @@ impl RunningScripts {
         &mut self,
         scripts: &mut Scripts,
         status: &ScriptStatus,
+        launcher: &mut Launcher,
         registry: &Registry,
         now: Moment,
     ) -> bool {
-        let has_sigchld = self.sigchld.as_mut().is_some_and(|signals| signals.pending().count() > 0);
-        let children = if has_sigchld { Children::MayHaveEnded } else { Children::Unchanged };
-        if has_sigchld {
+        if self.sigchld.as_mut().is_some_and(|signals| signals.pending().count() > 0) {
+            self.children = Children::MayHaveEnded;
+        }
+        let children = std::mem::replace(&mut self.children, Children::Unchanged);
+        if children == Children::MayHaveEnded {
             self.readers.reap();
         }
         let mut is_busy = false;
@@ -135,7 +204,7 @@ impl RunningScripts {
         for mut entry in finished {
             let end = entry.execution.finish(now);
             if let Some(output) = entry.execution.take_open_output(registry) {
-                self.readers.discard(&entry.id, output, now);
+                self.readers.discard(&entry.id, output, launcher, now);
             }
             status.record_run(&entry.id, &entry.execution.script, !end.lacks_program());
             scripts.finish_execution(&entry.id, end, now);
@@ -154,7 +223,7 @@ impl RunningScripts {
         }
         self.poll_spared_stops(scripts, now);
         self.unreaped.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        if self.adopts_orphans {
+        if self.adopts_orphans && self.launches.is_empty() {
             is_busy |=
                 orphans::reap_children(self.running.iter_mut().map(|entry| &mut entry.execution.process));
         }
@@ -174,15 +243,23 @@ impl RunningScripts {
         }
     }
 
-    /// Sends SIGTERM to a script, and schedules SIGKILL after `grace`.
-    pub(super) fn interrupt(&mut self, id: &ScriptId, now: Moment, grace: Duration) {
+    /// Sends SIGTERM to a script, and schedules SIGKILL after `grace`. If the script is still being launched, abandons
+    /// the launch instead, and reports its end to `scripts` at once.
+    pub(super) fn interrupt(&mut self, id: &ScriptId, scripts: &mut Scripts, now: Moment, grace: Duration) {
+        if self.launches.abandon(id) {
+            scripts.finish_execution(id, ExecutionEnd::abandoned(), now);
+        }
         for entry in self.running.iter_mut().filter(|entry| entry.id == *id) {
             entry.execution.interrupt(now, grace);
         }
     }
 
-    /// Interrupts the executions that get no time to finish when the agent stops.
+    /// Interrupts the scripts of checks and elections, which get no time to finish when the agent stops.
     pub(super) fn begin_exit(&mut self, now: Moment, grace: Duration) {
+        let ends_at_once = |id: &&ScriptId| matches!(id, ScriptId::Check(_) | ScriptId::Election(..));
+        for id in self.launches.wanted().filter(ends_at_once).cloned().collect::<Vec<_>>() {
+            self.launches.abandon(&id);
+        }
         for Entry { execution, .. } in &mut self.running {
             if execution.at_exit() == AtExit::Interrupt {
                 execution.interrupt(now, grace);
@@ -190,16 +267,22 @@ impl RunningScripts {
         }
     }
 
-    /// Returns whether a stopping agent has to wait for any execution.
+    /// Returns whether a stopping agent has to wait for any launch or execution.
     pub(super) fn delays_exit(&self) -> bool {
-        self.running.iter().any(|entry| entry.execution.delays_exit())
+        self.launching().next().is_some() || self.running.iter().any(|entry| entry.execution.delays_exit())
     }
 
     /// Detaches the executions that can continue without the agent, and interrupts all others.
-    pub(super) fn detach_or_interrupt(&mut self, registry: &Registry, now: Moment, grace: Duration) {
+    pub(super) fn detach_or_interrupt(
+        &mut self,
+        launcher: &mut Launcher,
+        registry: &Registry,
+        now: Moment,
+        grace: Duration,
+    ) {
         for mut entry in self.running.extract_if(.., |entry| entry.execution.try_detach()) {
             if let Some(output) = entry.execution.take_open_output(registry) {
-                self.readers.discard(&entry.id, output, now);
+                self.readers.discard(&entry.id, output, launcher, now);
             }
         }
         for entry in &mut self.running {

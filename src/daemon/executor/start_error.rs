@@ -15,6 +15,11 @@ pub(super) fn spawn_error(error: io::Error) -> StartError {
     StartError { kind: classify_error(&error), message: explain_shell_error(error).to_string() }
 }
 
+/// Returns the error for a failure to start the thread that launches scripts.
+pub(super) fn thread_error(error: io::Error) -> StartError {
+    StartError { kind: StartErrorKind::Temporary, message: error.to_string() }
+}
+
 fn classify_error(error: &io::Error) -> StartErrorKind {
     match Errno::from_io_error(error) {
         // `AGAIN` stands for the limit on processes, and `NOSPC` for the limit on descriptors that a user may poll.

@@ -8,11 +8,13 @@
 //! The sweeper removes only what the kernel itself reports as expired, so it needs no configuration. Its input is a
 //! socket, on which the agent sends a byte before each check of the addresses that it holds.
 
+use crate::daemon::launcher::{Launcher, Pending};
 use crate::daemon::signals::{ignore_unused_signals, survive_signals};
-use crate::model::Moment;
+use crate::model::{Moment, Problem};
 use crate::system::clock::Clock;
 use crate::system::netlink::Netlink;
 use crate::system::shell::own_program;
+use crate::system::spawn::spawn;
 use crate::tasks::floating::MAX_ADDRESS_LIFETIME;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -33,32 +35,63 @@ const SWEEP_TIME: Duration = MAX_ADDRESS_LIFETIME.saturating_mul(2);
 /// Handle of the agent's sweeper, which starts on first use and ends after the agent.
 #[derive(Default)]
 pub(super) struct Sweeper {
-    process: Option<(Child, UnixStream)>,
+    /// Process, and the socket of its input.
+    process: Option<(Process, UnixStream)>,
+    /// Error of the last launch, until another launch has succeeded.
+    failure: Option<Problem>,
+}
+
+enum Process {
+    Launching(Pending<io::Result<Child>>),
+    Running(Child),
 }
 
 impl Sweeper {
-    /// Starts the sweeper, unless it is running. Returns the socket of its input.
-    pub(super) fn start(&mut self) -> io::Result<&UnixStream> {
-        if let Some((mut child, _)) = self.process.take_if(|(_, socket)| !is_connected(socket)) {
+    /// Launches the sweeper, unless it is running. Returns the socket of its input, which can be used during the launch.
+    pub(super) fn start(&mut self, launcher: &mut Launcher) -> io::Result<&UnixStream> {
+        self.update_process();
+        let process = self.process.take().map_or_else(|| launch(launcher), Ok)?;
+        let (_, socket) = self.process.insert(process);
+        self.failure.as_ref().map_or(Ok(socket), |why| Err(io::Error::other(why.to_string())))
+    }
+
+    /// Takes over the result of a launch, and forgets a process that has ended.
+    fn update_process(&mut self) {
+        let Some((process, socket)) = &mut self.process else { return };
+        if let Process::Launching(launch) = process {
+            match launch.take() {
+                Some(Ok(child)) => {
+                    *process = Process::Running(child);
+                    self.failure = None;
+                }
+                Some(Err(why)) => {
+                    self.process = None;
+                    self.failure = Some(Problem::new(why));
+                    return;
+                }
+                None => return,
+            }
+        }
+        if let Process::Running(child) = process
+            && !is_connected(socket)
+        {
             // This fails if the agent is process 1, and has reaped the sweeper as an orphan.
             let _ = child.try_wait();
+            self.process = None;
         }
-        let process = self.process.take().map_or_else(spawn, Ok)?;
-        let (_, socket) = self.process.insert(process);
-        Ok(socket)
     }
 
     /// Makes the sweeper process remove expired addresses for the next [`SWEEP_TIME`]. Restarts the process if the
     /// write fails, as when the process has stopped reading its input.
-    pub(super) fn activate(&mut self) -> io::Result<()> {
-        if self.start()?.write_all(&[0]).is_ok() {
-            return Ok(());
-        }
-        if let Some((mut child, _)) = self.process.take() {
-            // The agent must not wait for a process that hangs. These calls fail only if the sweeper has been reaped.
-            let _ = child.kill().and_then(|()| child.try_wait());
-        }
-        self.start()?.write_all(&[0])
+    pub(super) fn activate(&mut self, launcher: &mut Launcher) -> io::Result<()> {
+        let written = self.start(launcher)?.write_all(&[0]);
+        let (Err(_), Some((Process::Running(child), _))) = (&written, &mut self.process) else {
+            return written;
+        };
+        // The agent must not wait for a process that hangs. These calls fail only if the sweeper has been reaped.
+        let _ = child.kill().and_then(|()| child.try_wait());
+        self.process = None;
+        self.start(launcher)?.write_all(&[0])
     }
 }
 
@@ -69,14 +102,14 @@ fn is_connected(mut socket: &UnixStream) -> bool {
     socket.read(&mut [0]).is_err_and(|why| why.kind() == io::ErrorKind::WouldBlock)
 }
 
-fn spawn() -> io::Result<(Child, UnixStream)> {
+fn launch(launcher: &mut Launcher) -> io::Result<(Process, UnixStream)> {
     let (socket, input) = UnixStream::pair()?;
     socket.set_nonblocking(true)?;
     // With a name and a process group of its own, the sweeper does not get the signals that are meant for the agent.
     let mut command = own_program("serf-sweeper");
     command.arg(SWEEPER_FLAG).process_group(0);
-    let child = command.stdin(OwnedFd::from(input)).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    Ok((child, socket))
+    command.stdin(OwnedFd::from(input)).stdout(Stdio::null()).stderr(Stdio::null());
+    Ok((Process::Launching(launcher.submit(move || spawn(&mut command))?), socket))
 }
 
 /// Runs the sweeper until the agent has ended and its addresses are gone.

@@ -8,6 +8,7 @@ use crate::election::reach::{Reach, connectivity_test_interval};
 use crate::election::reason::Reason;
 use crate::election::step::{ContestStage, StepContext};
 use crate::model::{Moment, Role};
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Election {
@@ -64,6 +65,7 @@ impl Election {
             confirmed: self.confirmed,
             warnings: self.warnings.clone(),
             has_intruder: self.address_health.intruder().is_some(),
+            lapses: Arc::clone(&self.candidacy.details.lapses),
         }
     }
 
@@ -100,8 +102,10 @@ impl Election {
         let (role, reason) = self.role_and_reason(now);
         if self.logged != Some((role, reason)) {
             self.logged = Some((role, reason));
-            let level = if matches!(reason, Some(Reason::NoQuorum | Reason::NoPartner | Reason::Unreachable))
-            {
+            let level = if matches!(
+                reason,
+                Some(Reason::NoQuorum | Reason::NoPartner | Reason::Unreachable | Reason::Stalled)
+            ) {
                 log::Level::Warn
             } else {
                 log::Level::Info

@@ -29,6 +29,7 @@ concern_kinds! {
     TooFewMembers = "too-few-members",
     CriticalCheck = "critical-check",
     FailedStart = "failed-start",
+    Lapses = "lapses",
     Election = "election",
     NoSpareVoter = "no-spare-voter",
     WarningCheck = "warning-check",
@@ -61,8 +62,8 @@ impl ConcernKind {
     fn is_about_agent(self) -> bool {
         use ConcernKind::*;
         match self {
-            NoAgent | Isolated | ContestedName | FailedStop | FailedStart | FailedReload | StartObstacle
-            | IgnoredSettings | BrokenHandler | UnwrittenFile | DroppedEvents | NoKey => true,
+            NoAgent | Isolated | ContestedName | FailedStop | FailedStart | Lapses | FailedReload
+            | StartObstacle | IgnoredSettings | BrokenHandler | UnwrittenFile | DroppedEvents | NoKey => true,
             Leader | FailedMember | TooFewMembers | CriticalCheck | Election | NoSpareVoter
             | WarningCheck | Drain | Maintenance | Unreached => false,
         }

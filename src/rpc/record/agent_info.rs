@@ -6,6 +6,7 @@
 use super::members::Stats;
 use super::startup::Startup;
 use crate::config::SettingsChecksum;
+use crate::election::LapseCause;
 use crate::membership::{Awareness, Contact, FirstJoin};
 use crate::model::{ResultTag, Role, TagKind, Text, parse_duration};
 use crate::telemetry::counters;
@@ -242,8 +243,8 @@ impl From<Stats> for AgentInfo {
     }
 }
 
-/// Result of [`AgentInfo::leader_change`].
-pub(crate) struct LeaderChange<'a> {
+/// Result of [`AgentInfo::leader_change`] or [`AgentInfo::latest_lapse`].
+pub(crate) struct ElectionEvent<'a> {
     pub(crate) age: Duration,
     pub(crate) election: &'a Text,
     pub(crate) message: &'a Text,
@@ -325,10 +326,30 @@ impl AgentInfo {
     }
 
     /// Returns the latest change of a leader. Not reported up to 1.6.0.
-    pub(crate) fn leader_change(&self) -> Option<LeaderChange<'_>> {
-        let text = |key: &str| find_entry(&self.stats, "leader_change", key.as_bytes());
+    pub(crate) fn leader_change(&self) -> Option<ElectionEvent<'_>> {
+        self.election_event("leader_change")
+    }
+
+    /// Returns the latest lapse of a floating address on the agent's host. Not reported up to 1.8.0.
+    pub(crate) fn latest_lapse(&self) -> Option<ElectionEvent<'_>> {
+        self.election_event("leader_lapse")
+    }
+
+    fn election_event(&self, group: &str) -> Option<ElectionEvent<'_>> {
+        let text = |key: &str| find_entry(&self.stats, group, key.as_bytes());
         let age = parse_duration(&text("age")?.to_lossy()).ok()?;
-        Some(LeaderChange { age, election: text("election")?, message: text("message")? })
+        Some(ElectionEvent { age, election: text("election")?, message: text("message")? })
+    }
+
+    /// Returns the elections whose address lapses often, each with the latest cause. Not reported up to 1.8.0.
+    pub(crate) fn frequent_lapses(&self) -> impl Iterator<Item = (&Text, LapseCause)> {
+        let parse = |word: &Text| LapseCause::ALL.into_iter().find(|cause| *word == cause.as_str());
+        self.group("frequent_lapses").filter_map(move |(name, word)| Some((name, parse(word)?)))
+    }
+
+    /// Returns the elections whose `stop` script cannot be launched. Not reported up to 1.7.0.
+    pub(crate) fn blocked_stops(&self) -> impl Iterator<Item = &Text> {
+        self.group("blocked_stops").map(|(name, _)| name)
     }
 
     /// Returns the elections whose `start` script has failed. Not reported up to 1.6.0.

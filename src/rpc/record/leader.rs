@@ -1,6 +1,6 @@
 //! Records for the history of an election.
 
-use crate::election::{Change, LeaderHistory};
+use crate::election::{Change, Lapse, LeaderHistory};
 use crate::model::{Moment, Text};
 use crate::rpc::codec::{Item, record};
 
@@ -19,6 +19,8 @@ record! {
         "Age" age: u64,
         /// Changes, the oldest first.
         "Changes" changes: Vec<LeaderChangeRecord>,
+        /// Lapses of the floating address on the agent's host, the oldest first. Missing up to 1.8.0.
+        "Lapses" lapses: Vec<LapseRecord>,
     }
 }
 
@@ -40,6 +42,20 @@ record! {
 
 impl Item for LeaderChangeRecord {}
 
+record! {
+    /// Loss of a floating address that has returned to the same host.
+    pub(crate) LapseRecord {
+        /// Time since the loss, in nanoseconds.
+        "Age" age: u64,
+        /// `stall`, `late-votes` or `other-program`.
+        "Cause" cause: String,
+        /// Sentence for people, which includes the length and the cause.
+        "Message" message: String,
+    }
+}
+
+impl Item for LapseRecord {}
+
 impl LeaderHistoryReply {
     pub(crate) fn new(history: &LeaderHistory, now: Moment) -> LeaderHistoryReply {
         let age = |at: Moment| u64::try_from(now.since(at).as_nanos()).unwrap_or(u64::MAX);
@@ -50,9 +66,15 @@ impl LeaderHistoryReply {
             message: kind.to_string(),
             reason: kind.departure().map(ToString::to_string).unwrap_or_default(),
         };
+        let to_lapse_record = |lapse: &Lapse| LapseRecord {
+            age: age(lapse.at),
+            cause: lapse.cause.as_str().into(),
+            message: lapse.to_string(),
+        };
         LeaderHistoryReply {
             age: age(history.since),
             changes: history.changes.iter().map(to_record).collect(),
+            lapses: history.lapses.iter().map(to_lapse_record).collect(),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Decides in which phases of a term this host has the floating addresses, and passes on the ARP requests for them.
 
 use super::{ElectionSchedule, TermPhase};
-use crate::election::{Readiness, Reason};
+use crate::election::{LapseCause, Readiness, Reason, Voters};
 use crate::model::Moment;
 use crate::tasks::floating::{
-    AddressResult, AddressStep, AddressTask, ArpBudget, ArpResult, ArpTask, Segments,
+    AddressResult, AddressStep, AddressTask, ArpBudget, ArpResult, ArpTask, Loss, Safeguard, Segments,
 };
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 
@@ -17,7 +17,7 @@ impl ElectionSchedule {
             Readiness::Excluded(Reason::Excluded | Reason::CheckNotPassing)
         );
         let is_final = match self.phase {
-            TermPhase::Idle => has_withdrawn || self.election_result.has_other_leader,
+            TermPhase::Idle | TermPhase::LateStop => has_withdrawn || self.election_result.has_other_leader,
             // A reload may have dropped some of the addresses.
             TermPhase::Active => self.address.holds_addresses(self.config.address.as_ref()),
             TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
@@ -27,27 +27,59 @@ impl ElectionSchedule {
     }
 
     pub(super) fn next_address_task(&mut self, budget: &ArpBudget, now: Moment) -> Option<AddressTask> {
-        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
         let (config, is_wanted) = match self.phase {
             // The addresses stay while `stop` runs, even if a reload has removed them.
-            _ if must_stop && self.address.expires.is_some() => (self.address.present.clone(), true),
+            TermPhase::Starting | TermPhase::Active | TermPhase::Stopping(_)
+                if self.must_stop() && self.address.expires.is_some() =>
+            {
+                (self.address.present.clone(), true)
+            }
             // The old `start` script may have added the very address that a reload has configured.
             _ if self.old_stop.is_some() => (None, false),
             phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
         };
-        let task = self.address.tick(config.as_ref(), is_wanted, &self.election_result, budget, now);
+        self.address.record_run(now);
+        let loss = self.explain_expiry(now);
+        let safeguard = is_wanted.then(|| self.safeguard());
+        let task = self.address.tick(config.as_ref(), safeguard, &self.election_result, budget, now);
         if self.address.expires.is_none() {
             let is_voluntary = match self.phase {
                 TermPhase::Starting | TermPhase::Active => false,
                 TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
                     !matches!(reason, Reason::NoQuorum | Reason::LateVotes | Reason::AnotherLeader)
                 }
-                TermPhase::Idle => true,
+                TermPhase::Idle | TermPhase::LateStop => true,
             };
-            self.tenure
-                .record_loss(&self.config.name, self.config.address.as_ref().filter(|_| !is_voluntary));
+            let wanted = self.config.address.as_ref().filter(|_| !is_voluntary);
+            self.tenure.record_loss(&self.config.name, wanted, loss);
+            if self.election_result.has_other_leader || self.exclusion.is_some() && self.is_excluded() {
+                self.tenure.close_loss();
+            }
         }
         task
+    }
+
+    fn is_excluded(&self) -> bool {
+        matches!(self.condition.readiness, Readiness::Excluded(_))
+    }
+
+    /// Returns what keeps another member from taking the addresses while they are on this host.
+    fn safeguard(&self) -> Safeguard {
+        let is_alone = self.election_result.reach.is_some_and(|reach| reach.is_isolated);
+        let is_tested = |it: &Segments| it.is_asked_by_others() || is_alone && it.can_ask();
+        if self.config.rules.voters == Voters::Pair && self.questions.as_ref().is_some_and(is_tested) {
+            Safeguard::VotesAndArp
+        } else {
+            Safeguard::Votes
+        }
+    }
+
+    /// Returns the time and the cause of the loss, if the lifetime of the addresses or the term has just ended.
+    fn explain_expiry(&self, now: Moment) -> Loss {
+        // The leader of a pair needs only its own vote, which is late only if the thread for the votes stands still.
+        let is_stall = self.address.has_just_stalled(now) || self.config.rules.voters == Voters::Pair;
+        let cause = if is_stall { LapseCause::Stall } else { LapseCause::LateVotes };
+        Loss { at: self.address.expires.map_or(now, |at| at.min(now)), cause }
     }
 
     /// Updates and returns the schedule of the ARP requests for the floating addresses. A member sends these requests
@@ -83,14 +115,17 @@ impl ElectionSchedule {
         result: AddressResult,
         now: Moment,
     ) {
-        self.address.finish_step(task, result, now);
+        self.address.record_run(now);
         if let AddressResult::Held { was_missing, .. } = result {
-            self.tenure.record_hold(&task.election, &task.config, was_missing, now);
-            // The kernel removes routes together with their source address, so `start` has to set them up again.
             if was_missing {
+                let loss = self.address.explain_early_loss(now).unwrap_or(self.explain_expiry(now));
+                self.tenure.record_loss(&task.election, Some(&task.config), loss);
+                // The kernel removes routes together with their source address, so `start` has to set them up again.
                 self.due = now;
             }
+            self.tenure.record_hold(&task.election, &task.config, now);
         }
+        self.address.finish_step(task, result, now);
         if result == AddressResult::Refused && matches!(task.step, AddressStep::Hold { .. }) {
             self.end_failed_term(Reason::AddressRefused, now);
         }

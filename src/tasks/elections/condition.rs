@@ -32,6 +32,9 @@ impl ElectionSchedule {
                 Condition::excluded(Role::Witness, Reason::Excluded)
             }
             (_, Some(obstacle), _) => Condition::excluded(Role::Failed, Reason::Address(obstacle)),
+            _ if self.phase == TermPhase::LateStop => {
+                Condition::excluded(Role::Failed, Reason::StopNotLaunched)
+            }
             _ if self.election_result.is_unreachable => {
                 Condition::excluded(Role::Failed, Reason::Unreachable)
             }

@@ -11,7 +11,7 @@ pub(super) enum StopOutcome {
     Succeeded,
     /// The script has failed, possibly because it had nothing to undo.
     Failed,
-    /// The script has timed out, or lacks a program or a permission.
+    /// The script has timed out, or lacks a program, a permission or resources.
     Broken,
 }
 
@@ -19,7 +19,7 @@ impl From<&ExecutionEnd> for StopOutcome {
     fn from(end: &ExecutionEnd) -> StopOutcome {
         match end.outcome.result {
             JobResult::Ok | JobResult::Lost => StopOutcome::Succeeded,
-            JobResult::Failed if !end.lacks_program() && !end.is_denied => StopOutcome::Failed,
+            JobResult::Failed if !end.lacks_program() && end.lack.is_none() => StopOutcome::Failed,
             _ => StopOutcome::Broken,
         }
     }

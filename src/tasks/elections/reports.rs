@@ -1,14 +1,15 @@
 //! Describes the state of this member for the votes, for rollouts, and for the tag of the election.
 
 use super::{Condition, ElectionConfig, ElectionSchedule, TermPhase};
-use crate::election::{Candidacy, CandidacyDetails};
+use crate::election::{Candidacy, CandidacyDetails, IfStalled, Voters};
 use crate::model::{Moment, Role, VoterState};
 use crate::tasks::floating::{AddressConfig, Segments};
+use std::sync::Arc;
 
 impl ElectionSchedule {
     pub(in crate::tasks) fn candidacy(&self) -> Candidacy {
         let Condition { role, readiness } = match self.phase {
-            TermPhase::Idle => self.condition,
+            TermPhase::Idle | TermPhase::LateStop => self.condition,
             TermPhase::Starting => Condition { role: Role::Changing, ..self.condition },
             TermPhase::Active => Condition { role: Role::Active, ..self.condition },
             TermPhase::Stopping(reason) | TermPhase::Clearing(reason) => {
@@ -26,6 +27,7 @@ impl ElectionSchedule {
             address_digest: address.as_deref().map_or(0, AddressConfig::digest),
             address_expires: has_address.then(|| expires.unwrap_or(Moment::ZERO)),
             term_limit: self.term_limit(),
+            if_stalled: self.if_stalled(),
             readiness,
             role,
             finished_term: self.finished_term,
@@ -34,9 +36,20 @@ impl ElectionSchedule {
                 addresses: address.as_ref().map(|it| it.addresses.clone()).unwrap_or_default(),
                 check: self.config.check.clone(),
                 exclusion: self.exclusion.clone(),
+                lapses: Arc::clone(&self.tenure.lapses),
             },
             arp_evidence: self.questions.as_ref().map(Segments::arp_evidence).unwrap_or_default(),
             observations: self.questions.as_ref().map(Segments::observations).unwrap_or_default(),
+        }
+    }
+
+    fn if_stalled(&self) -> IfStalled {
+        let may_act =
+            self.has_stop_script() && !matches!(self.phase, TermPhase::Idle | TermPhase::Clearing(_));
+        if may_act && self.config.rules.voters != Voters::Pair {
+            IfStalled::KeepVotes
+        } else {
+            IfStalled::GiveUpVotes
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides when `start` and `stop` run, and what follows from their ends.
 
 use super::effect::{StartEffect, StopOutcome};
-use super::{ElectionSchedule, TermPhase};
+use super::{ElectionSchedule, TermPhase, UnlaunchedStop};
 use crate::election::Reason;
 use crate::model::{CheckState, JobResult, Moment, format_duration};
 use crate::tasks::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
@@ -10,20 +10,18 @@ use std::time::Duration;
 /// Interval at which a due `start` script checks whether the lease has been renewed.
 const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Interval between two attempts to launch the `stop` script.
-const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
 impl ElectionSchedule {
     /// Returns the script to start or to interrupt, if any.
     pub(super) fn next_execution(&mut self, now: Moment) -> Option<Action> {
-        let must_stop = matches!(self.phase, TermPhase::Stopping(_)) || self.old_stop.is_some();
+        let must_stop = self.must_stop();
         let may_start = !must_stop && self.may_start(now);
         let (script, command, warn_after) = match self.execution {
             // Interrupt `start`, because `stop` has to run soon, and the two scripts must not run at the same time.
             ExecutionState::Running(ScriptId::Election(_, ElectionScript::Start)) if must_stop => {
                 return self.execution.interrupt();
             }
-            ExecutionState::None if must_stop && self.stop_retry.is_none_or(|at| now >= at) => {
+            ExecutionState::None if must_stop && self.stop_retry().is_none_or(|at| now >= at) => {
+                self.unlaunched_stop.get_or_insert(UnlaunchedStop { since: now, retry: None });
                 let command = self.old_stop.as_ref().map_or(&self.config.stop, |(command, _)| command);
                 (ElectionScript::Stop, command.clone(), Some(self.rules().stop_time))
             }
@@ -93,13 +91,6 @@ impl ElectionSchedule {
             return;
         }
         let name = &self.config.name;
-        // The member keeps its votes until `stop` has run, so that no other member acts beside this one.
-        if script == ElectionScript::Stop && end.has_not_started {
-            if self.stop_retry.replace(now + STOP_RETRY_INTERVAL).is_none() {
-                log::error!(target: "agent", "Election '{name}': the script 'stop' cannot start, and is repeated until it can: {}", end.summary);
-            }
-            return;
-        }
         let has_failed = end.check_state().is_some_and(|state| state != CheckState::Passing);
         if has_failed {
             let limit = match end.outcome.result {
@@ -138,10 +129,12 @@ impl ElectionSchedule {
     fn finish_stop(&mut self, outcome: StopOutcome, now: Moment) {
         self.effect = self.effect.after_stop(outcome);
         self.old_stop = None;
-        self.stop_retry = None;
+        self.unlaunched_stop = None;
         self.due = now;
-        if let TermPhase::Stopping(reason) = self.phase {
-            self.phase = TermPhase::Clearing(reason);
-        }
+        self.phase = match self.phase {
+            TermPhase::Stopping(reason) => TermPhase::Clearing(reason),
+            TermPhase::LateStop => TermPhase::Idle,
+            phase => phase,
+        };
     }
 }

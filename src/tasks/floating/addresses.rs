@@ -1,13 +1,15 @@
 //! Decides when the floating addresses of an election are added, renewed, announced and removed.
 //!
 //! The leader adds them with a lifetime that ends before its votes do. So the kernel removes them before another member
-//! can take over, even if the agent is killed or frozen.
+//! can take over, even if the agent is killed or frozen. Only in a pair can the lifetime be longer: see [`Safeguard`].
 //!
 //! The leader checks the addresses often, but renews them only as often as their lifetime demands. Each renewal is a
 //! change of an address for the other programs on the host, and some of them wait until such changes have ceased.
 
 use super::budget::ArpBudget;
-use crate::election::{ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, MIN_ADDRESS_LIFETIME};
+use crate::election::{
+    ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, LapseCause, MIN_ADDRESS_LIFETIME,
+};
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,6 +36,42 @@ const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
 const OTHER_PROGRAM_DELAY: Duration = Duration::from_secs(2);
 /// Maximum interval between two announcements. After a takeover, the interval doubles until it reaches this value.
 const MAX_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Minimum delay of a step that counts as a stall of the agent. A shorter one cannot let an address expire.
+const MIN_STALL: Duration = Duration::from_millis(500);
+/// Time after a stall in which it counts as the cause of a loss. The `stop` script may run in between.
+const STALL_AFTERMATH: Duration = Duration::from_secs(5);
+/// Maximum time by which Linux removes an address before the end of its lifetime, as this thread has measured it.
+const EARLY_EXPIRY: Duration = Duration::from_millis(100);
+
+/// Means by which other members are kept from taking the addresses while they are on this host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Safeguard {
+    Votes,
+    /// In addition, the other host of a pair waits while the addresses answer its ARP requests. They therefore get a
+    /// lifetime of two seconds where the votes allow only one, so that they outlast a longer stall of the agent.
+    VotesAndArp,
+}
+
+impl Safeguard {
+    /// Returns the time by which addresses that are renewed now have to be gone.
+    fn gone_by(self, held_until: Moment, now: Moment) -> Moment {
+        match self {
+            Safeguard::VotesAndArp if address_lifetime(held_until, now) == MIN_ADDRESS_LIFETIME => {
+                held_until + MIN_ADDRESS_LIFETIME
+            }
+            Safeguard::VotesAndArp | Safeguard::Votes => held_until,
+        }
+    }
+}
+
+/// Unintended loss of the addresses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Loss {
+    /// Earliest time at which the addresses may have vanished.
+    pub(crate) at: Moment,
+    pub(crate) cause: LapseCause,
+}
 
 /// Floating addresses of an election.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,9 +119,9 @@ pub enum AddressStep {
     /// Check that this host could hold them.
     Inspect,
     /// Check that this host still holds the addresses. If `renews` is set, set their lifetime to the
-    /// [`address_lifetime`] for `held_until`. If `announces` is set, announce them. Do both if an address was missing.
+    /// [`address_lifetime`] for `gone_by`. If `announces` is set, announce them. Do both if an address was missing.
     Hold {
-        held_until: Moment,
+        gone_by: Moment,
         renews: bool,
         announces: bool,
     },
@@ -117,10 +155,10 @@ pub enum AddressResult {
     Refused,
 }
 
-/// Returns the longest lifetime, in whole seconds, with which an address is gone by `held_until`. Zero means that the
+/// Returns the longest lifetime, in whole seconds, with which an address is gone by `gone_by`. Zero means that the
 /// address must not be added.
-pub fn address_lifetime(held_until: Moment, now: Moment) -> Duration {
-    MAX_ADDRESS_LIFETIME.min(Duration::from_secs(held_until.since(now + ADDRESS_EXPIRY_DELAY).as_secs()))
+pub fn address_lifetime(gone_by: Moment, now: Moment) -> Duration {
+    MAX_ADDRESS_LIFETIME.min(Duration::from_secs(gone_by.since(now + ADDRESS_EXPIRY_DELAY).as_secs()))
 }
 
 /// Returns the latest time at which the addresses can be renewed, if the votes are held until `held_until`. Lifetimes
@@ -155,6 +193,10 @@ pub(crate) struct AddressSchedule {
     reunions: u32,
     /// Time of the next call of [`AddressSchedule::tick`]. A renewal of the votes causes a call as well.
     pub(crate) deadline: Moment,
+    /// Time of the last call of [`AddressSchedule::record_run`].
+    last_run: Moment,
+    /// Time at which the latest stall of the agent has ended, if this host had the addresses then.
+    stalled_until: Option<Moment>,
     /// Reason why this host cannot hold the addresses.
     pub(crate) obstacle: Option<AddressObstacle>,
 }
@@ -189,28 +231,43 @@ impl AddressSchedule {
         self.announcements = (now, now);
     }
 
+    /// Records that the agent runs, and whether it is late. Call this before each tick, and before the result of a step.
+    pub(crate) fn record_run(&mut self, now: Moment) {
+        let expected = self.deadline.max(std::mem::replace(&mut self.last_run, now));
+        if self.expires.is_some() && now >= expected + MIN_STALL {
+            self.stalled_until = Some(now);
+        }
+    }
+
+    pub(crate) fn has_just_stalled(&self, now: Moment) -> bool {
+        self.stalled_until.is_some_and(|at| now < at + STALL_AFTERMATH)
+    }
+
+    /// Returns the loss of a missing address, if its lifetime has not ended yet.
+    pub(crate) fn explain_early_loss(&self, now: Moment) -> Option<Loss> {
+        let at = self.renewed.max(now.minus(CHECK_INTERVAL));
+        (now + EARLY_EXPIRY < self.expires?).then_some(Loss { at, cause: LapseCause::OtherProgram })
+    }
+
     /// Returns the time of the leader's next check.
     fn next_check_time(&self, held_until: Moment) -> Moment {
         let last_renewal = last_renewal_time(held_until);
         if self.checked < last_renewal { self.due.min(last_renewal) } else { self.due }
     }
 
-    fn needs_renewal(&self, held_until: Moment, now: Moment) -> bool {
+    fn needs_renewal(&self, gone_by: Moment, now: Moment) -> bool {
         let Some(expires) = self.expires else { return true };
-        let gain = (now + address_lifetime(held_until, now)).since(expires);
+        let gain = (now + address_lifetime(gone_by, now)).since(expires);
         let is_regular = now >= self.renewed + RENEWAL_INTERVAL && gain >= MIN_ADDRESS_LIFETIME;
         let is_urgent = expires.since(now) < LIFETIME_RESERVE && !gain.is_zero();
-        // After a reload has lowered `stop_time`, the addresses could outlive the votes, so their lifetime has to be
-        // shortened.
-        let is_too_long = held_until < self.gone_at;
-        is_regular || is_urgent || is_too_long
+        is_regular || is_urgent
     }
 
-    /// Returns the next step, if one is due. `is_wanted` is set if this host should have the addresses.
+    /// Returns the next step, if one is due. `safeguard` is set if this host should have the addresses.
     pub(crate) fn tick(
         &mut self,
         config: Option<&Arc<AddressConfig>>,
-        is_wanted: bool,
+        safeguard: Option<Safeguard>,
         votes: &ElectionResult,
         budget: &ArpBudget,
         now: Moment,
@@ -218,11 +275,13 @@ impl AddressSchedule {
         let task = |config: &Arc<_>, step| {
             Some(AddressTask { election: votes.name.clone(), config: Arc::clone(config), step })
         };
+        let is_wanted = safeguard.is_some();
         let may_renew = is_wanted && !address_lifetime(votes.held_until, now).is_zero();
         let has_expired = self.expires.is_none_or(|at| now >= at);
         let has_lapsed = has_expired && !may_renew;
         if is_wanted && has_lapsed && self.expires.is_some() {
-            log::warn!(target: "agent", "Election '{}': the address has expired, because the votes are late", votes.name);
+            let cause = if self.has_just_stalled(now) { LapseCause::Stall } else { LapseCause::LateVotes };
+            log::warn!(target: "agent", "Election '{}': the address has expired, because {cause}", votes.name);
         }
         let unwanted =
             self.present.as_ref().and_then(|present| match config.filter(|_| is_wanted && !has_lapsed) {
@@ -248,8 +307,12 @@ impl AddressSchedule {
         }
         let held_until = votes.held_until;
         let is_new = self.present.as_ref() != Some(config);
-        if may_renew && (is_new || now >= self.next_check_time(held_until)) {
-            let renews = is_new || self.needs_renewal(held_until, now);
+        let gone_by = safeguard.map_or(held_until, |it| it.gone_by(held_until, now));
+        // After a reload has lowered `stop_time` or ended a pair, the addresses could outlive the votes, so their lifetime
+        // has to be shortened.
+        let is_too_long = gone_by < self.gone_at;
+        if may_renew && (is_new || is_too_long || now >= self.next_check_time(held_until)) {
+            let renews = is_new || is_too_long || self.needs_renewal(gone_by, now);
             let (since, next) = &mut self.announcements;
             let announces =
                 now >= *next && self.announced.is_none_or(|at| now >= at + budget.announcement_interval());
@@ -258,10 +321,10 @@ impl AddressSchedule {
                 *next = now + now.since(*since).min(MAX_ANNOUNCEMENT_INTERVAL);
             }
             self.present = Some(Arc::clone(config));
-            self.gone_at = held_until;
+            self.gone_at = gone_by;
             self.checked = now;
             self.due = now + CHECK_INTERVAL;
-            return task(config, AddressStep::Hold { held_until, renews, announces });
+            return task(config, AddressStep::Hold { gone_by, renews, announces });
         } else if self.present.is_none() && now >= self.due {
             self.due = now + INSPECTION_INTERVAL;
             return task(config, AddressStep::Inspect);

@@ -132,6 +132,8 @@ pub(super) struct ArpSchedule {
     purpose: Purpose,
     /// Hardware addresses of the other candidates whose ARP requests have arrived last.
     candidates: Vec<HardwareAddress>,
+    /// Number of rounds since such a request has arrived.
+    rounds_without_requests: usize,
     /// Time at which the last round ended.
     collected: Moment,
     /// The last [`RECENT_REQUESTS`] rounds, beginning with the oldest.
@@ -157,7 +159,16 @@ impl ArpSchedule {
         let last_asked = self.observation.as_ref().map_or(Moment::ZERO, |it| it.summary.last_asked);
         let (sender, unsent) = (self.sender.take(), self.unsent);
         let candidates = std::mem::take(&mut self.candidates);
-        *self = ArpSchedule { sender, unsent, purpose, candidates, due, ..ArpSchedule::new(addresses) };
+        let rounds_without_requests = self.rounds_without_requests;
+        *self = ArpSchedule {
+            sender,
+            unsent,
+            purpose,
+            candidates,
+            rounds_without_requests,
+            due,
+            ..ArpSchedule::new(addresses)
+        };
         self.summarize(last_asked);
     }
 
@@ -232,8 +243,10 @@ impl ArpSchedule {
     ) {
         let Some(address) = self.addresses.get(self.position).map(|address| address.ip) else { return };
         requesters.retain(|it| self.sender.as_ref().is_none_or(|own| !own.own_hardware.contains(it)));
+        self.rounds_without_requests = self.rounds_without_requests.saturating_add(1);
         if !requesters.is_empty() {
             self.candidates.clone_from(&requesters);
+            self.rounds_without_requests = 0;
         }
         let replier = repliers.iter().copied().find(|it| self.counts_as_reply(*it, leader));
         if self.purpose.held_since().is_some() {
@@ -280,6 +293,14 @@ impl ArpSchedule {
     /// age.
     fn recent_requesters(&self) -> impl Iterator<Item = HardwareAddress> {
         self.rounds.iter().skip(1).flat_map(|round| round.requesters.iter().copied())
+    }
+
+    pub(super) fn can_ask(&self) -> bool {
+        self.sender.is_some() && self.unsent < self.addresses.len()
+    }
+
+    pub(super) fn is_asked_by_others(&self) -> bool {
+        self.can_ask() && !self.candidates.is_empty() && self.rounds_without_requests < RECENT_REQUESTS
     }
 
     /// Returns the result for a pair.

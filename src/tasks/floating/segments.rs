@@ -105,6 +105,16 @@ impl Segments {
             .unwrap_or(ArpEvidence { holder: Holder::Untestable, ..ArpEvidence::default() })
     }
 
+    /// Returns whether this host can send ARP requests in any segment.
+    pub(crate) fn can_ask(&self) -> bool {
+        self.schedules.iter().any(ArpSchedule::can_ask)
+    }
+
+    /// Returns whether the ARP requests of another candidate have recently arrived in any segment.
+    pub(crate) fn is_asked_by_others(&self) -> bool {
+        self.schedules.iter().any(ArpSchedule::is_asked_by_others)
+    }
+
     pub(crate) fn next_deadline(&self, budget: &ArpBudget) -> Option<Moment> {
         self.arp_plan
             .as_ref()

@@ -3,8 +3,8 @@
 
 use super::requests::{ArpSchedule, Purpose};
 use super::tenure::Tenure;
-use super::{ArpResult, ArpSender, Arrivals};
-use crate::election::{ArpAbility, Holder, LeaderHardware};
+use super::{ArpResult, ArpSender, Arrivals, Loss};
+use crate::election::{ArpAbility, Holder, LapseCause, LeaderHardware};
 use crate::membership::tests::S;
 use crate::model::{HardwareAddress, Moment, Network};
 use crate::telemetry::report::format_prometheus;
@@ -83,8 +83,9 @@ fn only_the_loss_of_a_wanted_address_counts_as_a_lapse() {
     let (election, config) = ("lapsing".into(), Arc::default());
     let mut tenure = Tenure::default();
     for wanted in [None, Some(&config), None] {
-        tenure.record_hold(&election, &config, false, Moment::ZERO);
-        tenure.record_loss(&election, wanted);
+        tenure.record_hold(&election, &config, Moment::ZERO);
+        tenure.record_loss(&election, wanted, Loss { at: Moment::ZERO, cause: LapseCause::Stall });
     }
     assert!(format_prometheus().contains("serf_election_address_lapses_total{name=\"lapsing\"} 1\n"));
+    assert_eq!(tenure.lapses.len(), 1);
 }

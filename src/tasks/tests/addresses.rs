@@ -84,9 +84,9 @@ impl Host {
                 (AddressResult::Done, false)
             }
             AddressStep::Hold { .. } if self.is_refusing => (AddressResult::Refused, false),
-            AddressStep::Hold { held_until, announces, .. } => {
+            AddressStep::Hold { gone_by, announces, .. } => {
                 let was_missing = !std::mem::replace(&mut self.has_address, true);
-                let lifetime = address_lifetime(held_until, now);
+                let lifetime = address_lifetime(gone_by, now);
                 (AddressResult::Held { lifetime, was_missing }, announces || was_missing)
             }
         };

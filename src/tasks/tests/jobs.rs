@@ -46,6 +46,7 @@ fn job_keeps_its_place_among_events_and_does_not_overlap_after_a_reload() {
     assert_eq!(bench.request(4, JobOptions::default()), "first");
     bench.send("third", 0);
     assert_eq!([(); 3].map(|()| bench.finish(Passing)), ["second", "old", "4 ok,third"]);
+    bench.confirm_launch();
     assert_eq!(bench.request(8, JobOptions::default()), "");
     bench.reload(|config| config.handlers[0].script = "new".into());
     assert_eq!(bench.tick(), "");
@@ -81,6 +82,7 @@ fn job_that_has_waited_gets_its_whole_time_or_does_not_start() {
     let mut bench = Bench::with_deploy();
     assert_eq!([4, 8, 12, 16].map(|id| bench.request(id, JobOptions::default())), ["old", "", "", ""]);
     assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(8)))), "8 skipped");
+    bench.confirm_launch();
     assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4)))), "", "the job has started");
     bench.now += S(59);
     bench.scripts.finish_execution(&bench.running.remove(0), ExecutionEnd::default(), bench.now);

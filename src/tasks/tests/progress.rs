@@ -46,10 +46,11 @@ fn tick(bench: &mut Bench) -> Tick {
     for action in bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1)) {
         if let Action::Start(launch) = action {
             let Some(Event::User(event)) = launch.event.as_deref() else { panic!("no user event") };
+            bench.scripts.confirm_launch(&launch.id, Duration::ZERO);
             tick.starts.push(format!("{} {}", launch.command, event.name));
         }
     }
-    tick.reports = bench.scripts.take_progress();
+    tick.reports = bench.scripts.take_progress(bench.now);
     tick
 }
 
@@ -108,14 +109,31 @@ fn event_waits_in_the_reports_until_its_handler_has_really_started() {
         bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
         bench.running.push(ScriptId::Handler(1));
         bench.fail_start(StartErrorKind::Temporary);
+        bench.scripts.confirm_launch(&ScriptId::Handler(2), Duration::ZERO);
         bench.now += S(1);
-        bench.scripts.take_progress()
+        bench.scripts.take_progress(bench.now)
     };
     deliver(&mut bench, "a");
     assert_eq!(fail_attempt(&mut bench), [EventProgress::Queued(waiting("a", &[key("fails")]))]);
-    assert_eq!(fail_attempt(&mut bench), [EventProgress::Dequeued(waiting("a", &[key("fails")]))]);
+    assert_eq!(fail_attempt(&mut bench), []);
     let reports = vec![EventProgress::Dequeued(waiting("a", &[]))];
     assert_eq!(tick(&mut bench), Tick { starts: vec!["fails a".into()], reports });
+}
+
+#[test]
+fn event_is_stored_only_if_its_launch_is_slow_and_stays_stored_if_the_agent_stops() {
+    let mut bench = with_handlers(&["slow"]);
+    deliver(&mut bench, "a");
+    bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
+    assert_eq!(bench.scripts.take_progress(bench.now), []);
+    bench.now = bench.scripts.next_deadline();
+    assert_eq!(bench.now, Moment::ZERO + MS(100));
+    assert_eq!(tick(&mut bench).reports, [EventProgress::Queued(waiting("a", &[key("slow")]))]);
+    assert!(bench.scripts.has_queued_user_events());
+    bench.scripts.postpone_user_events();
+    assert_eq!(bench.tick(), "interrupt");
+    finish_handler(&mut bench, 1);
+    assert_eq!(tick(&mut bench), Tick::default());
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn waiting_event_is_postponed_at_a_stop() {
     assert!(bench.scripts.has_queued_user_events());
     bench.scripts.postpone_user_events();
     bench.scripts.drop_queued_events();
-    assert_eq!(bench.scripts.take_progress(), []);
+    assert_eq!(bench.scripts.take_progress(bench.now), []);
     assert_eq!(bench.scripts.take_dropped_count(), 0);
     assert_eq!(bench.wait(), "");
 }

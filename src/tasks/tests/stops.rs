@@ -92,15 +92,44 @@ fn priority_that_a_failed_start_has_turned_off_is_reported_beyond_a_reload() {
 }
 
 #[test]
+fn repeated_start_is_tried_every_second_for_ten_seconds_and_keeps_the_priority() {
+    let mut bench = Bench::leader();
+    bench.reload(|config| config.elections[0].rules.priority = 7);
+    for second in 5..=15 {
+        assert_eq!((bench.wait(), bench.now), ("start".into(), Moment::ZERO + S(second)));
+        bench.fail_start(StartErrorKind::Temporary);
+    }
+    assert_eq!(bench.tick(), "stop");
+    assert!(bench.scripts.lowered_priorities().is_empty());
+}
+
+#[test]
+fn first_start_and_permanent_error_end_the_term_at_once() {
+    let mut repeated = Bench::leader();
+    assert_eq!(repeated.wait(), "start");
+    repeated.fail_start(StartErrorKind::Permanent);
+    assert_eq!(repeated.tick(), "stop");
+
+    let mut first = Bench::leader();
+    end_term(&mut first, 0);
+    first.election_result.term += 1;
+    first.election_result.lease_until = first.now + S(60);
+    assert_eq!(first.tick(), "start");
+    first.fail_start(StartErrorKind::Temporary);
+    assert_eq!(first.tick(), "stop");
+}
+
+#[test]
 fn stop_that_cannot_be_launched_is_reported_until_it_runs() {
     let mut bench = Bench::leader();
     bench.election_result.lease_until = Moment::ZERO;
     assert_eq!(bench.tick(), "stop");
-    let id = ScriptId::Election("vip".into(), ElectionScript::Stop);
-    bench.scripts.finish_execution(&id, ExecutionEnd::not_started("no memory".into()), bench.now);
+    bench.fail_start(StartErrorKind::Temporary);
     assert_eq!(bench.scripts.blocked_stops(), ["vip"]);
     bench.now += S(1);
     assert_eq!(bench.tick(), "stop");
+    assert_eq!(bench.scripts.blocked_stops(), ["vip"]);
+    bench.confirm_launch();
     assert!(bench.scripts.blocked_stops().is_empty());
 }
 

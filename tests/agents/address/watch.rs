@@ -106,7 +106,7 @@ fn link_local_address_of_a_gateway_belongs_to_its_interface() {
     client.run("ip addr add fe80::1/64 dev eth0 nodad");
     wait_for_warning(&agent, &format!("{} answers for fe80::1", hardware_address(&client)));
     machine.run("ip addr show plug | grep fe80::1/64");
-    assert_eq!(agent.log_count("the address was missing"), 0);
+    assert_eq!(agent.log_count("the address was gone"), 0);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::fleet::{Coalescing, Fleet, HostNumber, Receiver, Site, Stop};
 use crate::network::NetworkFaults;
+use crate::shortage::Resources;
 use fastrand::Rng;
 use serf::model::Moment;
 use std::time::Duration;
@@ -62,13 +63,13 @@ pub(crate) struct Schedule<'a> {
     rng: Rng,
     /// Possible steps. A step is repeated according to its weight.
     steps: Vec<Step>,
-    /// Time at which the last fault of the network ends.
+    /// Time at which the last shortage or fault of the network ends.
     faults_end: Moment,
 }
 
 impl Schedule<'_> {
     /// Runs the schedule of this seed. At its end, all agents run, and those of a site are one cluster.
-    pub(crate) fn run(fleet: &mut Fleet, seed: u64) {
+    pub(crate) fn run(fleet: &mut Fleet, seed: u64, resources: Resources) {
         let mut rng = Rng::with_seed(!seed);
         let extras = EXTRAS.into_iter().filter(|_| rng.bool()).flatten();
         let steps = EVERYDAY.iter().chain(extras).flat_map(|(step, weight)| vec![*step; *weight]).collect();
@@ -78,7 +79,12 @@ impl Schedule<'_> {
         if schedule.steps.contains(&Step::Move) {
             schedule.found_cluster(Site::Away);
         }
+        // A separate generator keeps the steps the same as without shortages.
+        let mut shortage_rng = Rng::with_seed(seed);
         for _ in 0..NUM_STEPS {
+            if resources == Resources::Scarce && shortage_rng.u8(..3) == 0 {
+                schedule.cause_shortage(&mut shortage_rng);
+            }
             schedule.pause();
             schedule.take_random_step();
         }
@@ -294,6 +300,15 @@ impl Schedule<'_> {
         self.pause();
         self.start(host);
         self.join_any(host);
+    }
+
+    /// Begins a shortage on any host that has a handler.
+    fn cause_shortage(&mut self, rng: &mut Rng) {
+        let world = &mut self.fleet.world;
+        let Some(at) = rng.choice(0..world.hosts.len()) else { return };
+        let length = MS(rng.u64(..30_000));
+        world.cause_shortage(at, length, rng);
+        self.faults_end = self.faults_end.max(world.now + length);
     }
 
     // ---- faults of the network ----

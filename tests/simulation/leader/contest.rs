@@ -67,7 +67,7 @@ impl Host {
         self.election.as_ref().is_some_and(may_lead)
             && self.maintenance.is_none()
             && !self.start_fails
-            && !self.cannot_launch
+            && self.shortage.is_none()
             && self.has_link
             && !self.is_stopping()
     }

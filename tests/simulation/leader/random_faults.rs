@@ -16,6 +16,7 @@ use crate::network::NetworkFaults;
 use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
+use crate::shortage::{Resources, Shortage};
 use crate::sites::Sites;
 use crate::tally::Tally;
 use fastrand::Rng;
@@ -211,7 +212,7 @@ impl Run {
             "maintenance" => host.maintenance = host.maintenance.xor(Some("vip")),
             "service" => host.is_service_down ^= true,
             "start fails" => host.start_fails ^= true,
-            "no launch" => host.cannot_launch ^= true,
+            "no launch" => host.shortage = host.shortage.xor(Some(Shortage::NoProcess)),
             "stop hangs" => host.stop_takes = LONG,
             "link" => host.has_link ^= first.address.is_some(),
             "removal" => host.election = None,
@@ -246,6 +247,24 @@ impl Run {
         };
         self.contest.world.trace(|| format!("FAULT {fault} at m{at}{}", self.contest.describe()));
         self.contest.world.tally.count(fault);
+        self.record_fault();
+    }
+
+    /// Ends the shortages, or begins one.
+    fn change_shortage(&mut self) {
+        let all = self.contest.all_but(&[]);
+        if self.contest.world.hosts.iter().any(|host| host.shortage.is_some()) && self.rng.bool() {
+            all.into_iter().for_each(|at| self.contest.world.set_shortage(at, None));
+        } else {
+            let any = pick(&mut self.rng, &all);
+            let at = self.contest.leaders().first().copied().filter(|_| self.rng.bool()).unwrap_or(any);
+            self.contest.world.hosts[at].check_needs_process = self.rng.bool();
+            self.contest.world.set_shortage(at, Some(Shortage::choose(&mut self.rng)));
+        }
+        self.record_fault();
+    }
+
+    fn record_fault(&mut self) {
         self.vacancy = Duration::ZERO;
         self.last_fault = self.contest.world.now;
         self.handover = None;
@@ -261,9 +280,7 @@ impl Run {
                 self.contest.boot(at, true);
             }
         }
-        self.vacancy = Duration::ZERO;
-        self.last_fault = self.contest.world.now;
-        self.handover = None;
+        self.record_fault();
     }
 
     /// Checks that the successor of a leader that steps down has a higher priority, and comes without delay.
@@ -281,7 +298,7 @@ impl Run {
             && world.network.faults.late == 0.0
             && world.hosts.iter().all(|host| {
                 !host.start_fails
-                    && !host.cannot_launch
+                    && host.shortage.is_none()
                     && host.stop_takes != LONG
                     && !world.processes[host.pid].paused
             });
@@ -372,7 +389,7 @@ impl Run {
             self.check_handover();
             let is_working =
                 |at: &usize| self.contest.world.is_running(*at) && !self.contest.world.hosts[*at].start_fails;
-            // A member whose `stop` is stuck keeps its votes on purpose.
+            // A member whose `stop` is stuck keeps its votes on purpose. `shortages` has the limits for shortages.
             let is_stuck = self.contest.world.hosts.iter().any(Host::has_stuck_stop);
             if self.contest.leaders().iter().any(is_working) || is_stuck || !self.has_connected_majority() {
                 self.vacancy = Duration::ZERO;
@@ -394,7 +411,7 @@ fn repair(host: &mut Host, election: &ElectionConfig) {
     host.maintenance = None;
     host.is_service_down = false;
     host.start_fails = false;
-    host.cannot_launch = false;
+    host.shortage = None;
     host.has_link = true;
     if host.stop_takes == LONG {
         host.stop_takes = STEP;
@@ -402,12 +419,16 @@ fn repair(host: &mut Host, election: &ElectionConfig) {
     host.election = Some(election.clone());
 }
 
-fn run_one(seed: u64) -> (Tally, Duration) {
+fn run_one(seed: u64, resources: Resources) -> (Tally, Duration) {
     let mut run = Run::new(seed);
     let warm_up = pick(&mut run.rng, &[0, 1, 4, 4]);
     run.run_for(S(warm_up));
     for _ in 0..FAULTS_PER_RUN {
-        run.inject_fault();
+        if resources == Resources::Scarce && run.rng.u8(..3) == 0 {
+            run.change_shortage();
+        } else {
+            run.inject_fault();
+        }
         let length = pick(&mut run.rng, &[50, 50, 500, 2000, 4000, 8000]);
         run.run_for(MS(length));
     }
@@ -441,5 +462,13 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
         "handovers",
         "setups with several sites",
     ];
-    run("leader::random_faults", 0..runs(by_effort(8, 60)), &expected, run_one);
+    run("leader::random_faults", 0..runs(by_effort(8, 60)), &expected, |seed| {
+        run_one(seed, Resources::Plenty)
+    });
+}
+
+#[test]
+fn never_two_leaders_on_hosts_with_shortages() {
+    let seeds = 0..runs(by_effort(4, 60));
+    run("leader::random_faults::shortages", seeds, &Shortage::NAMES, |seed| run_one(seed, Resources::Scarce));
 }

@@ -348,7 +348,7 @@ impl Trial {
                 .is_some_and(|ended| {
                     (ended.exit_status, ended.signal) == (outcome.exit_status, outcome.signal)
                 }),
-            JobResult::Failed => params.check.is_some(),
+            JobResult::Failed => params.check.is_some() || host.has_had_shortage && truth.script.is_none(),
             JobResult::Timeout => {
                 params.reboot
                     || params.check.is_some()

@@ -12,6 +12,7 @@ use crate::leader::random_faults::pick;
 use crate::network::NetworkFaults;
 use crate::seeds::runs;
 use crate::setup::by_effort;
+use crate::shortage::{Resources, Shortage};
 use crate::switch::PortState;
 use crate::tally::Tally;
 use fastrand::Rng;
@@ -178,6 +179,7 @@ impl Run {
     fn repair(&mut self) -> Duration {
         self.heal_network();
         for at in BOTH {
+            self.pair.contest.world.set_shortage(at, None);
             self.pair.contest.reload(at, |host| {
                 host.is_service_down = false;
                 host.maintenance = None;
@@ -206,11 +208,15 @@ impl Run {
     }
 }
 
-fn run_one(seed: u64) -> (Tally, Duration) {
+fn run_one(seed: u64, resources: Resources) -> (Tally, Duration) {
     let mut run = Run::new(seed);
     let mut slowest = Duration::ZERO;
     for _ in 0..3 {
         for _ in 0..run.rng.usize(1..10) {
+            if resources == Resources::Scarce && run.rng.bool() {
+                let length = MS(run.rng.u64(..30_000));
+                run.pair.contest.world.cause_shortage(run.rng.usize(..2), length, &mut run.rng);
+            }
             run.inject_fault();
             let length = pick(&mut run.rng, &[50, 500, 2000, 4000, 8000]);
             run.run_for(MS(length));
@@ -224,5 +230,11 @@ fn run_one(seed: u64) -> (Tally, Duration) {
 fn no_takeover_beside_a_known_holder_and_one_holder_after_the_faults() {
     let expected =
         ["takeovers", "second holders", "firewall", "deaf", "cut", "cable", "kill", "leave", "pause"];
-    run("leader::pair", 0..runs(by_effort(24, 2000)), &expected, run_one);
+    run("leader::pair", 0..runs(by_effort(24, 2000)), &expected, |seed| run_one(seed, Resources::Plenty));
+}
+
+#[test]
+fn laws_also_hold_on_hosts_with_shortages() {
+    let seeds = 0..runs(by_effort(8, 2000));
+    run("leader::pair::shortages", seeds, &Shortage::NAMES, |seed| run_one(seed, Resources::Scarce));
 }

@@ -1,0 +1,158 @@
+//! The threads `serf-launch`, which start processes for `serf-handlers`, because `execve` waits for the disk.
+//!
+//! One thread does the tasks in their order. It starts with the first script in the configuration, so that a launch
+//! needs only one free entry in the process table. If a task hangs, further threads take over the waiting tasks, and end
+//! with them. The queue needs no limit, because each caller has only one unfinished task for each of its scripts.
+
+use crate::model::{Lock, Moment};
+use crate::system::clock::Clock;
+use crate::system::thread::spawn_named;
+use crossbeam_channel::{Receiver, Sender};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+const THREAD_NAME: &str = "serf-launch";
+
+/// Time for which tasks wait before a further thread starts.
+///
+/// A new process has copies of all the agent's files until its `execve` has succeeded. If launches ran in parallel from
+/// the start, one that hangs would often keep the pipes of another script open.
+const MAX_WAIT: Duration = Duration::from_millis(10);
+
+/// Delay of the next attempt if a further thread cannot start.
+const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+type Task = Box<dyn FnOnce() + Send>;
+
+/// Result of a task, which arrives later.
+pub(super) struct Pending<T>(Arc<Lock<Option<T>>>);
+
+impl<T> Pending<T> {
+    /// Returns the result once, after the task has finished.
+    pub(super) fn take(&self) -> Option<T> {
+        self.0.lock().take()
+    }
+}
+
+/// State that the threads share with their owner.
+struct Progress {
+    num_unfinished: AtomicUsize,
+    wake_owner: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Progress {
+    fn run(&self, task: Task) {
+        task();
+        self.num_unfinished.fetch_sub(1, Ordering::Release);
+        (self.wake_owner)();
+    }
+}
+
+/// Handle of the threads, which end after it has been dropped.
+pub(super) struct Launcher {
+    tasks: Sender<Task>,
+    waiting: Receiver<Task>,
+    progress: Arc<Progress>,
+    has_first_thread: bool,
+    /// Time at which a further thread starts, if tasks are still waiting.
+    next_thread: Moment,
+    clock: Clock,
+}
+
+impl Launcher {
+    /// `wake_owner` is called after each task.
+    pub(super) fn new(wake_owner: impl Fn() + Send + Sync + 'static, clock: Clock) -> Launcher {
+        let (tasks, waiting) = crossbeam_channel::unbounded();
+        let progress = Progress { num_unfinished: AtomicUsize::new(0), wake_owner: Box::new(wake_owner) };
+        Launcher {
+            tasks,
+            waiting,
+            progress: Arc::new(progress),
+            has_first_thread: false,
+            next_thread: Moment::NEVER,
+            clock,
+        }
+    }
+
+    /// Starts the first thread, unless it is running.
+    pub(super) fn prepare(&mut self) -> io::Result<()> {
+        if !self.has_first_thread {
+            self.spawn_thread(|waiting| waiting.recv().ok())?;
+            self.has_first_thread = true;
+        }
+        Ok(())
+    }
+
+    /// Queues a task. Fails if there is no thread, and none can start.
+    pub(super) fn submit<T: Send + 'static>(
+        &mut self,
+        task: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<Pending<T>> {
+        self.prepare()?;
+        let result = Arc::new(Lock::new(None));
+        let pending = Pending(Arc::clone(&result));
+        self.progress.num_unfinished.fetch_add(1, Ordering::Relaxed);
+        // Sending cannot fail, because this handle has a receiver too.
+        let _ = self.tasks.send(Box::new(move || {
+            let value = task();
+            *result.lock() = Some(value);
+        }));
+        self.next_thread = self.next_thread.min(self.clock.now() + MAX_WAIT);
+        Ok(pending)
+    }
+
+    /// Returns whether all tasks have finished.
+    pub(super) fn is_idle(&self) -> bool {
+        self.progress.num_unfinished.load(Ordering::Acquire) == 0
+    }
+
+    /// Returns the time at which [`Launcher::poll`] has to be called.
+    pub(super) fn deadline(&self) -> Moment {
+        self.next_thread
+    }
+
+    /// Starts a further thread if tasks have been waiting for too long.
+    pub(super) fn poll(&mut self, now: Moment) {
+        if self.waiting.is_empty() {
+            self.next_thread = Moment::NEVER;
+        } else if now >= self.next_thread {
+            let has_started = self.spawn_thread(|waiting| waiting.try_recv().ok()).is_ok();
+            self.next_thread = now + if has_started { MAX_WAIT } else { THREAD_RETRY_INTERVAL };
+        }
+    }
+
+    /// Starts a thread that does tasks for as long as `next_task` returns one.
+    fn spawn_thread(&self, next_task: fn(&Receiver<Task>) -> Option<Task>) -> io::Result<()> {
+        let waiting = self.waiting.clone();
+        let progress = Arc::clone(&self.progress);
+        let work = move || std::iter::from_fn(|| next_task(&waiting)).for_each(|task| progress.run(task));
+        spawn_named(THREAD_NAME, work).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_that_hang_do_not_hold_up_a_later_one() {
+        let clock = Clock::start();
+        let mut launcher = Launcher::new(|| (), clock);
+        let (release, released) = crossbeam_channel::bounded::<()>(0);
+        let hanging = [released.clone(), released].map(|it| launcher.submit(move || it.recv()).unwrap());
+        let later = launcher.submit(|| ()).unwrap();
+        let mut poll_until = |is_done: &dyn Fn(&Launcher) -> bool| {
+            while !is_done(&launcher) {
+                assert!(clock.now().since_start() < Duration::from_secs(60));
+                launcher.poll(clock.now());
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        };
+        poll_until(&|launcher| later.take().is_some() && !launcher.is_idle());
+        drop(release);
+        poll_until(&Launcher::is_idle);
+        assert!(hanging.iter().all(|task| task.take().is_some()));
+    }
+}

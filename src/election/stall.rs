@@ -1,0 +1,35 @@
+//! Rule for a member whose thread for scripts and addresses stands still, while the thread for the votes goes on. The
+//! votes would otherwise keep all other members from taking the address.
+//!
+//! **If that thread has not responded for a lease, and the address has been expired for as long, the member stops
+//! renewing its votes. It is no candidate until the thread works again.** Outside a pair, a leader with a `stop` script
+//! keeps its votes, because two hosts would act; it only ceases to be named as the leader.
+//!
+//! The votes expire instead of being released, because the thread may still act on the last hold time that it has read.
+
+use super::contest::Election;
+use super::exchange::{IfStalled, Readiness};
+use super::reason::Reason;
+use super::step::{ContestStage, StepContext};
+use crate::model::{Moment, Role};
+
+/// Applies the rule. `unanswered_since` is the time of the oldest result to which the scripts have not responded.
+pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ctx: &StepContext<'_>) {
+    let candidacy = &mut election.candidacy;
+    let is_needless = match (election.stage, candidacy.if_stalled) {
+        (ContestStage::Standby, _) => matches!(candidacy.readiness, Readiness::Excluded(_)),
+        // Without an address, the effect of `start` does not depend on the thread.
+        (_, IfStalled::KeepVotes) => candidacy.address_expires.is_none(),
+        (_, IfStalled::GiveUpVotes) => false,
+    };
+    let since = unanswered_since.max(candidacy.address_expires.unwrap_or(Moment::ZERO));
+    if is_needless || !ctx.check_due_or_schedule(since + ctx.lease) {
+        return;
+    }
+    // The next response of the scripts replaces these values.
+    candidacy.readiness = Readiness::Excluded(Reason::Stalled);
+    candidacy.role = Role::Failed;
+    if candidacy.if_stalled == IfStalled::GiveUpVotes {
+        election.stage = ContestStage::Standby;
+    }
+}

@@ -1,0 +1,78 @@
+//! Decides what follows if `start` or `stop` cannot be launched, as when the process table is full.
+//!
+//! **A repeated `start` is tried again every second, and ends the term after ten seconds.** The service may need no new
+//! process, so the shortage alone does not turn the priority off. A first `start` fails at once.
+//!
+//! **A `stop` is tried until it runs, and the leader keeps its votes meanwhile.** Only the leader of a pair hands over
+//! after `timeout`, if the other host is ready; it is no candidate until its `stop` has run.
+
+use super::{ElectionSchedule, TermPhase};
+use crate::election::Reason;
+use crate::model::{Moment, format_duration};
+use crate::tasks::execution::{ElectionScript, ExecutionEnd, StartError, StartErrorKind};
+use std::time::Duration;
+
+const START_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time for which a repeated `start` is tried again.
+const START_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+impl ElectionSchedule {
+    pub(in crate::tasks) fn confirm_launch(&mut self) {
+        self.start_blocked_since = None;
+        self.unlaunched_stop = None;
+    }
+
+    pub(in crate::tasks) fn fail_launch(&mut self, script: ElectionScript, error: StartError, now: Moment) {
+        let is_temporary = error.kind == StartErrorKind::Temporary;
+        if script == ElectionScript::Start && !(is_temporary && self.phase == TermPhase::Active) {
+            return self.finish_execution(script, ExecutionEnd::not_started(error.message), now);
+        }
+        self.overdue = None;
+        if self.execution.finish() {
+            match script {
+                ElectionScript::Start => self.retry_start(&error.message, now),
+                ElectionScript::Stop => self.retry_stop(&error.message, now),
+            }
+        }
+    }
+
+    fn retry_start(&mut self, why: &str, now: Moment) {
+        let name = &self.config.name;
+        let patience = format_duration(START_PATIENCE);
+        if self.start_blocked_since.is_none() {
+            log::warn!(target: "agent", "Election '{name}': the script 'start' cannot start, and is tried again for {patience}: {why}");
+        }
+        self.due = now + START_RETRY_INTERVAL;
+        if now >= *self.start_blocked_since.get_or_insert(now) + START_PATIENCE {
+            log::warn!(target: "agent", "Election '{name}': stepping down, because the script 'start' could not start for {patience}: {why}");
+            self.reports_failed_start = true;
+            self.phase = TermPhase::Stopping(Reason::StartNotLaunched);
+            self.failure = Some((now, Reason::StartNotLaunched));
+        }
+    }
+
+    fn retry_stop(&mut self, why: &str, now: Moment) {
+        if let Some(stop) = &mut self.unlaunched_stop
+            && stop.retry.replace(now + STOP_RETRY_INTERVAL).is_none()
+        {
+            log::error!(
+                target: "agent", "Election '{}': the script 'stop' cannot start, and is repeated until it can: {why}",
+                self.config.name
+            );
+        }
+    }
+
+    /// Returns the earliest time of the next attempt to launch `stop`, if one has failed.
+    pub(super) fn stop_retry(&self) -> Option<Moment> {
+        self.unlaunched_stop?.retry
+    }
+
+    /// Returns the time at which this member hands over although its `stop` has not been launched. Without a successor,
+    /// that would only take the address away from a service that may still work.
+    pub(super) fn forced_handover_time(&self) -> Option<Moment> {
+        let may_hand_over =
+            matches!(self.phase, TermPhase::Stopping(_)) && self.election_result.has_ready_partner;
+        Some(self.unlaunched_stop.filter(|_| may_hand_over)?.since + self.rules().timeout)
+    }
+}

@@ -1,0 +1,329 @@
+//! Floating addresses on hosts that are short of processes, have a slow disk, or whose thread for scripts stands still.
+//!
+//! Besides the law that two hosts never have the address, this one has to hold: **while a healthy candidate has a
+//! majority, no working service has the address for at most [`Run::max_absence`], unless `voters` wait for a `stop`
+//! that cannot run.** `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+
+use super::config;
+use super::contest::{Contest, MS, S, STEP, add_address, election};
+use super::random_faults::pick;
+use crate::chaos::run;
+use crate::host::Host;
+use crate::seeds::runs;
+use crate::setup::{by_effort, lan};
+use crate::shortage::Shortage;
+use crate::tally::Tally;
+use fastrand::Rng;
+use serf::election::{ADDRESS_EXPIRY_DELAY, ArpAbility, LapseCause, Readiness, Reason, Voters};
+use serf::model::{Moment, Role};
+use std::time::Duration;
+
+const LEASE: Duration = Duration::from_secs(2);
+/// Time for which votes are held, with the margin for the clocks.
+const HOLD: Duration = Duration::from_millis(3100);
+/// The election's `timeout`.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for a check to fail, and for the turns of the candidates.
+const REACTION_TIME: Duration = Duration::from_secs(3);
+
+type Fault = fn(&mut Contest);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scripts {
+    None,
+    Start,
+    Both,
+}
+
+struct Run {
+    contest: Contest,
+    voters: Voters,
+    scripts: Scripts,
+    /// Time since the last fault in which no working service has had the address, although one should have.
+    absence: Duration,
+    longest_absence: Duration,
+}
+
+impl Run {
+    /// Returns a cluster in which the first host leads. With `has_priorities`, it is also preferred.
+    fn new(seed: u64, voters: Voters, scripts: Scripts, has_priorities: bool) -> Run {
+        let mut contest = Contest::new(seed, lan());
+        for at in 0..voters.count().expect("the size is configured") {
+            let mut config = election(None);
+            add_address(&mut config, scripts == Scripts::Both);
+            if scripts == Scripts::Start {
+                config.start = "start".into();
+            }
+            config.rules.voters = voters;
+            config.rules.priority = if has_priorities { 9 - at as u32 } else { 0 };
+            contest.add_host(&format!("m{at}"), Some(config), |_| ());
+        }
+        let mut run =
+            Run { contest, voters, scripts, absence: Duration::ZERO, longest_absence: Duration::ZERO };
+        run.run_for(S(12) + MS(seed * 37 % 1000));
+        assert_eq!(run.holders(), [0]);
+        run
+    }
+
+    fn holders(&self) -> Vec<usize> {
+        let world = &self.contest.world;
+        (0..world.hosts.len()).filter(|at| world.now < world.hosts[*at].address_until).collect()
+    }
+
+    /// Returns whether the address of a host is within its lifetime. Only the simulated kernel keeps it for longer.
+    fn has_valid_address(&self, at: usize) -> bool {
+        self.contest.world.now + ADDRESS_EXPIRY_DELAY < self.contest.world.hosts[at].address_until
+    }
+
+    /// Returns the limit of the law. Each host with a trouble can lead once before the healthy one. It then either lets
+    /// its votes expire after a lease, or needs one `timeout` for `start` and one for `stop`.
+    fn max_absence(&self) -> Duration {
+        let is_troubled = |at: &usize| !self.is_healthy(*at);
+        let num_troubled = self.contest.all_but(&[]).into_iter().filter(is_troubled).count() as u32;
+        let for_scripts = if self.scripts == Scripts::None { Duration::ZERO } else { TIMEOUT * 2 };
+        REACTION_TIME + for_scripts.max(LEASE + HOLD) * num_troubled.max(1)
+    }
+
+    /// Returns whether a host can lead, and has not failed as the leader in the last half minute.
+    fn is_healthy(&self, at: usize) -> bool {
+        let host = &self.contest.world.hosts[at];
+        let candidacy = host.daemon.as_ref().and_then(|daemon| daemon.scripts.candidacies().pop());
+        let is_penalized = |readiness| {
+            matches!(
+                readiness,
+                Readiness::Penalized | Readiness::Excluded(Reason::StartFailed | Reason::StartNotLaunched)
+            )
+        };
+        host.is_healthy() && candidacy.is_some_and(|it| !is_penalized(it.readiness))
+    }
+
+    fn must_have_address(&self) -> bool {
+        let world = &self.contest.world;
+        let all = self.contest.all_but(&[]);
+        let num_running = all.iter().filter(|at| world.is_running(**at)).count();
+        let waits_for_stop = |host: &Host| {
+            let candidacy = host.daemon.as_ref().and_then(|daemon| daemon.scripts.candidacies().pop());
+            host.shortage.is_some()
+                && candidacy.is_some_and(|it| matches!(it.role, Role::Active | Role::Changing))
+        };
+        let has_majority = self.voters == Voters::Pair
+            || num_running > all.len() / 2
+                && !(self.scripts == Scripts::Both && world.hosts.iter().any(waits_for_stop));
+        has_majority && all.iter().any(|at| self.is_healthy(*at))
+    }
+
+    /// Advances the time, and checks both laws. Returns the time in which no address was within its lifetime.
+    fn run_for(&mut self, length: Duration) -> Duration {
+        let mut vacant = Duration::ZERO;
+        for _ in 0..length.as_millis() / STEP.as_millis() {
+            self.contest.world.run_for(STEP);
+            let world = &self.contest.world;
+            let mut holders = self.holders();
+            assert!(holders.len() < 2, "two holders at {}: {}", world.now, self.contest.describe());
+            holders.retain(|at| self.has_valid_address(*at));
+            if holders.is_empty() {
+                vacant += STEP;
+            }
+            let is_served = holders.iter().any(|at| !world.hosts[*at].is_service_down);
+            self.absence =
+                if is_served || !self.must_have_address() { Duration::ZERO } else { self.absence + STEP };
+            self.longest_absence = self.longest_absence.max(self.absence);
+            assert!(
+                self.absence <= self.max_absence(),
+                "no address for {:?} at {}: {}",
+                self.absence,
+                world.now,
+                self.contest.describe()
+            );
+        }
+        vacant
+    }
+
+    fn inject_fault(&mut self, rng: &mut Rng) {
+        let any = rng.usize(..self.contest.world.hosts.len());
+        let at = self.holders().pop().filter(|_| rng.bool()).unwrap_or(any);
+        let faults = ["shortage", "shortage", "shortage", "service", "power", "pause", "repair", "repair"];
+        let fault = if self.contest.world.has_agent(at) { pick(rng, &faults) } else { "boot" };
+        self.contest.world.trace(|| format!("FAULT {fault} at m{at}{}", self.contest.describe()));
+        self.contest.world.tally.count(fault);
+        match fault {
+            "shortage" => {
+                self.contest.world.hosts[at].check_needs_process = rng.u8(..4) == 0;
+                self.contest.world.set_shortage(at, Some(Shortage::choose(rng)));
+            }
+            "service" => self.contest.world.hosts[at].is_service_down ^= true,
+            "power" => self.contest.switch_off(at),
+            "pause" => self.contest.pause(at, MS(rng.u64(100..1600))),
+            "boot" => self.contest.boot(at, true),
+            _ => {
+                self.contest.world.hosts[at].is_service_down = false;
+                self.contest.world.set_shortage(at, None);
+            }
+        }
+        self.absence = Duration::ZERO;
+    }
+
+    fn set_shortage(&mut self, at: usize, shortage: Option<Shortage>) {
+        self.contest.world.set_shortage(at, shortage);
+    }
+
+    fn role(&self, at: usize) -> Role {
+        self.contest.status(at).expect("the agent runs").role
+    }
+
+    fn lapse_causes(&self, at: usize) -> Vec<LapseCause> {
+        self.contest.status(at).expect("the agent runs").lapses.iter().map(|lapse| lapse.cause).collect()
+    }
+}
+
+#[test]
+fn address_is_never_absent_for_long_while_a_healthy_candidate_has_a_majority() {
+    let expected = [&Shortage::NAMES[..], &["abandoned launches", "service", "power"]].concat();
+    run("leader::shortages", 0..runs(by_effort(24, 2000)), &expected, |seed| -> (Tally, Duration) {
+        let mut rng = Rng::with_seed(seed);
+        let voters = pick(&mut rng, &[Voters::Pair, Voters::Pair, Voters::Count(3), Voters::Count(5)]);
+        let scripts = pick(&mut rng, &[Scripts::None, Scripts::Start, Scripts::Both]);
+        let mut run = Run::new(seed, voters, scripts, rng.bool());
+        for _ in 0..12 {
+            run.inject_fault(&mut rng);
+            run.run_for(S(pick(&mut rng, &[2, 2, 8, 30])) + MS(rng.u64(..1000)));
+        }
+        (run.contest.world.tally, run.longest_absence)
+    });
+}
+
+#[test]
+fn leader_with_a_shortage_keeps_the_address_or_hands_it_over() {
+    use Scripts::{Both, Start};
+    use Shortage::{NoProcess, SlowLaunch, Stall};
+    let (pair, three) = (Voters::Pair, Voters::Count(3));
+    // The shortage and its length in seconds, and the holder at its end.
+    for (voters, scripts, shortage, length, holder) in [
+        (pair, Both, SlowLaunch(S(4)), 60, Some(0)),
+        (three, Both, SlowLaunch(S(4)), 60, Some(0)),
+        (pair, Both, SlowLaunch(S(100)), 30, Some(1)),
+        (pair, Both, NoProcess, 9, Some(0)),
+        (pair, Both, NoProcess, 22, Some(1)),
+        (three, Start, NoProcess, 17, Some(1)),
+        (three, Both, NoProcess, 60, Some(0)),
+        (pair, Both, Stall, 8, Some(1)),
+        (three, Start, Stall, 8, Some(1)),
+        (three, Both, Stall, 60, None),
+    ] {
+        let case = format!("{voters:?}, {scripts:?}, {shortage:?} for {length} s");
+        let mut run = Run::new(length, voters, scripts, true);
+        run.set_shortage(0, Some(shortage));
+        let vacant = run.run_for(S(length));
+        assert_eq!(run.holders().pop(), holder, "{case}");
+        assert!(shortage == Stall || vacant <= MS(100), "{case}: {vacant:?}");
+        if shortage == Stall {
+            let named = run.contest.status(1).unwrap().leader.map(|name| name.to_string());
+            assert_eq!(named, holder.map(|at| format!("m{at}")), "{case}");
+            let tags =
+                run.contest.world.node(run.contest.world.hosts[0].pid).members().local_row().meta.tags();
+            assert_ne!(*tags.value("vip").unwrap(), "active", "{case}");
+        }
+        run.set_shortage(0, None);
+        run.run_for(S(45));
+        assert_eq!((run.holders(), run.role(0)), (vec![0], Role::Active), "{case}: the priority stays on");
+    }
+}
+
+#[test]
+fn host_of_a_pair_hands_over_without_its_stop_only_to_a_ready_host_and_then_waits_for_the_stop() {
+    let mut run = Run::new(0, Voters::Pair, Scripts::Both, true);
+    run.contest.world.hosts[1].is_service_down = true;
+    run.set_shortage(0, Some(Shortage::NoProcess));
+    assert_eq!(run.run_for(S(60)), Duration::ZERO);
+    run.contest.world.hosts[1].is_service_down = false;
+    run.run_for(S(2));
+    assert_eq!(run.holders(), [1]);
+    run.contest.switch_off(1);
+    run.run_for(S(60));
+    let host = &run.contest.world.hosts[0];
+    assert!(run.holders().is_empty() && host.has_effect);
+    assert_eq!(host.daemon.as_ref().unwrap().scripts.failed_stops(), ["vip"]);
+    run.set_shortage(0, None);
+    run.run_for(S(5));
+    assert_eq!(run.holders(), [0]);
+    assert!(run.contest.world.hosts[0].daemon.as_ref().unwrap().scripts.failed_stops().is_empty());
+}
+
+#[test]
+fn standby_whose_scripts_stand_still_gives_up_the_votes_that_it_wins() {
+    for scripts in [Scripts::None, Scripts::Both] {
+        let mut run = Run::new(0, Voters::Count(3), scripts, true);
+        run.set_shortage(1, Some(Shortage::Stall));
+        run.contest.reload(0, |host| host.maintenance = Some("vip"));
+        run.run_for(S(1) + LEASE + HOLD);
+        assert_eq!((run.holders(), run.role(1)), (vec![2], Role::Failed));
+    }
+}
+
+#[test]
+fn only_a_pair_that_arp_protects_outlasts_a_stall_of_one_and_a_half_seconds() {
+    let situations: [(&str, bool, Fault); 5] = [
+        ("pair", true, |_| ()),
+        ("other host is off", true, |contest| contest.switch_off(1)),
+        ("other host cannot ask", false, |contest| {
+            contest.world.hosts[1].port.ability = Some(ArpAbility::NoSource)
+        }),
+        ("ARP is filtered", false, |contest| contest.world.hosts[0].port.filtered.push(1)),
+        ("reload to voters", false, |contest| {
+            contest.reload(0, |host| config(host).rules.voters = Voters::Count(2))
+        }),
+    ];
+    for (name, outlasts, change) in situations {
+        for seed in 0..8 {
+            let mut run = Run::new(
+                seed,
+                Voters::Pair,
+                pick(&mut Rng::with_seed(seed), &[Scripts::None, Scripts::Both]),
+                false,
+            );
+            change(&mut run.contest);
+            run.run_for(S(15));
+            run.contest.pause(0, MS(1500));
+            assert_eq!(run.run_for(S(3)).is_zero(), outlasts, "{name}, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn reload_from_a_pair_to_voters_shortens_the_lifetime_at_once() {
+    let mut run = Run::new(0, Voters::Pair, Scripts::None, false);
+    run.contest.reload(0, |host| config(host).rules.voters = Voters::Count(2));
+    let world = &run.contest.world;
+    assert_eq!(world.hosts[0].address_until, world.now + S(1) + ADDRESS_EXPIRY_DELAY);
+}
+
+#[test]
+fn lapse_is_recorded_with_its_cause_unless_another_host_has_led() {
+    let situations: [(Option<LapseCause>, Fault); 6] = [
+        (Some(LapseCause::Stall), |contest| contest.pause(0, MS(1500))),
+        (Some(LapseCause::Stall), |contest| {
+            contest.world.set_shortage(0, Some(Shortage::Stall));
+            contest.world.run_for(MS(2500));
+            contest.world.set_shortage(0, None);
+        }),
+        (Some(LapseCause::LateVotes), |contest| {
+            [1, 2].into_iter().for_each(|at| contest.pause(at, MS(2200)))
+        }),
+        (Some(LapseCause::OtherProgram), |contest| contest.world.hosts[0].address_until = Moment::ZERO),
+        (None, |contest| contest.pause(0, S(6))),
+        (None, |contest| {
+            contest.reload(0, |host| host.maintenance = Some("vip"));
+            contest.reload(0, |host| host.maintenance = None);
+        }),
+    ];
+    for (number, (cause, happen)) in situations.into_iter().enumerate() {
+        let mut run = Run::new(0, Voters::Count(3), Scripts::None, true);
+        happen(&mut run.contest);
+        run.run_for(S(20));
+        assert_eq!(
+            (run.holders(), run.lapse_causes(0)),
+            (vec![0], Vec::from_iter(cause)),
+            "situation {number}"
+        );
+    }
+}
