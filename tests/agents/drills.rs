@@ -105,6 +105,11 @@ fn web_server_of_the_leader_hangs() {
     assert_drill("web-pair/hang/leader");
 }
 
+#[test]
+fn leader_of_a_pair_has_no_free_process_when_its_web_server_crashes() {
+    assert_drill("web-pair/no-process-crash/leader");
+}
+
 /// Control for the assertions about `serf status`.
 #[test]
 fn concern_that_is_missing_or_stays_is_noticed() {

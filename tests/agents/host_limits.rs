@@ -26,7 +26,7 @@ fn with_ulimit(spec: AgentSpec, limit: &str) -> AgentSpec {
 }
 
 /// Sets the soft limit on the file descriptors of a running agent, and returns the previous limit.
-fn set_file_limit(agent: &Agent, current: Option<u64>) -> Option<u64> {
+pub(crate) fn set_file_limit(agent: &Agent, current: Option<u64>) -> Option<u64> {
     let limit = Rlimit { current, maximum: getrlimit(Resource::Nofile).maximum };
     prlimit(Pid::from_raw(agent.pid() as i32), Resource::Nofile, limit).unwrap().current
 }

@@ -63,6 +63,7 @@ mod released_client;
 mod released_library;
 mod reload;
 mod service_manager;
+mod shortages;
 mod startup;
 mod together;
 mod wakeups;

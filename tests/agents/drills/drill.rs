@@ -4,7 +4,7 @@ use super::client::{Client, Traffic};
 use super::concerns::{Concerns, MAX_NOTICE_TIME};
 use super::setups::{Exposure, SETUPS, Setup};
 use super::site::{CLIENT, Lan, Site};
-use super::story::{Reasons, SHUTDOWN, check_move};
+use super::story::{Reasons, SHUTDOWN, check_lapse, check_move};
 use super::troubles::{Kind, TROUBLES, Trouble};
 use super::web;
 use crate::harness::netns::AddressHolders;
@@ -89,6 +89,7 @@ impl Drill {
         for setup in SETUPS {
             let applies = |trouble: &&Trouble| match trouble.kind {
                 Kind::Service => setup.exposure == Exposure::ServiceTroubles,
+                Kind::Stall => setup.exposure != Exposure::NetworkTroubles,
                 _ if setup.exposure == Exposure::ServiceTroubles => matches!(trouble.name, "power" | "stop"),
                 Kind::Host => setup.exposure != Exposure::NetworkTroubles,
                 Kind::Upgrade => setup.exposure == Exposure::AllTroubles,
@@ -116,7 +117,7 @@ impl Drill {
     /// Runs the drill. Returns `None` if this machine lacks a program or a permission for it.
     pub(super) fn run(&self) -> Option<Record> {
         let Drill { setup, trouble, victim } = self;
-        tool("ping").and(tool("nft")).and(tool("curl")).and(tool("busybox"))?;
+        tool("ping").and(tool("nft")).and(tool("curl")).and(tool("busybox")).and(tool("strace"))?;
         let has_service = setup.exposure == Exposure::ServiceTroubles;
         if has_service {
             web::require_programs()?;
@@ -137,6 +138,8 @@ impl Drill {
             [] => Ok(()),
             // A known limit: no server can see this trouble, and `before` has the warning about that.
             _ if site.lan == Lan::Filtered && trouble.name == "vlan" => Ok(()),
+            // A known limit: a standby notices its stuck thread only when the election has work for it.
+            _ if victim != leader && trouble.name == "stuck" => Ok(()),
             signs => before.await_new(&site, victim, signs, MAX_NOTICE_TIME),
         };
 
@@ -151,9 +154,13 @@ impl Drill {
 
         let start = Instant::now();
         site.log(&format!("n{leader} leads; n{victim} gets the trouble '{}'", trouble.name));
+        let num_changes = observer.holders.num_changes();
         (trouble.cause)(&site, victim);
         let mut is_lasting = !observer.await_reactions();
         let mut status = check_status();
+        if trouble.name == "stall" && observer.holders.num_changes() > num_changes {
+            status = check_lapse(&site, victim);
+        }
         check_story(Reasons::for_trouble(trouble));
         if trouble.kind == Kind::HiddenInNetwork {
             // An operator restarts the agent of the first leader, and then the agent of its successor.

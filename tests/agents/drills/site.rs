@@ -177,6 +177,11 @@ impl Site {
         self.run(host, &format!("kill -{signal} $(cat /run/serf.pid)"));
     }
 
+    /// Sets the limit on processes of an agent without root.
+    pub(super) fn limit_processes(&self, host: u8, max: u32) {
+        self.run(host, &format!("{AS_USER} prlimit --pid=$(cat /run/serf.pid) --nproc={max}:"));
+    }
+
     /// Changes the switch port of a server in the network of the floating address, with arguments of `ip link set`.
     pub(super) fn set_port(&self, host: u8, change: &str) {
         match self.lan {

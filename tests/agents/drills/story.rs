@@ -1,7 +1,7 @@
 //! What `serf leader -history` and the logs tell about the moves of the address in a drill.
 
 use super::concerns::repeat_until_ok;
-use super::site::Site;
+use super::site::{PAIR, Site};
 use super::troubles::Trouble;
 use serde_json::Value;
 use std::time::Duration;
@@ -29,9 +29,15 @@ impl Reasons {
         let (naming, tolerated): (&[&str], &[&str]) = match trouble.name {
             "power" | "kill" | "pause" => (&[SILENT], &["lost the link"]),
             "stop" | "upgrade" | "no-stop" => (&[SHUTDOWN], &[]),
-            "check" | "crash" | "hang" | "no-check" | "database" | "database-last-resort" => {
-                (&["its check 'web' was critical"], &[])
-            }
+            "stuck" => (&["stood still"], &[]),
+            "check"
+            | "crash"
+            | "hang"
+            | "no-check"
+            | "database"
+            | "database-last-resort"
+            | "no-process"
+            | "no-process-crash" => (&["its check 'web' was critical"], &[]),
             "cable" => (&["lost the link"], &[SILENT]),
             "address" => (&["lost its own address", EXPIRED], &[SILENT]),
             "vlan" | "udp" | "firewall" => {
@@ -90,6 +96,16 @@ pub(super) fn check_move(site: &Site, former: u8, leader: u8, reasons: &Reasons)
         site.log(&format!("the logs tell: {told:?}"));
         Ok(())
     })
+}
+
+/// Checks that a host may have lost its address in a short stall, and that it reports the lapse.
+pub(super) fn check_lapse(site: &Site, host: u8) -> Result<(), String> {
+    if site.servers().eq(PAIR) {
+        return Err("a pair has lost its address in a short stall".into());
+    }
+    let script =
+        "serf status | grep '^Lapsed:.*stood still'; serf leader -history vip | grep 'was gone.*stood still'";
+    site.server(host).try_run(script).map(drop)
 }
 
 /// Returns the last line about a change, which has to name the floating address.

@@ -4,6 +4,7 @@ use super::setups::{START_WEB_SERVER, STOP_WEB_SERVER};
 use super::site::{Lan, Site};
 use super::web::{self, CHECK_PROGRAM, START_NGINX, START_PROGRAM, STOP_PROGRAM};
 use crate::harness::{serf, soon, wait_until};
+use crate::shortages::{END_DELAY, delay_launches, stop_scripts_thread};
 use serde_json::json;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -11,6 +12,8 @@ pub(super) enum Kind {
     Host,
     /// A trouble of a host, for which all servers begin with the previous release.
     Upgrade,
+    /// The agent, or one of its threads, stands still. The effect depends on the scripts of the setup.
+    Stall,
     Network,
     /// A trouble of the network that the host does not show, so that an operator tries a restart of the leader's agent.
     HiddenInNetwork,
@@ -90,6 +93,22 @@ pub(super) const TROUBLES: &[Trouble] = &[
         repair: |site, first| {
             site.servers().filter(|host| *host != first).for_each(|host| upgrade(site, host))
         },
+    },
+    Trouble {
+        name: "stall",
+        kind: Kind::Stall,
+        signs: &[],
+        cause: |site, host| {
+            drop(site.run(host, "read id < /run/serf.pid; kill -STOP $id; sleep 1.3; kill -CONT $id"))
+        },
+        repair: |_, _| (),
+    },
+    Trouble {
+        name: "stuck",
+        kind: Kind::Stall,
+        signs: &["cannot be led on HOST", "vip has no leader"],
+        cause: |site, host| drop(site.run(host, &stop_scripts_thread())),
+        repair: |site, host| drop(site.run(host, END_DELAY)),
     },
     Trouble {
         name: "cable",
@@ -202,6 +221,33 @@ pub(super) const TROUBLES: &[Trouble] = &[
         repair: |site, host| {
             site.run(host, "rm /run/start-is-slow");
             site.signal(host, "HUP");
+        },
+    },
+    Trouble {
+        name: "slow-launch",
+        kind: Kind::Service,
+        signs: &[],
+        cause: |site, host| drop(site.run(host, &delay_launches("/bin/sh", "1500ms"))),
+        repair: |site, host| drop(site.run(host, END_DELAY)),
+    },
+    Trouble {
+        name: "no-process",
+        kind: Kind::Service,
+        signs: &["web is critical on HOST"],
+        cause: |site, host| site.limit_processes(host, 1),
+        repair: |site, host| site.limit_processes(host, 10_000),
+    },
+    Trouble {
+        name: "no-process-crash",
+        kind: Kind::Service,
+        signs: &["web is critical on HOST"],
+        cause: |site, host| {
+            site.limit_processes(host, 1);
+            site.run(host, "pkill -KILL nginx");
+        },
+        repair: |site, host| {
+            site.limit_processes(host, 10_000);
+            site.run(host, START_NGINX);
         },
     },
     Trouble {
