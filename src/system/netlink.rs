@@ -84,6 +84,9 @@ pub(crate) struct InterfaceAddress {
 pub(crate) struct Netlink {
     socket: OwnedFd,
     sequence: u32,
+    /// Buffer for replies. A new one for each request would need new pages, for which the renewal of a floating address
+    /// would have to wait on a host that is short of memory.
+    buffer: Vec<u8>,
 }
 
 impl Netlink {
@@ -98,7 +101,7 @@ impl Netlink {
         let protocol = std::num::NonZero::new(protocol);
         let socket =
             socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol.map(Protocol::from_raw))?;
-        Ok(Netlink { socket, sequence: 0 })
+        Ok(Netlink { socket, sequence: 0, buffer: vec![0; MAX_REPLY_LEN] })
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -254,10 +257,9 @@ impl Netlink {
         let flags = (NLM_F_REQUEST | flags).to_ne_bytes();
         let request = [&length[..], &kind.to_ne_bytes(), &flags, &sequence, &[0; 4], body].concat();
         rustix::io::write(&self.socket, &request)?;
-        let mut buffer = vec![0; MAX_REPLY_LEN];
         loop {
-            let received = rustix::io::read(&self.socket, &mut buffer[..])?;
-            let mut rest = buffer.get(..received).unwrap_or_default();
+            let received = rustix::io::read(&self.socket, &mut self.buffer[..])?;
+            let mut rest = self.buffer.get(..received).unwrap_or_default();
             while let Some(message) =
                 read_at(rest, 0).and_then(|length| rest.get(..u32::from_ne_bytes(length) as usize))
                 && let Some(body) = message.get(HEADER_LEN..)
