@@ -118,7 +118,7 @@ impl ElectionSchedule {
         self.address.record_run(now);
         if let AddressResult::Held { was_missing, .. } = result {
             if was_missing {
-                let loss = self.address.explain_early_loss(now).unwrap_or(self.explain_expiry(now));
+                let loss = self.address.explain_missing_address(now);
                 self.tenure.record_loss(&task.election, Some(&task.config), loss);
                 // The kernel removes routes together with their source address, so `start` has to set them up again.
                 self.due = now;

@@ -37,7 +37,7 @@ const OTHER_PROGRAM_DELAY: Duration = Duration::from_secs(2);
 /// Maximum interval between two announcements. After a takeover, the interval doubles until it reaches this value.
 const MAX_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Minimum delay of a step that counts as a stall of the agent. A shorter one cannot let an address expire.
+/// Minimum delay of a step that counts as a stall of the agent.
 const MIN_STALL: Duration = Duration::from_millis(500);
 /// Time after a stall in which it counts as the cause of a loss. The `stop` script may run in between.
 const STALL_AFTERMATH: Duration = Duration::from_secs(5);
@@ -243,10 +243,15 @@ impl AddressSchedule {
         self.stalled_until.is_some_and(|at| now < at + STALL_AFTERMATH)
     }
 
-    /// Returns the loss of a missing address, if its lifetime has not ended yet.
-    pub(crate) fn explain_early_loss(&self, now: Moment) -> Option<Loss> {
-        let at = self.renewed.max(now.minus(CHECK_INTERVAL));
-        (now + EARLY_EXPIRY < self.expires?).then_some(Loss { at, cause: LapseCause::OtherProgram })
+    /// Returns the loss of an address that an [`AddressStep::Hold`] has found missing. Late votes cannot be its cause,
+    /// because a punctual tick would then have removed the addresses instead.
+    pub(crate) fn explain_missing_address(&self, now: Moment) -> Loss {
+        let expires = self.expires.unwrap_or(now);
+        if now + EARLY_EXPIRY < expires {
+            Loss { at: self.renewed.max(now.minus(CHECK_INTERVAL)), cause: LapseCause::OtherProgram }
+        } else {
+            Loss { at: expires.min(now), cause: LapseCause::Stall }
+        }
     }
 
     /// Returns the time of the leader's next check.
