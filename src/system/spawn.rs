@@ -1,8 +1,8 @@
 //! Creates and reaps child processes in a program in which several threads do that at the same time.
 
-use rustix::process::{Pid, WaitOptions, getegid, wait};
+use rustix::process::{Pid, WaitOptions, wait};
 use std::io;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::RwLock;
 
@@ -12,11 +12,10 @@ static SPAWNS: RwLock<()> = RwLock::new(());
 /// Starts a command. Blocks until the kernel has opened the program, which can take long on a busy disk, but does not
 /// keep other threads from starting commands meanwhile.
 pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
-    if cfg!(target_env = "musl") {
-        // musl's `posix_spawn` holds a lock during `execve`, for which all other calls of it and of `fork` wait. Setting
-        // the group to the current one changes nothing, but makes the standard library use `fork` instead.
-        command.gid(getegid().as_raw());
-    }
+    // musl's `posix_spawn` holds a lock during `execve`, for which all other calls of it and of `fork` wait. This hook
+    // has nothing to do, but any hook makes the standard library use `fork` instead.
+    #[cfg(target_env = "musl")]
+    command_fds::CommandFdExt::preserved_fds(command, Vec::new());
     let _spawning = SPAWNS.read();
     command.spawn()
 }
