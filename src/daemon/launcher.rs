@@ -6,6 +6,7 @@
 
 use crate::model::{Lock, Moment};
 use crate::system::clock::Clock;
+use crate::system::process_groups::kill_children_named;
 use crate::system::thread::spawn_named;
 use crossbeam_channel::{Receiver, Sender};
 use std::io;
@@ -106,6 +107,14 @@ impl Launcher {
     /// Returns whether all tasks have finished.
     pub(super) fn is_idle(&self) -> bool {
         self.progress.num_unfinished.load(Ordering::Acquire) == 0
+    }
+
+    /// Kills the processes that still wait in their `execve`. Their ids are unknown until then, but they have the name
+    /// of the thread that has created them.
+    pub(super) fn kill_unfinished(&self) {
+        if !self.is_idle() {
+            kill_children_named(THREAD_NAME);
+        }
     }
 
     /// Returns the time at which [`Launcher::poll`] has to be called.

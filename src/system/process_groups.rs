@@ -7,7 +7,7 @@
 use super::process::Process;
 use nix::unistd::{getpgid, getsid};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
+use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, test_kill_process_group};
 use std::fs;
 
 #[derive(Debug)]
@@ -164,19 +164,32 @@ fn to_nix(id: Pid) -> nix::unistd::Pid {
     nix::unistd::Pid::from_raw(id.as_raw_nonzero().get())
 }
 
-/// Lists the processes that can belong to a script. It opens no file for them, because the `stop` script of an election
-/// may be waiting on a host with thousands of processes.
-fn list_neighbours() -> Option<Vec<Neighbour>> {
-    let own_id = rustix::process::getpid();
+/// Kills the children of this process that have this name.
+pub(crate) fn kill_children_named(name: &str) {
+    let is_child = |id: Pid| Process::from(id).stat().is_some_and(|stat| stat.parent == Some(getpid()));
+    for id in list_processes().into_iter().flatten() {
+        if Process::from(id).has_name(name) && is_child(id) {
+            // An error only means that the process has ended.
+            let _ = kill_process(id, Signal::KILL);
+        }
+    }
+}
+
+fn list_processes() -> Option<impl Iterator<Item = Pid>> {
     // The `/proc` of another PID namespace has other ids.
     if fs::read_link("/proc/self").ok()?.to_str()?.parse() != Ok(std::process::id()) {
         return None;
     }
-    let own_session = getsid(None).ok()?;
-    let own_group = read_group(own_id);
     let entries = fs::read_dir("/proc").ok()?.flatten();
-    let neighbours = entries
-        .filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
+    Some(entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
+}
+
+/// Lists the processes that can belong to a script. It opens no file for them, because the `stop` script of an election
+/// may be waiting on a host with thousands of processes.
+fn list_neighbours() -> Option<Vec<Neighbour>> {
+    let own_session = getsid(None).ok()?;
+    let own_group = read_group(getpid());
+    let neighbours = list_processes()?
         .filter(|id| getsid(Some(to_nix(*id))) == Ok(own_session))
         .filter_map(|id| Some(Neighbour { id, group: read_group(id)? }));
     Some(neighbours.filter(|it| Some(it.group) != own_group).collect())

@@ -115,6 +115,31 @@ fn start_whose_term_ends_during_its_launch_never_runs_and_stop_follows() {
 }
 
 #[test]
+fn agent_that_exits_kills_the_launch_of_an_event_that_its_snapshot_keeps() {
+    let Some((n1, _hosts)) = start_agent("", r#"{"event_handlers": ["user=echo ran >> /run/ran"]}"#) else {
+        return;
+    };
+    n1.run(&delay_launches("/bin/sh", "1000s"));
+    n1.run("serf event -coalesce=false x");
+    await_success(&n1, "grep execve /run/trace");
+    n1.run("kill -TERM $(cat /run/serf.pid)");
+    await_success(&n1, "grep 'Scripts could not be ended' /run/log");
+    n1.run(END_DELAY);
+    await_success(&n1, "! pgrep -r D,R,S,t '^(serf|serf-launch)$'");
+    n1.run("test ! -e /run/ran");
+    n1.run("serf agent -config-dir=/etc/serf -snapshot=/run/snapshot > /run/log 2>&1 &");
+    await_success(&n1, "grep ran /run/ran");
+}
+
+/// Sandboxes can also forbid `setgid`, so a launch must not need it.
+#[test]
+fn scripts_start_in_a_user_namespace_without_the_group_of_the_agent() {
+    let config = r#"{"event_handlers": ["query=echo launched"]}"#;
+    let Some((n1, _hosts)) = start_agent("unshare --user --map-user=0", config) else { return };
+    n1.run("serf query -timeout=30s x | grep launched");
+}
+
+#[test]
 fn process_1_gets_the_status_of_a_script_that_ends_before_its_launch_is_reported() {
     let config = r#"{"event_handlers": ["user=sleep 0.1 > /dev/null 2>&1 & exit 3"]}"#;
     let Some((n1, _hosts)) = start_agent("unshare --pid --fork --mount-proc", config) else { return };
