@@ -196,7 +196,7 @@ impl Elections {
         }
     }
 
-    /// Returns whether the thread of the scripts has stood still for long enough to change this member's role.
+    /// Returns whether the thread of the scripts has stood still for long enough to affect this member's role.
     pub fn is_stalled(&self) -> bool {
         self.elections.iter().any(|it| it.candidacy.readiness == Readiness::Excluded(Reason::Stalled))
     }
@@ -284,6 +284,9 @@ impl Elections {
         rng: &mut Rng,
         effects: &mut Effects,
     ) {
+        if stall::owes_release(election, ctx) {
+            begin_release(election, ctx.now);
+        }
         let before = election.stage;
         let next = election.next_stage(ctx, &self.voter, rng);
         if before == ContestStage::Standby && next != before {
@@ -313,6 +316,7 @@ impl Elections {
         let due = match next {
             ContestStage::Standby if election.is_removed => return,
             ContestStage::Standby => election.next_connectivity_test(self.lease),
+            _ if stall::lets_votes_expire(election) => return,
             // The voters name the leader, so a change has to reach them at once.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
             // Until a quorum has granted a renewal, retry at shorter intervals.

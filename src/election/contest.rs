@@ -76,8 +76,8 @@ pub(super) struct Election {
     /// Time at which the latest voting round began.
     pub(super) round_since: Moment,
     /// Latest round that this member has won.
-    term: u32,
-    lease_until: Moment,
+    pub(super) term: u32,
+    pub(super) lease_until: Moment,
     pub(super) holds: Holds,
     /// Latest known leader, and the time until which its votes are known to be valid. It can be this member.
     leader: Option<(NodeName, Moment)>,
@@ -206,7 +206,7 @@ impl Election {
     }
 
     /// Returns the time at which the term of this member ends, unless it gets more votes.
-    fn term_end(&self) -> Moment {
+    pub(super) fn term_end(&self) -> Moment {
         match self.candidacy.term_limit {
             TermLimit::Address if older_agents::can_all_vote(&self.group) => {
                 let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);

@@ -5,7 +5,8 @@
 //! renewing its votes. It is no candidate until the thread works again.** Outside a pair, a leader with a `stop` script
 //! keeps its votes, because two hosts would act; it only ceases to be named as the leader.
 //!
-//! The votes expire instead of being released, because the thread may still act on the last hold time that it has read.
+//! If the thread works again before the term has ended, the term goes on. Otherwise the votes are released only when the
+//! thread has confirmed that end, because it may still act on the last hold time that it has read.
 
 use super::contest::Election;
 use super::exchange::{IfStalled, Readiness};
@@ -15,6 +16,7 @@ use crate::model::{Moment, Role};
 
 /// Applies the rule. `unanswered_since` is the time of the oldest result to which the scripts have not responded.
 pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ctx: &StepContext<'_>) {
+    let has_term = election.stage == ContestStage::Leader && ctx.now < election.term_end();
     let candidacy = &mut election.candidacy;
     let is_needless = match (election.stage, candidacy.if_stalled) {
         (ContestStage::Standby, _) => matches!(candidacy.readiness, Readiness::Excluded(_)),
@@ -28,8 +30,25 @@ pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ct
     }
     // The next response of the scripts replaces these values.
     candidacy.readiness = Readiness::Excluded(Reason::Stalled);
-    candidacy.role = Role::Failed;
-    if candidacy.if_stalled == IfStalled::GiveUpVotes {
-        election.stage = ContestStage::Standby;
+    match candidacy.if_stalled {
+        IfStalled::GiveUpVotes if has_term => {}
+        IfStalled::GiveUpVotes => {
+            candidacy.role = Role::Failed;
+            election.stage = ContestStage::Standby;
+        }
+        IfStalled::KeepVotes => candidacy.role = Role::Failed,
     }
+}
+
+/// Returns whether this member has stopped renewing its votes.
+pub(super) fn lets_votes_expire(election: &Election) -> bool {
+    election.candidacy.readiness == Readiness::Excluded(Reason::Stalled)
+        && election.candidacy.if_stalled == IfStalled::GiveUpVotes
+}
+
+/// Returns whether the votes of a term that a stall has ended have to be released now.
+pub(super) fn owes_release(election: &Election, ctx: &StepContext<'_>) -> bool {
+    let is_unreleased = election.stage == ContestStage::Standby && election.release.is_none();
+    let may_be_held = ctx.now < election.lease_until + election.vote_hold_time(ctx.lease);
+    election.term > 0 && is_unreleased && may_be_held && election.candidacy.finished_term >= election.term
 }

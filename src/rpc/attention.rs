@@ -283,7 +283,8 @@ impl Concerns {
         for name in agent.blocked_stops() {
             let message =
                 format!("The script 'stop' of {name} cannot be launched, so this host may act as a leader");
-            let advice = "Free processes, files or memory on this host. The agent has logged the error, and keeps trying";
+            let advice = "Free processes, files or memory on this host, or relieve its disk. The agent has logged the \
+                          error, and keeps trying";
             self.add(ConcernKind::FailedStop, message, advice);
         }
         for name in agent.failed_stops().filter(|name| agent.blocked_stops().all(|it| it != *name)) {

@@ -198,7 +198,7 @@ impl ElectionSchedule {
 
     /// Returns whether the `stop` script has failed in a way that the operator has to know.
     pub(super) fn has_failed_stop(&self) -> bool {
-        self.effect.needs_attention() || self.phase == TermPhase::LateStop
+        self.effect.needs_attention() || self.phase == TermPhase::LateStop && self.is_stop_blocked()
     }
 
     /// Returns whether a failure as the leader has turned the configured priority off.
@@ -395,7 +395,13 @@ impl ElectionSchedule {
         };
         let question = self.questions.as_ref().and_then(|questions| questions.next_deadline(budget));
         let stop_retry = self.stop_retry().filter(|_| is_idle && self.must_stop());
-        let others = [stop_retry, self.forced_handover_time(), self.overdue.map(|(at, _)| at), question];
+        let others = [
+            stop_retry,
+            self.stop_launch_limit(),
+            self.forced_handover_time(),
+            self.overdue.map(|(at, _)| at),
+            question,
+        ];
         others.into_iter().flatten().fold(by_phase.min(self.address.deadline), Moment::min)
     }
 

@@ -8,6 +8,8 @@ use super::execution::{ElectionScript, Launch, ScriptId, StartError, StartErrorK
 use crate::model::{Moment, Text};
 use std::time::Duration;
 
+pub(super) const SLOW_LAUNCH: &str = "its launch takes too long; the disk may be busy, or the memory short";
+
 /// Effect of a slow launch on the time limit of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TimeLimit {
@@ -164,6 +166,5 @@ impl<T> PendingLaunch<T> {
 }
 
 fn slow_launch_error() -> StartError {
-    let message = "its launch takes too long; the disk may be busy, or the memory short".into();
-    StartError { kind: StartErrorKind::Temporary, message }
+    StartError { kind: StartErrorKind::Temporary, message: SLOW_LAUNCH.into() }
 }

@@ -64,6 +64,7 @@ impl ElectionSchedule {
     }
 
     pub(super) fn warn_if_overdue(&mut self, now: Moment) {
+        self.report_hanging_stop(now);
         let Some((_, script)) = self.overdue.take_if(|(at, _)| now >= *at) else { return };
         let (setting, time, risk) = match script {
             ElectionScript::Start => {

@@ -10,6 +10,7 @@ use super::{ElectionSchedule, TermPhase};
 use crate::election::Reason;
 use crate::model::{Moment, format_duration};
 use crate::tasks::execution::{ElectionScript, ExecutionEnd, StartError, StartErrorKind};
+use crate::tasks::launches::SLOW_LAUNCH;
 use std::time::Duration;
 
 const START_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,6 +61,17 @@ impl ElectionSchedule {
                 target: "agent", "Election '{}': the script 'stop' cannot start, and is repeated until it can: {why}",
                 self.config.name
             );
+        }
+    }
+
+    /// Returns the time from which the first attempt to launch `stop` counts as failed, while it goes on.
+    pub(super) fn stop_launch_limit(&self) -> Option<Moment> {
+        Some(self.unlaunched_stop.filter(|stop| stop.retry.is_none())?.since + self.rules().timeout)
+    }
+
+    pub(super) fn report_hanging_stop(&mut self, now: Moment) {
+        if self.stop_launch_limit().is_some_and(|at| now >= at) {
+            self.retry_stop(SLOW_LAUNCH, now);
         }
     }
 

@@ -154,11 +154,11 @@ impl Drill {
 
         let start = Instant::now();
         site.log(&format!("n{leader} leads; n{victim} gets the trouble '{}'", trouble.name));
-        let num_changes = observer.holders.num_changes();
+        let num_changes = observer.holders.changes().len();
         (trouble.cause)(&site, victim);
         let mut is_lasting = !observer.await_reactions();
         let mut status = check_status();
-        if trouble.name == "stall" && observer.holders.num_changes() > num_changes {
+        if trouble.name == "stall" && observer.holders.changes().len() > num_changes {
             status = check_lapse(&site, victim);
         }
         check_story(Reasons::for_trouble(trouble));

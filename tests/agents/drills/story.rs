@@ -29,7 +29,7 @@ impl Reasons {
         let (naming, tolerated): (&[&str], &[&str]) = match trouble.name {
             "power" | "kill" | "pause" => (&[SILENT], &["lost the link"]),
             "stop" | "upgrade" | "no-stop" => (&[SHUTDOWN], &[]),
-            "stuck" => (&["stood still"], &[]),
+            "stuck" => (&["stood still"], &[SILENT]),
             "check"
             | "crash"
             | "hang"

@@ -250,6 +250,55 @@ fn host_of_a_pair_hands_over_without_its_stop_only_to_a_ready_host_and_then_wait
 }
 
 #[test]
+fn address_returns_as_soon_as_the_stall_of_the_scripts_ends() {
+    let (pair, three) = (Voters::Pair, Voters::Count(3));
+    // The `stop_time`, the length of the stall, and whether the term outlasts it.
+    for (voters, scripts, stop_time, length, keeps_term) in [
+        (three, Scripts::None, None, MS(4000), true),
+        (three, Scripts::None, None, MS(5200), false),
+        (three, Scripts::None, Some(S(8)), S(12), true),
+        (pair, Scripts::Both, None, MS(4500), true),
+        (pair, Scripts::Both, Some(S(8)), S(14), false),
+    ] {
+        let case = format!("{voters:?}, {scripts:?}, {stop_time:?}, {length:?}");
+        let mut run = Run::new(0, voters, scripts, true);
+        for (at, time) in run.contest.all_but(&[]).into_iter().filter_map(|at| Some((at, stop_time?))) {
+            run.contest.reload(at, |host| config(host).rules.stop_time = time);
+        }
+        run.run_for(S(5));
+        let term = |run: &Run| {
+            let node = run.contest.world.node(run.contest.world.hosts[0].pid);
+            node.datagram_protocol.elections.lock().election_results()[0].term
+        };
+        let before = term(&run);
+        run.set_shortage(0, Some(Shortage::Stall));
+        run.contest.world.run_for(length);
+        run.set_shortage(0, None);
+        assert!(run.run_for(S(3)) <= MS(500), "{case}");
+        assert_eq!(run.holders() == [0] && term(&run) == before, keeps_term, "{case}");
+        assert!(!keeps_term || run.lapse_causes(0) == [LapseCause::Stall], "{case}");
+    }
+}
+
+#[test]
+fn stop_that_cannot_be_launched_is_reported_until_it_runs() {
+    for voters in [Voters::Pair, Voters::Count(3)] {
+        for shortage in [Shortage::NoProcess, Shortage::SlowLaunch(S(100))] {
+            let mut run = Run::new(0, voters, Scripts::Both, true);
+            let blocked =
+                |run: &Run| run.contest.world.hosts[0].daemon.as_ref().unwrap().scripts.blocked_stops();
+            run.set_shortage(0, Some(shortage));
+            run.contest.reload(0, |host| host.maintenance = Some("vip"));
+            run.run_for(TIMEOUT + MS(100));
+            assert_eq!(blocked(&run), ["vip"], "{voters:?}, {shortage:?}");
+            run.set_shortage(0, None);
+            run.run_for(S(1));
+            assert!(blocked(&run).is_empty(), "{voters:?}, {shortage:?}");
+        }
+    }
+}
+
+#[test]
 fn standby_whose_scripts_stand_still_gives_up_the_votes_that_it_wins() {
     for scripts in [Scripts::None, Scripts::Both] {
         let mut run = Run::new(0, Voters::Count(3), scripts, true);
