@@ -99,7 +99,8 @@ pub(crate) fn watchdog_from_environment() -> Option<Watchdog> {
     let notifier = open_from_env("NOTIFY_SOCKET", Notifier::new)?;
     Some(Box::new(move |now| {
         notifier.send("WATCHDOG=1");
-        now + Duration::from_micros(timeout) / 2
+        // With the usual half of the timeout, a stall of the host could use only the other half.
+        now + Duration::from_micros(timeout) / 10
     }))
 }
 
