@@ -7,7 +7,7 @@
 use crate::model::{Lock, Moment};
 use crate::system::clock::Clock;
 use crate::system::process_groups::kill_children_named;
-use crate::system::thread::spawn_named;
+use crate::system::thread::{rename_current, spawn_named};
 use crossbeam_channel::{Receiver, Sender};
 use std::io;
 use std::sync::Arc;
@@ -15,6 +15,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 const THREAD_NAME: &str = "serf-launch";
+
+/// Name of a thread while it launches a script, and therefore of the script's process until its `execve` has succeeded.
+const SCRIPT_NAME: &str = "serf-script";
 
 /// Time for which tasks wait before a further thread starts.
 ///
@@ -104,16 +107,29 @@ impl Launcher {
         Ok(pending)
     }
 
+    /// Works like [`Launcher::submit`] for a task that starts a script.
+    pub(super) fn submit_script<T: Send + 'static>(
+        &mut self,
+        task: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<Pending<T>> {
+        self.submit(|| {
+            rename_current(SCRIPT_NAME);
+            let result = task();
+            rename_current(THREAD_NAME);
+            result
+        })
+    }
+
     /// Returns whether all tasks have finished.
     pub(super) fn is_idle(&self) -> bool {
         self.progress.num_unfinished.load(Ordering::Acquire) == 0
     }
 
-    /// Kills the processes that still wait in their `execve`. Their ids are unknown until then, but they have the name
-    /// of the thread that has created them.
-    pub(super) fn kill_unfinished(&self) {
+    /// Kills the scripts that still wait in their `execve`. Their ids are unknown until then, so they are found by name.
+    /// Other processes go on, because a script that outlives the agent needs the reader of its output.
+    pub(super) fn kill_unlaunched_scripts(&self) {
         if !self.is_idle() {
-            kill_children_named(THREAD_NAME);
+            kill_children_named(SCRIPT_NAME);
         }
     }
 

@@ -144,6 +144,17 @@ pub(crate) fn spawn_named(
     thread_builder(name).spawn(run).map_err(explain_spawn_error)
 }
 
+/// Changes the name under which Linux lists this thread, and the processes that it creates. Does nothing elsewhere.
+#[cfg(feature = "programs")]
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux gets the name"))]
+pub(crate) fn rename_current(name: &str) {
+    #[cfg(target_os = "linux")]
+    if let Ok(name) = std::ffi::CString::new(name) {
+        // A sandbox can forbid the call. The thread then keeps its name.
+        let _ = rustix::thread::set_name(&name);
+    }
+}
+
 /// Runs a function in a temporary thread and waits for its result. This saves memory: the temporary thread's stack is
 /// released afterwards, whereas stack pages used on the calling thread would stay allocated.
 pub(crate) fn run_in_thread<T: Send>(name: &'static str, run: impl FnOnce() -> T + Send) -> io::Result<T> {

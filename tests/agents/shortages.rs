@@ -53,7 +53,7 @@ fn start_agent(prefix: &str, config: &str) -> Option<(Machine, Hosts)> {
 }
 
 /// Command that succeeds while a launch hangs. Until its `execve`, a process has the name of the thread.
-const LAUNCH_HANGS: &str = "pgrep -x serf-launch";
+const LAUNCH_HANGS: &str = "pgrep -x serf-script";
 
 #[test]
 fn launch_that_hangs_delays_no_other_script() {
@@ -125,10 +125,27 @@ fn agent_that_exits_kills_the_launch_of_an_event_that_its_snapshot_keeps() {
     n1.run("kill -TERM $(cat /run/serf.pid)");
     await_success(&n1, "grep 'Scripts could not be ended' /run/log");
     n1.run(END_DELAY);
-    await_success(&n1, "! pgrep -r D,R,S,t '^(serf|serf-launch)$'");
+    await_success(&n1, "! pgrep -r D,R,S,t '^(serf|serf-script)$'");
     n1.run("test ! -e /run/ran");
     n1.run("serf agent -config-dir=/etc/serf -snapshot=/run/snapshot > /run/log 2>&1 &");
     await_success(&n1, "grep ran /run/ran");
+}
+
+#[test]
+fn handler_outlives_the_agent_although_the_launch_of_its_reader_hangs() {
+    let script = "touch /run/began; until [ -e /run/go ]; do sleep 0.1; done; echo output; touch /run/ended";
+    let Some((n1, _hosts)) = start_agent("", &format!(r#"{{"event_handlers": ["user={script}"]}}"#)) else {
+        return;
+    };
+    n1.run("serf event -coalesce=false x");
+    await_success(&n1, "ls /run/began");
+    n1.run(&delay_launches("/bin/sh", "1000s"));
+    n1.run("kill -TERM $(cat /run/serf.pid)");
+    await_success(&n1, "grep 'Scripts could not be ended' /run/log");
+    n1.run(END_DELAY);
+    await_success(&n1, "! pgrep -r D,R,S,t -x serf");
+    n1.run("touch /run/go");
+    await_success(&n1, "ls /run/ended");
 }
 
 /// Sandboxes can also forbid `setgid`, so a launch must not need it.

@@ -97,7 +97,7 @@ impl RunningScripts {
         }
         let registry = self.prepare_poll(registry).map_err(setup_error)?;
         let start = move || Execution::start(invocation, &registry, now);
-        self.launches.begin(launch, now, || launcher.submit(start).map_err(thread_error))
+        self.launches.begin(launch, now, || launcher.submit_script(start).map_err(thread_error))
     }
 
     /// Starts an execution, and waits for its launch. Call this only before the thread has started.

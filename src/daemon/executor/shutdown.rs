@@ -101,7 +101,7 @@ impl ExecutorActor {
         while !self.running.is_empty() || !self.launcher.is_idle() {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
                 // The snapshot has kept the events of unfinished launches, so their scripts would run twice.
-                self.launcher.kill_unfinished();
+                self.launcher.kill_unlaunched_scripts();
                 self.finish_launches();
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");
             }
