@@ -75,6 +75,8 @@ impl Election {
         let exclusion = &self.candidacy.details.exclusion;
         let reason = match (self.stage, self.candidacy.readiness) {
             (ContestStage::Resigning(reason), _) => reason,
+            // A stall ends a term by letting its votes expire.
+            (_, Readiness::Excluded(Reason::Stalled)) => Reason::Stalled,
             _ if ctx.now >= self.term_end() => Reason::NoQuorum,
             (_, Readiness::Excluded(reason)) => reason,
             _ => Reason::Excluded,

@@ -14,7 +14,7 @@ use crate::setup::{by_effort, lan};
 use crate::shortage::Shortage;
 use crate::tally::Tally;
 use fastrand::Rng;
-use serf::election::{ADDRESS_EXPIRY_DELAY, ArpAbility, LapseCause, Readiness, Reason, Voters};
+use serf::election::{ADDRESS_EXPIRY_DELAY, ArpAbility, Cause, LapseCause, Readiness, Reason, Voters};
 use serf::model::{Moment, Role};
 use std::time::Duration;
 
@@ -171,6 +171,12 @@ impl Run {
         self.contest.status(at).expect("the agent runs").role
     }
 
+    fn last_departure_cause(&self, at: usize) -> Option<Cause> {
+        let node = self.contest.world.node(self.contest.world.hosts[at].pid);
+        let elections = node.datagram_protocol.elections.lock();
+        Some(elections.latest_change()?.1.kind.departure()?.cause.clone())
+    }
+
     fn lapse_causes(&self, at: usize) -> Vec<LapseCause> {
         self.contest.status(at).expect("the agent runs").lapses.iter().map(|lapse| lapse.cause).collect()
     }
@@ -276,7 +282,11 @@ fn address_returns_as_soon_as_the_stall_of_the_scripts_ends() {
         run.set_shortage(0, None);
         assert!(run.run_for(S(3)) <= MS(500), "{case}");
         assert_eq!(run.holders() == [0] && term(&run) == before, keeps_term, "{case}");
-        assert!(!keeps_term || run.lapse_causes(0) == [LapseCause::Stall], "{case}");
+        if keeps_term {
+            assert_eq!(run.lapse_causes(0), [LapseCause::Stall], "{case}");
+        } else {
+            assert_eq!(run.last_departure_cause(0), Some(Cause::Other(Reason::Stalled)), "{case}");
+        }
     }
 }
 
