@@ -16,7 +16,10 @@ use crate::model::{Moment, Role};
 
 /// Applies the rule. `unanswered_since` is the time of the oldest result to which the scripts have not responded.
 pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ctx: &StepContext<'_>) {
-    let has_term = election.stage == ContestStage::Leader && ctx.now < election.term_end();
+    // In a pair, the other host can have taken over alone while this member still has its own vote.
+    let has_term = election.stage == ContestStage::Leader
+        && ctx.now < election.term_end()
+        && election.pair.other_leader().is_none();
     let candidacy = &mut election.candidacy;
     let is_needless = match (election.stage, candidacy.if_stalled) {
         (ContestStage::Standby, _) => matches!(candidacy.readiness, Readiness::Excluded(_)),
