@@ -22,7 +22,7 @@ const SCRIPT_NAME: &str = "serf-script";
 /// Time for which tasks wait before a further thread starts.
 ///
 /// A new process has copies of all the agent's files until its `execve` has succeeded. If launches ran in parallel from
-/// the start, one that hangs would often keep the pipes of another script open.
+/// the start, a hanging launch would often keep the pipes of another script open.
 const MAX_WAIT: Duration = Duration::from_millis(10);
 
 /// Delay of the next attempt if a further thread cannot start.

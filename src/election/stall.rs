@@ -5,8 +5,9 @@
 //! renewing its votes. It is no candidate until the thread works again.** Outside a pair, a leader with a `stop` script
 //! keeps its votes, because two hosts would act; it only ceases to be named as the leader.
 //!
-//! If the thread works again before the term has ended, the term goes on. Otherwise the votes are released only when the
-//! thread has confirmed that end, because it may still act on the last hold time that it has read.
+//! The term lasts until its votes expire, or until the other host of a pair leads. If the thread works again before
+//! that, the term goes on. Otherwise the votes are released only when the thread has confirmed the end of the term,
+//! because the thread may still act on the last hold time that it has read.
 
 use super::contest::Election;
 use super::exchange::{IfStalled, Readiness};

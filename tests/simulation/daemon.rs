@@ -331,7 +331,7 @@ impl World {
             || elections.lock().election_results() != results
     }
 
-    /// Nobody can stop a host whose `stop` is stuck. The guarantee covers only the time for which it holds its votes.
+    /// Limits the guarantee for a host whose `stop` is stuck to the time for which the host holds its votes.
     fn excuse_stuck_stop(&mut self, at: HostId) {
         let host = &mut self.hosts[at];
         let process = &self.processes[host.pid];

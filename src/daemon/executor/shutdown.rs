@@ -57,8 +57,8 @@ impl ExecutorActor {
         self.drop_pending_work();
     }
 
-    /// Waits for the running event handlers and starts those that still have queued events, as long as `has_work`
-    /// returns true, but not beyond `give_up`.
+    /// Waits for the running event handlers, and starts the handlers of queued events. Returns when `has_work` returns
+    /// false, or at the time `give_up`.
     fn wait_for_handlers(&mut self, polled: &mut Events, give_up: Moment, has_work: fn(&Scripts) -> bool) {
         let mut busy = self.advance_scripts();
         while (busy || self.running.delays_exit())

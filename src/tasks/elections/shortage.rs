@@ -64,7 +64,7 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns the time from which the first attempt to launch `stop` counts as failed, while it goes on.
+    /// Returns the time at which a hanging first launch of `stop` is reported. The launch itself goes on.
     pub(super) fn stop_launch_limit(&self) -> Option<Moment> {
         Some(self.unlaunched_stop.filter(|stop| stop.retry.is_none())?.since + self.rules().timeout)
     }
