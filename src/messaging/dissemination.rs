@@ -355,7 +355,7 @@ impl Disseminator {
                 continue;
             }
             if let Message::Membership(message) = broadcast.message()
-                && (!message.is_intent() || self.has_heavy_membership_load(ctx))
+                && (!message.is_intent() || self.load.is_heavy(ctx.now))
             {
                 self.gossip.push((broadcast.clone(), None));
             }
@@ -404,7 +404,7 @@ impl Disseminator {
             return None;
         }
         if matches!(broadcast.message(), Message::Membership(_)) {
-            self.load.record_message(ctx.now);
+            self.load.record_message(ctx.members.rings().len(), ctx.now);
         }
         if received_via == ReceivedVia::OffTree {
             self.pending_tree_broadcasts.add(id, ctx.now);
@@ -424,13 +424,8 @@ impl Disseminator {
         let Some(item) = self.store.get(id) else { return };
         let received_via = item.received_via;
         let is_membership = item.is_membership();
-        let can_wait = is_membership && self.has_heavy_membership_load(ctx);
+        let can_wait = is_membership && self.load.is_heavy(ctx.now);
         self.repair_schedule.schedule_announcement(id, received_via, can_wait, ctx.now, ctx.rng);
-    }
-
-    /// Returns whether there are too many membership messages for tree broadcast. Gossip carries them in that case.
-    fn has_heavy_membership_load(&mut self, ctx: &DisseminationContext) -> bool {
-        self.load.is_heavy(ctx.members.rings().len(), ctx.now)
     }
 
     // ---- tree broadcast ----
@@ -449,7 +444,7 @@ impl Disseminator {
     /// Marks broadcasts as forwarded. Returns the broadcasts that were not marked yet and still have to be sent.
     fn take_unforwarded(&mut self, ids: &[BroadcastId], ctx: &DisseminationContext) -> Vec<Transmission> {
         let now = ctx.now;
-        let busy = self.has_heavy_membership_load(ctx);
+        let busy = self.load.is_heavy(ctx.now);
         let mut broadcasts = Vec::new();
         for id in ids {
             if let Some(item) = self.store.get_mut(*id)

@@ -204,7 +204,10 @@ fn random_faults_in_small_clusters() {
 #[test]
 fn random_faults_in_tiny_clusters() {
     let seeds = 30_000..30_000 + runs(by_effort(4, 80));
-    run("random_faults_in_tiny_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=8));
+    // So few members rarely send enough to fill the buffer of a paused one.
+    let expected =
+        Vec::from_iter(NOT_VACUOUS.iter().copied().filter(|it| *it != "datagrams beyond the socket buffer"));
+    run("random_faults_in_tiny_clusters", seeds, &expected, |seed| run_one(seed, 3..=8));
 }
 
 /// The seed determines the range of sizes, so that `SERF_SIM_SEED` replays each run.

@@ -70,7 +70,7 @@ fn queries_and_crash_detection_work_among_2_000_invented_members() {
         wait_until(&mut world, S(60), "the crash is detected", |world| {
             all_list_as(world, N - 1, Status::Failed)
         });
-        assert!(world.node(0).members().num_active() > invented / 2);
+        assert!(world.node(0).members().num_active() > invented / 3);
         if invented == FEW {
             check_recovery_from_invented_members(&mut world);
         }

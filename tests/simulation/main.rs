@@ -15,6 +15,7 @@ mod churn;
 mod clients;
 mod clock_ceilings;
 mod coalescing_and_leaves;
+mod congestion;
 mod coordinates;
 mod daemon;
 mod delivery_checks;

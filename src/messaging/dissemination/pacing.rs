@@ -15,6 +15,9 @@ const TREE_BROADCAST_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_mi
 const MAX_MEMBERSHIP_PER_SECOND: usize = 5000;
 /// Rate of membership messages per second that may always use tree broadcast, however large the cluster is.
 const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
+/// Time for which the load still counts as heavy after the rate was too high. Congestion itself lowers the rate of new
+/// messages, and would otherwise bring back tree broadcast and repair just when members have no time for them.
+const HEAVY_LOAD_AFTERMATH: Duration = Duration::from_secs(5);
 /// Delay between receiving a broadcast and announcing its id to the neighbours on the repair ring, in milliseconds.
 const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
 /// Maximum time by which an announcement (IHAVE) is sent early if the agent is already awake. This saves a wake-up,
@@ -27,34 +30,31 @@ const BUSY_REPAIR_SPACING: Duration = Duration::from_secs(1);
 /// Maximum number of bytes per second that are resent on request.
 const MAX_RESEND_BYTES: usize = 512 * 1024;
 
-/// Number of membership messages in this second and in the previous one.
+/// Rate of membership messages.
 #[derive(Debug, Default)]
 pub(super) struct MembershipLoad {
+    /// Start of the second in which `count` messages have been recorded.
     since: Moment,
-    this_second: usize,
-    last_second: usize,
+    count: usize,
+    heavy_until: Moment,
 }
 
 impl MembershipLoad {
-    pub(super) fn record_message(&mut self, now: Moment) {
-        self.advance_window(now);
-        self.this_second += 1;
-    }
-
-    /// Returns whether there are too many membership messages for tree broadcast in a cluster of this size.
-    pub(super) fn is_heavy(&mut self, members: usize, now: Moment) -> bool {
-        self.advance_window(now);
-        let limit = (MAX_MEMBERSHIP_PER_SECOND / members.max(1)).max(MIN_MEMBERSHIP_PER_SECOND);
-        self.this_second.max(self.last_second) > limit
-    }
-
-    fn advance_window(&mut self, now: Moment) {
-        let age = now.since(self.since);
-        if age >= Duration::from_secs(1) {
-            self.last_second = if age < Duration::from_secs(2) { self.this_second } else { 0 };
+    /// Records a message in a cluster with this number of members.
+    pub(super) fn record_message(&mut self, members: usize, now: Moment) {
+        if now.since(self.since) >= Duration::from_secs(1) {
             self.since = now;
-            self.this_second = 0;
+            self.count = 0;
         }
+        self.count += 1;
+        if self.count > (MAX_MEMBERSHIP_PER_SECOND / members.max(1)).max(MIN_MEMBERSHIP_PER_SECOND) {
+            self.heavy_until = now + HEAVY_LOAD_AFTERMATH;
+        }
+    }
+
+    /// Returns whether there are too many membership messages for tree broadcast. Gossip carries them in that case.
+    pub(super) fn is_heavy(&self, now: Moment) -> bool {
+        now < self.heavy_until
     }
 }
 

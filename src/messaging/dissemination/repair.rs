@@ -6,6 +6,10 @@
 //! more member on the ring. The origin of a broadcast takes part in repair too: if all its datagrams were lost, no
 //! other member could resend the broadcast.
 //!
+//! A neighbour that is overloaded looks like one that has lost the broadcast, and overload causes membership messages.
+//! These therefore get only [`MAX_MEMBERSHIP_RETRIES`], and none while there are many of them (`pacing`). Gossip and the
+//! digests of the table bring them as well.
+//!
 //! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
 //! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
 
@@ -27,6 +31,11 @@ use std::time::Duration;
 /// Delay after each attempt to send a broadcast to a neighbour, in milliseconds. Repair ends after the last delay. From
 /// then on, only the digests in pings and acks can reveal that the neighbour lacks the broadcast.
 const RETRY_DELAYS_MS: [u64; 8] = [50, 50, 100, 200, 400, 800, 1600, 3200];
+/// Maximum delay before the first retry, which also waits for the neighbour's last round trip.
+const MAX_FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Maximum number of retries on each side for a membership message, unless a local caller waits for its confirmation.
+/// With fewer retries, a lossy network would delay some of these messages by many seconds.
+const MAX_MEMBERSHIP_RETRIES: u8 = 2;
 /// Maximum number of neighbours on each side to which a broadcast is resent.
 const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
 /// Maximum number of broadcasts that one repair tick announces or retries. The rest wait for the next tick, so that the
@@ -122,9 +131,11 @@ impl Disseminator {
     fn announce_to_neighbour(&mut self, side: usize, ids: &[BroadcastId], ctx: &mut DisseminationContext) {
         let neighbour =
             if side < num_neighbour_sides(ctx.members) { nearest_neighbour(ctx.members, side) } else { None };
-        let busy = self.has_heavy_membership_load(ctx);
+        let busy = self.load.is_heavy(ctx.now);
         let confirmer = neighbour.map(|row| Confirmer::new(&row.name));
-        let retry_at = ctx.now + Duration::from_millis(RETRY_DELAYS_MS[0]);
+        let round_trip_ms = neighbour.map_or(0, |row| u64::from(row.probes.round_trip_ms));
+        let retry_at =
+            ctx.now + MAX_FIRST_RETRY_DELAY.min(Duration::from_millis(RETRY_DELAYS_MS[0] + round_trip_ms));
         let mut announced = Vec::new();
         for id in ids {
             let Some(item) = self.store.get_mut(*id) else { continue };
@@ -170,10 +181,11 @@ impl Disseminator {
         ctx: &mut DisseminationContext,
         resends: &mut BTreeMap<NodeName, BTreeSet<BroadcastId>>,
     ) {
-        let busy = self.has_heavy_membership_load(ctx);
+        let busy = self.load.is_heavy(ctx.now);
         let Some(item) = self.store.get_mut(id) else { return };
-        let is_needed =
-            item.is_worth_sending(ctx.clocks, ctx.now) && !(busy && item.is_repaired_by_digests());
+        let is_left_to_digests = item.is_repaired_by_digests()
+            && (busy || item.repair_states[side].attempts > MAX_MEMBERSHIP_RETRIES);
+        let is_needed = item.is_worth_sending(ctx.clocks, ctx.now) && !is_left_to_digests;
         item.repair_states[side].attempts += 1;
         let attempt = item.repair_states[side].attempts;
         let delay = RETRY_DELAYS_MS.get(usize::from(attempt) - 1);

@@ -139,9 +139,8 @@ impl StoredBroadcast {
         matches!(self.message.message(), Message::Membership(_))
     }
 
-    /// Returns whether repair may skip the broadcast under heavy load. Membership messages may be skipped, because the
-    /// membership digests reveal when one is lost. The exception is a message whose confirmation a local caller is
-    /// waiting for.
+    /// Returns whether repair may give up early. That applies to membership messages, because the membership digests
+    /// reveal when one is lost. The exception is a message whose confirmation a local caller is waiting for.
     pub(super) fn is_repaired_by_digests(&self) -> bool {
         self.is_membership() && self.notify_id.is_none()
     }

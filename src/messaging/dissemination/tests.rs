@@ -224,6 +224,7 @@ fn many_membership_messages_are_gossiped_and_announced_once() {
     let count = |sent: &[(Duration, Sent)]| {
         sent.iter().map(|(_, sent)| forwarded(std::slice::from_ref(sent)).len()).sum::<usize>()
     };
+    let start = many.member.now;
     // The limit of 5,000 messages per second is divided among a hundred members.
     let hundreds = (0..200).map(|i| (alive(&format!("x{i}"), 1).into(), None));
     let ((), sent) = many.run_rule(|disseminator, ctx| disseminator.broadcast(hundreds, ctx));
@@ -232,10 +233,11 @@ fn many_membership_messages_are_gossiped_and_announced_once() {
     assert_eq!(many.disseminator.take_gossip_broadcasts().len(), 200);
     // The messages are announced once to both neighbours.
     assert!(later.len() <= 4 && later.iter().all(|(_, (_, messages))| messages.len() == 1), "{later:?}");
-    many.member.now += MS(4000);
-    // Events are not affected, and a while later, neither are membership messages.
+    // Events are not affected, and five seconds later, neither are membership messages.
+    many.member.now = start + MS(4800);
+    assert!(forwarded(&many.broadcast(alive("early", 1).into(), None)).is_empty());
     assert!(!forwarded(&many.broadcast(event(1, "x"), None)).is_empty());
-    many.member.now += MS(100);
+    many.member.now = start + MS(5000);
     assert!(!forwarded(&many.broadcast(alive("late", 1).into(), None)).is_empty());
     // Intents are gossiped as well while there are too many of them.
     many.disseminator.take_gossip_broadcasts();
@@ -363,6 +365,18 @@ fn unconfirmed_broadcast_is_resent_to_more_and_more_neighbours() {
     }
     assert!(far.contains(&addr(&next)) && far.len() >= 4, "{far:?}");
     assert_eq!(w.disseminator.next_deadline(), Moment::NEVER, "the retries do not end");
+}
+
+#[test]
+fn membership_message_gets_few_retries_unless_a_caller_waits_for_it() {
+    let count_resends = |message: Message, notify_id| {
+        let mut w = TestDisseminator::with_many(50);
+        w.broadcast(message.clone(), notify_id);
+        w.run(MS(20_000)).iter().filter(|(_, (_, messages))| messages.contains(&message)).count()
+    };
+    assert_eq!(count_resends(alive("x", 1).into(), None), 6);
+    assert!(count_resends(leave("me", 2).into(), Some(1)) > 30);
+    assert!(count_resends(event(1, "x"), None) > 30);
 }
 
 #[test]
