@@ -4,7 +4,7 @@
 use super::effects::{Effects, Rebroadcast, StreamRequest};
 use super::row::{Row, State};
 use super::table::{LocalStatus, Members};
-use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
+use crate::model::{LamportTime, MemberEventKind, Moment, NodeName, canonical_addr};
 use crate::wire::message::{
     Dead, EventHistory, JoinIntent, LeaveIntent, PeerIntent, PeerRow, PeerState, PushPull, Suspect,
 };
@@ -175,6 +175,12 @@ impl Members {
         self.settle_awaited_member(row, now, effects);
         let incarnation = row.incarnation;
         let node = row.node.clone();
+        // A second agent with the name of a running member must not take that member along when it leaves.
+        let is_elsewhere = |mine: &Row| mine.is_active() && mine.addr != canonical_addr(row.addr);
+        if row.state == PeerState::Left && node != self.me && self.rows.get(&node).is_some_and(is_elsewhere) {
+            let from = self.me.clone();
+            return self.handle_suspect(&Suspect { incarnation, node, from }, now, effects);
+        }
         let is_newer = || self.witnessed_row(&node).is_none_or(|mine| mine.incarnation < incarnation);
         if row.state == PeerState::Alive || row.state == PeerState::Suspect && is_newer() {
             self.apply_alive(&row.alive_message(), rebroadcast, now, effects);

@@ -30,6 +30,16 @@ fn first_holder_keeps_its_name_and_is_notified_once_per_minute() {
 }
 
 #[test]
+fn leave_of_a_claimant_in_a_sync_only_makes_the_holder_a_suspect() {
+    let mut b = TestMember::with(&["x", "a"]);
+    let left = PeerRow { leaving: true, status_ltime: LamportTime(9), ..peer_row("x", 1, PeerState::Left) };
+    b.merge(vec![PeerRow { addr: claimant(), ..left }]);
+    assert!(b.is_suspect("x"));
+    b.alive("x", 2);
+    assert_eq!((b.status("x"), b.take_events()), ("alive", vec![]));
+}
+
+#[test]
 fn hashicorp_agent_is_not_notified_about_a_name_conflict() {
     let mut b = TestMember::alone();
     let versions = Versions { protocol_max: 5, ..Versions::OURS };
