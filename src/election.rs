@@ -326,7 +326,9 @@ impl Elections {
                 renewal.max(election.last_requests + self.lease / 16)
             }
         };
-        if ctx.check_due_or_schedule(due) {
+        let is_routine =
+            next == ContestStage::Standby && election.reach.is_settled(election.candidacy.retest_from);
+        if ctx.check_due_or_await_step(due, if is_routine { self.lease / 16 } else { Duration::ZERO }) {
             self.request_votes(election, ctx, rng, effects);
             // Schedule another step immediately, because this member's own vote may be a quorum.
             ctx.next.set(ctx.now);

@@ -197,7 +197,7 @@ impl AddressHealth {
     /// Returns the message with which the leader asks the other candidates for their ARP results, if the message is
     /// due.
     fn next_inquiry(&mut self, candidacy: &Candidacy, ctx: &StepContext<'_>) -> Option<BallotKind> {
-        if self.segments.is_empty() || !ctx.check_due_or_schedule(self.next_inquiry) {
+        if self.segments.is_empty() || !ctx.check_due_or_await_step(self.next_inquiry, INQUIRY_INTERVAL / 8) {
             return None;
         }
         self.next_inquiry = ctx.now + INQUIRY_INTERVAL;

@@ -54,16 +54,18 @@ impl ReachTest {
         }
     }
 
-    /// Returns the interval between two connectivity tests of a member that is not a candidate. A result from before
-    /// `retest_from` is outdated, so the short interval applies.
+    /// Returns whether a majority has responded to the last test, and that test began at `retest_from` or later.
+    pub(super) fn is_settled(&self, retest_from: Moment) -> bool {
+        self.result == Reach::Majority && self.open_since.is_none() && self.valid_from >= retest_from
+    }
+
+    /// Returns the interval between two connectivity tests of a member that is not a candidate.
     pub(super) fn interval(&self, retest_from: Moment, lease: Duration, group_size: usize) -> Duration {
-        match (self.result, self.open_since) {
-            (Reach::Majority, None) if self.valid_from >= retest_from => {
-                connectivity_test_interval(lease, group_size)
-            }
-            (Reach::Minority, _) => lease / 3,
+        match self.result {
+            _ if self.is_settled(retest_from) => connectivity_test_interval(lease, group_size),
+            Reach::Minority => lease / 3,
             // Make many attempts within one lease, so that lost datagrams do not make the member `isolated`.
-            (Reach::Untested | Reach::Majority, _) => lease / 8,
+            Reach::Untested | Reach::Majority => lease / 8,
         }
     }
 }

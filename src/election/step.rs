@@ -27,15 +27,21 @@ pub(super) struct StepContext<'a> {
     /// Time for which a vote counts after its request was sent.
     pub(super) lease: Duration,
     pub(super) now: Moment,
-    /// Time of the next step: the earliest future time that was passed to `has_passed`.
+    /// Time of the next step: the earliest one that a rule has scheduled.
     pub(super) next: Cell<Moment>,
 }
 
 impl StepContext<'_> {
     /// Returns whether a time has passed. If not, schedules the next step for this time.
     pub(super) fn check_due_or_schedule(&self, time: Moment) -> bool {
+        self.check_due_or_await_step(time, Duration::ZERO)
+    }
+
+    /// Returns whether a time has passed. If not, schedules a step for `patience` after this time. Routine messages
+    /// thereby go out with the next renewal of the votes, and need no wake-up of the sender or the receiver.
+    pub(super) fn check_due_or_await_step(&self, time: Moment, patience: Duration) -> bool {
         if self.now < time {
-            self.next.set(self.next.get().min(time));
+            self.next.set(self.next.get().min(time + patience));
         }
         self.now >= time
     }
