@@ -6,6 +6,7 @@ pub(crate) mod acceptor;
 pub(crate) mod accounts;
 pub(crate) mod atomic_file;
 pub(crate) mod capabilities;
+pub(crate) mod change_reports;
 #[cfg(feature = "programs")]
 pub(crate) mod children;
 pub(crate) mod clock;

@@ -1,5 +1,6 @@
 //! Executes the steps for the floating addresses of elections (`tasks/floating/`) on this host's interfaces.
 
+mod address_list;
 mod announcer;
 #[cfg(target_os = "linux")]
 mod frames;
@@ -21,6 +22,7 @@ use crate::tasks::floating::{
     AddressConfig, AddressResult, AddressStep, AddressTask, ArpResult, ArpTask, address_lifetime,
 };
 use crate::telemetry::RateLimit;
+use address_list::{AddressList, Listing};
 use announcer::Announcer;
 pub(super) use listeners::check_listeners;
 pub(crate) use placement::check_places;
@@ -42,6 +44,7 @@ pub(crate) type IsMemberAddress = Box<dyn Fn(IpAddr) -> bool + Send>;
 /// Sockets for floating addresses. They are opened on first use, and stay open in case file descriptors run out.
 pub(super) struct FloatingAddresses {
     netlink: Option<Netlink>,
+    address_list: AddressList,
     announcer: Option<Announcer>,
     sweeper: Sweeper,
     link_local: LinkLocalPlaces,
@@ -60,6 +63,7 @@ impl FloatingAddresses {
     pub(super) fn new(clock: Clock) -> FloatingAddresses {
         FloatingAddresses {
             netlink: None,
+            address_list: AddressList::default(),
             announcer: None,
             sweeper: Sweeper::default(),
             link_local: LinkLocalPlaces::default(),
@@ -80,10 +84,13 @@ impl FloatingAddresses {
         let (Some(netlink), Some(announcer)) = (&mut self.netlink, &mut self.announcer) else {
             return ArpResult::Failed;
         };
-        self.requester.execute(task, netlink, announcer).unwrap_or_else(|why| {
-            self.log_error(&task.election, "ask for", &why);
-            ArpResult::Failed
-        })
+        let listing = self.address_list.read(netlink, self.clock.now());
+        listing.and_then(|listing| self.requester.execute(task, &listing, netlink, announcer)).unwrap_or_else(
+            |why| {
+                self.log_error(&task.election, "ask for", &why);
+                ArpResult::Failed
+            },
+        )
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -174,21 +181,17 @@ impl FloatingAddresses {
 
     fn try_execute(
         &mut self,
-        AddressTask { election, config, step }: &AddressTask,
+        task @ AddressTask { election, config, step }: &AddressTask,
         is_member_address: &IsMemberAddress,
     ) -> io::Result<AddressResult> {
         let netlink = self.netlink.take().map_or_else(Netlink::open, Ok)?;
         let netlink = self.netlink.insert(netlink);
-        let all = netlink.addresses()?;
-        let is_configured = |found: &&InterfaceAddress| {
-            // A link-local address is specific to its interface, so ignore the same address on other interfaces.
-            let is_in_scope = !found.network.is_ipv6_link_local()
-                || config.named_interface(found.network.ip).and_then(|name| netlink.interface_index(name))
-                    == Some(found.interface)
-                || self.link_local.contains(config, found.interface);
-            is_in_scope && config.addresses.iter().any(|it| it.ip == found.network.ip)
-        };
-        let present: Vec<_> = all.iter().filter(is_configured).collect();
+        if *step == AddressStep::Remove {
+            self.address_list.discard();
+        }
+        let now = self.clock.now();
+        let Listing { addresses: all, listed } = self.address_list.read(netlink, now)?;
+        let present = find_configured(config, &all, &self.link_local, netlink);
         if *step == AddressStep::Remove {
             for found in present.iter().filter(|found| found.is_floating) {
                 netlink.remove(found.interface, found.network)?;
@@ -230,6 +233,13 @@ impl FloatingAddresses {
                 .any(|it| (it.interface, it.network) == (placement.interface, placement.assigned_address()))
         };
         let was_missing = !placements.iter().all(is_present);
+        if was_missing {
+            // An address is added only on the basis of a new list, and that list is outdated afterwards.
+            self.address_list.discard();
+            if listed < now {
+                return self.try_execute(task, is_member_address);
+            }
+        }
         let renews = renews || was_missing;
         let mut lifetime = Duration::ZERO;
         for placement @ Placement { address, interface, .. } in &placements {
@@ -291,6 +301,26 @@ fn open_announcer<'a>(
         }
     }
     Ok(slot.as_mut())
+}
+
+/// Returns the addresses of this host that belong to `config`, whichever program has added them.
+fn find_configured<'a>(
+    config: &AddressConfig,
+    all: &'a [InterfaceAddress],
+    link_local: &LinkLocalPlaces,
+    netlink: &Netlink,
+) -> Vec<&'a InterfaceAddress> {
+    // A link-local address is specific to its interface, so ignore the same address on other interfaces.
+    let is_in_scope = |found: &&InterfaceAddress| {
+        !found.network.is_ipv6_link_local()
+            || config.named_interface(found.network.ip).and_then(|name| netlink.interface_index(name))
+                == Some(found.interface)
+            || link_local.contains(config, found.interface)
+    };
+    all.iter()
+        .filter(|found| config.addresses.iter().any(|it| it.ip == found.network.ip))
+        .filter(is_in_scope)
+        .collect()
 }
 
 /// Returns a reason, other than the state of the links, why the addresses must not be added. `present` contains the

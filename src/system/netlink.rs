@@ -16,7 +16,7 @@ const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 const RTM_GETLINK: u16 = 18;
 const RTM_SETLINK: u16 = 19;
-const RTM_NEWADDR: u16 = 20;
+pub(super) const RTM_NEWADDR: u16 = 20;
 const RTM_DELADDR: u16 = 21;
 const RTM_GETADDR: u16 = 22;
 const RTM_NEWROUTE: u16 = 24;
@@ -32,14 +32,14 @@ const NLM_F_CREATE: u16 = 0x400;
 // Attributes and flags of addresses.
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
-const IFA_CACHEINFO: u16 = 6;
+pub(super) const IFA_CACHEINFO: u16 = 6;
 const IFA_FLAGS: u16 = 8;
 const IFA_RT_PRIORITY: u16 = 9;
 /// Flag of a temporary IPv6 address. For IPv4, the same bit marks a secondary address.
 const IFA_F_TEMPORARY: u8 = 0x1;
 const IFA_F_NODAD: u32 = 0x2;
-const IFA_F_DEPRECATED: u8 = 0x20;
-const IFA_F_PERMANENT: u8 = 0x80;
+pub(super) const IFA_F_DEPRECATED: u8 = 0x20;
+pub(super) const IFA_F_PERMANENT: u8 = 0x80;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 // Attributes, type and flag of interfaces.
 const IFLA_ADDRESS: u16 = 1;
@@ -59,7 +59,7 @@ const RTA_PREFSRC: u16 = 7;
 /// Flag of an interface that is up and has a link.
 const IFF_LOWER_UP: u32 = 0x1_0000;
 
-const HEADER_LEN: usize = 16;
+pub(super) const HEADER_LEN: usize = 16;
 /// Maximum size of a datagram from the kernel, in bytes.
 const MAX_REPLY_LEN: usize = 32 * 1024;
 /// Metric of added routes. It is high, so that the administrator's routes take precedence.

@@ -6,6 +6,7 @@
 //! | `tenure` | the lapses of these addresses are recorded |
 //! | `segments`, `requests` | each candidate sends ARP requests on each interface of the addresses, and sums up the replies |
 //! | `budget` | how many ARP packets the agent sends |
+//! | `window` | periodic steps share the wake-ups of their thread |
 //!
 //! `tasks/elections.rs` calls these rules, and `daemon/floating.rs` changes the interfaces and has the sockets.
 //! `election/address_health.rs` draws the conclusions from the replies. `election/holds.rs` explains why two members
@@ -16,6 +17,7 @@ mod budget;
 mod requests;
 mod segments;
 mod tenure;
+mod window;
 
 pub use addresses::{AddressConfig, AddressResult, AddressStep, AddressTask, address_lifetime};
 pub(crate) use addresses::{AddressSchedule, Loss, MAX_ADDRESS_LIFETIME, Safeguard};

@@ -3,6 +3,7 @@
 mod networks;
 mod release;
 mod services;
+mod upkeep;
 mod watch;
 
 use crate::harness::netns::{AddressHolders, Hosts};

@@ -27,7 +27,7 @@ pub(crate) fn stop_scripts_thread() -> String {
     ))
 }
 
-fn attach_strace(arguments: &str) -> String {
+pub(crate) fn attach_strace(arguments: &str) -> String {
     format!(
         ": > /run/attached; strace -o /run/trace {arguments} > /run/attached 2>&1 & echo $! > /run/strace.pid
         until grep -q attached /run/attached; do kill -0 $!; sleep 0.05; done"

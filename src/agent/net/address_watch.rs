@@ -6,9 +6,9 @@
 
 use super::bind::Endpoints;
 use crate::model::Moment;
+use crate::system::change_reports::{ChangeReports, Subject};
 use crate::system::sockets::{allows_nonlocal_bind, is_local_address};
 use mio::{Registry, Token};
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(crate) enum AddressState {
 pub(crate) struct AddressWatch {
     /// Addresses that the agent binds to and advertises.
     pub(crate) endpoints: Endpoints,
-    notifications: Option<AddressNotifications>,
+    notifications: Option<ChangeReports>,
     next: Moment,
     /// Time of the latest notification.
     notified: Moment,
@@ -52,7 +52,8 @@ impl AddressWatch {
         if addr.ip().is_loopback() || !has_address(addr) {
             return None;
         }
-        let notifications = AddressNotifications::open(registry, token)
+        let notifications = ChangeReports::open(Subject::Addresses)
+            .and_then(|reports| reports.register(registry, token).map(|()| reports))
             .inspect_err(|e| log::debug!(target: "agent", "Looking at addresses from time to time: {e}"))
             .ok();
         // The first check is due at once, because the addresses may have changed since the agent has chosen one.
@@ -72,7 +73,7 @@ impl AddressWatch {
 
     /// Returns whether the system has sent a notification, or the time for the next check has come.
     pub(crate) fn is_due(&mut self, now: Moment) -> bool {
-        let is_notified = self.notifications.as_ref().is_some_and(AddressNotifications::drain_notifications);
+        let is_notified = self.notifications.as_ref().is_some_and(ChangeReports::drain);
         if is_notified {
             self.notified = now;
         }
@@ -99,56 +100,4 @@ impl AddressWatch {
 pub(crate) fn has_address(addr: SocketAddr) -> bool {
     let is_listed = || if_addrs::get_if_addrs().map_or(true, |all| all.iter().any(|it| it.ip() == addr.ip()));
     is_local_address(addr) && (allows_nonlocal_bind(addr.ip()) != Some(true) || is_listed())
-}
-
-/// Wakes a poll when the system adds or removes an address of this host.
-#[derive(Debug)]
-#[cfg(target_os = "linux")]
-struct AddressNotifications(std::os::fd::OwnedFd);
-
-#[cfg(target_os = "linux")]
-impl AddressNotifications {
-    /// Opens a netlink socket that receives notifications about addresses (rtnetlink(7)).
-    fn open(registry: &Registry, token: Token) -> io::Result<AddressNotifications> {
-        use rustix::net::netlink::SocketAddrNetlink;
-        use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
-        use std::os::fd::AsRawFd;
-        /// The netlink multicast groups RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR.
-        const ADDRESSES: u32 = 0x10 | 0x100;
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        // `None` selects protocol 0, which is NETLINK_ROUTE.
-        let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
-        bind(&socket, &SocketAddrNetlink::new(0, ADDRESSES))?;
-        registry.register(&mut mio::unix::SourceFd(&socket.as_raw_fd()), token, mio::Interest::READABLE)?;
-        Ok(AddressNotifications(socket))
-    }
-
-    /// Returns whether the system has sent notifications since the last call.
-    fn drain_notifications(&self) -> bool {
-        use rustix::io::Errno;
-        let mut buffer = [0; 4096];
-        let mut any = false;
-        loop {
-            match rustix::io::read(&self.0, &mut buffer) {
-                // If notifications were lost because the socket's buffer was full, an address may have changed as well.
-                Ok(1..) | Err(Errno::NOBUFS) => any = true,
-                _ => return any,
-            }
-        }
-    }
-}
-
-#[derive(Debug)]
-#[cfg(not(target_os = "linux"))]
-struct AddressNotifications;
-
-#[cfg(not(target_os = "linux"))]
-impl AddressNotifications {
-    fn open(_: &Registry, _: Token) -> io::Result<AddressNotifications> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    fn drain_notifications(&self) -> bool {
-        false
-    }
 }

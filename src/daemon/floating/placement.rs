@@ -137,9 +137,10 @@ pub(super) fn place_addresses(
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
         let near = own.filter(|own| shares_subnet(own, address));
-        let routed = near.clone().nth(1).and_then(|_| find_routed_interface(address.ip, netlink));
+        let has_choice = near.clone().nth(1).is_some();
+        let routed = if has_choice { find_routed_interface(address.ip, netlink) } else { None };
         let best = near.max_by_key(|own| {
-            let has_link = netlink.has_link(own.interface).unwrap_or(false);
+            let has_link = has_choice && netlink.has_link(own.interface).unwrap_or(false);
             (
                 own.network.contains(address.ip),
                 own.network.prefix_len,

@@ -4,11 +4,12 @@
 //! The sockets are not polled, so other traffic never wakes the thread. They are drained before each request, so that
 //! the reply fits into the socket buffer even in a busy network.
 
+use super::address_list::Listing;
 use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
 use super::placement::{Placement, find_misplaced_address, place_addresses, shares_subnet};
 use crate::election::ArpAbility;
-use crate::model::HardwareAddress;
+use crate::model::{HardwareAddress, Moment};
 use crate::system::netlink::Netlink;
 use crate::tasks::floating::{AddressConfig, ArpResult, ArpSender, ArpStep, ArpTask, Arrivals};
 use nix::sys::socket::{
@@ -39,17 +40,19 @@ pub(super) struct ArpRequester {
     watched: Vec<(u32, IpAddr)>,
     /// Received packets that no election has collected yet, each with the index of its interface.
     arrived: Vec<(u32, Packet)>,
+    /// [`Listing::listed`] at the time when the interfaces were last read.
+    links_read: Option<Moment>,
 }
 
 impl ArpRequester {
     pub(super) fn execute(
         &mut self,
         ArpTask { config, address, step, .. }: &ArpTask,
+        Listing { addresses: all, listed }: &Listing,
         netlink: &mut Netlink,
         announcer: &mut Announcer,
     ) -> io::Result<ArpResult> {
-        let all = netlink.addresses()?;
-        let Ok(placements) = place_addresses(config, &all, netlink) else { return Ok(ArpResult::Failed) };
+        let Ok(placements) = place_addresses(config, all, netlink) else { return Ok(ArpResult::Failed) };
         let Some(interface) = placements.iter().find(|it| it.address == *address).map(|it| it.interface)
         else {
             return Ok(ArpResult::Failed);
@@ -57,10 +60,10 @@ impl ArpRequester {
         let ArpStep::Request { rejoins } = *step else {
             return Ok(ArpResult::Collected(self.collect(config, address.ip, interface)));
         };
-        if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
-            // Refresh the list of interfaces, because a new interface also replies for the address. If that fails, send
-            // the request anyway.
-            let _ = announcer.read_links();
+        let is_held = all.iter().any(|own| own.is_floating && own.network.ip == address.ip);
+        // A new interface also replies for the address. If the interfaces cannot be read, send the request anyway.
+        if is_held && self.links_read != Some(*listed) && announcer.read_links().is_ok() {
+            self.links_read = Some(*listed);
         }
         let hardware = netlink.ethernet_address(interface)?;
         // Listen for all addresses on this interface, because the other candidates may be testing any of them.
@@ -89,7 +92,7 @@ impl ArpRequester {
             hardware: hardware.unwrap_or_default(),
             own_hardware: announcer.hardware_addresses().chain(hardware).collect(),
             interfaces: placements.iter().map(|placement| placement.interface).collect(),
-            misplaced: find_misplaced_address(config, &placements, &all, netlink),
+            misplaced: find_misplaced_address(config, &placements, all, netlink),
         }))
     }
 

@@ -7,6 +7,7 @@
 //! change of an address for the other programs on the host, and some of them wait until such changes have ceased.
 
 use super::budget::ArpBudget;
+use super::window::Window;
 use crate::election::{
     ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, LapseCause, MIN_ADDRESS_LIFETIME,
 };
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval at which the leader checks the addresses, and thereby notices a lost link or a missing address.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which the leader renews addresses with a long lifetime. ntpd looks for new addresses only after two
 /// seconds without a change.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
@@ -183,7 +184,7 @@ pub(crate) struct AddressSchedule {
     /// Time of the leader's last check.
     checked: Moment,
     /// Time of the next regular check or inspection.
-    due: Moment,
+    due: Window,
     /// Earliest time of the next removal, after one has failed.
     removal_due: Moment,
     /// Start of the current series of announcements, and the time of the next one.
@@ -223,7 +224,7 @@ impl AddressSchedule {
 
     /// Returns whether another program may still be reacting to the removal of the addresses.
     pub(crate) fn awaits_other_program(&self, now: Moment) -> bool {
-        self.is_taken_by_other_program() && now < self.due
+        self.is_taken_by_other_program() && !self.due.is_open(now)
     }
 
     /// Begins a new series of announcements with the leader's next check.
@@ -255,9 +256,9 @@ impl AddressSchedule {
     }
 
     /// Returns the time of the leader's next check.
-    fn next_check_time(&self, held_until: Moment) -> Moment {
+    fn next_check_time(&self, held_until: Moment) -> Window {
         let last_renewal = last_renewal_time(held_until);
-        if self.checked < last_renewal { self.due.min(last_renewal) } else { self.due }
+        if self.checked < last_renewal { self.due.not_after(last_renewal) } else { self.due }
     }
 
     fn needs_renewal(&self, gone_by: Moment, now: Moment) -> bool {
@@ -316,7 +317,7 @@ impl AddressSchedule {
         // After a reload has lowered `stop_time` or ended a pair, the addresses could outlive the votes, so their lifetime
         // has to be shortened.
         let is_too_long = gone_by < self.gone_at;
-        if may_renew && (is_new || is_too_long || now >= self.next_check_time(held_until)) {
+        if may_renew && (is_new || is_too_long || self.next_check_time(held_until).is_open(now)) {
             let renews = is_new || is_too_long || self.needs_renewal(gone_by, now);
             let (since, next) = &mut self.announcements;
             let announces =
@@ -328,14 +329,17 @@ impl AddressSchedule {
             self.present = Some(Arc::clone(config));
             self.gone_at = gone_by;
             self.checked = now;
-            self.due = now + CHECK_INTERVAL;
+            self.due = Window::around(now, CHECK_INTERVAL);
             return task(config, AddressStep::Hold { gone_by, renews, announces });
-        } else if self.present.is_none() && now >= self.due {
-            self.due = now + INSPECTION_INTERVAL;
+        } else if self.present.is_none() && self.due.is_open(now) {
+            self.due = Window::around(now, INSPECTION_INTERVAL);
             return task(config, AddressStep::Inspect);
         }
-        self.deadline =
-            if may_renew { self.next_check_time(held_until) } else { self.expires.unwrap_or(self.due) };
+        self.deadline = if may_renew {
+            self.next_check_time(held_until).end
+        } else {
+            self.expires.unwrap_or(self.due.end)
+        };
         None
     }
 
@@ -344,7 +348,9 @@ impl AddressSchedule {
             (AddressStep::Remove, _) if result == AddressResult::Done || now >= self.gone_at => {
                 self.present = self.present.take().and_then(|all| all.without(&task.config));
                 self.removed = Some(Arc::clone(&task.config));
-                self.due = if self.is_taken_by_other_program() { now + OTHER_PROGRAM_DELAY } else { now };
+                let delay =
+                    if self.is_taken_by_other_program() { OTHER_PROGRAM_DELAY } else { Duration::ZERO };
+                self.due = Window::at(now + delay);
                 self.expires = self.expires.filter(|_| self.present.is_some());
             }
             (AddressStep::Remove, _) => self.removal_due = now + CHECK_INTERVAL,

@@ -129,7 +129,7 @@ pub(super) struct ArpSchedule {
     unsent: usize,
     /// Number of consecutive steps that have failed.
     failures: usize,
-    purpose: Purpose,
+    pub(super) purpose: Purpose,
     /// Hardware addresses of the other candidates whose ARP requests have arrived last.
     candidates: Vec<HardwareAddress>,
     /// Number of rounds since such a request has arrived.

@@ -3,11 +3,16 @@
 //! another network.
 
 use super::addresses::AddressConfig;
-use super::budget::ArpBudget;
+use super::budget::{ArpBudget, Urgency};
 use super::requests::{ArpResult, ArpSchedule, ArpSender, ArpTask, Purpose};
+use super::window::Window;
 use crate::election::{ArpEvidence, ArpPlan, Holder, Observation};
 use crate::model::{Moment, Network, Text};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Time by which an ARP step of the holder may be early or late, so that it runs with a check of the addresses.
+const HOLDER_LEEWAY: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(crate) struct Segments {
@@ -33,7 +38,7 @@ pub(crate) fn next_arp_tasks(all: &mut [&mut Segments], budget: &mut ArpBudget, 
     waiting.sort_by_key(|(.., schedule)| schedule.due);
     let mut tasks = Vec::new();
     for (election, config, schedule) in waiting {
-        if now < next_step_time(schedule, budget) {
+        if !next_step_window(schedule, budget).is_open(now) {
             continue;
         }
         if let Some(urgency) = schedule.urgency() {
@@ -50,8 +55,13 @@ pub(crate) fn next_arp_tasks(all: &mut [&mut Segments], budget: &mut ArpBudget, 
     tasks
 }
 
-fn next_step_time(schedule: &ArpSchedule, budget: &ArpBudget) -> Moment {
-    schedule.due.max(schedule.urgency().map_or(Moment::ZERO, |urgency| budget.next_request_time(urgency)))
+fn next_step_window(schedule: &ArpSchedule, budget: &ArpBudget) -> Window {
+    let allowed = |urgency: Option<Urgency>| urgency.map_or(Moment::ZERO, |it| budget.next_request_time(it));
+    let due = schedule.due.max(allowed(schedule.urgency()));
+    let leeway = if schedule.purpose.held_since().is_some() { HOLDER_LEEWAY } else { Duration::ZERO };
+    // Even an early request keeps to the limit that protects the switch port.
+    let limit = allowed(schedule.urgency().map(|_| Urgency::Repetition));
+    Window { start: due.minus(leeway).max(limit), end: due + leeway }
 }
 
 impl Segments {
@@ -116,9 +126,8 @@ impl Segments {
     }
 
     pub(crate) fn next_deadline(&self, budget: &ArpBudget) -> Option<Moment> {
-        self.arp_plan
-            .as_ref()
-            .and(self.schedules.iter().map(|schedule| next_step_time(schedule, budget)).min())
+        self.arp_plan.as_ref()?;
+        self.schedules.iter().map(|schedule| next_step_window(schedule, budget).end).min()
     }
 
     pub(crate) fn observations(&self) -> Vec<Arc<Observation>> {

@@ -334,12 +334,9 @@ fn only_a_pair_that_arp_protects_outlasts_a_stall_of_one_and_a_half_seconds() {
     ];
     for (name, outlasts, change) in situations {
         for seed in 0..8 {
-            let mut run = Run::new(
-                seed,
-                Voters::Pair,
-                pick(&mut Rng::with_seed(seed), &[Scripts::None, Scripts::Both]),
-                false,
-            );
+            // With `stop`, the votes alone allow a lifetime of two seconds, because a simulated renewal takes no time.
+            let scripts = if outlasts && seed % 2 == 1 { Scripts::Both } else { Scripts::None };
+            let mut run = Run::new(seed, Voters::Pair, scripts, false);
             change(&mut run.contest);
             run.run_for(S(15));
             run.contest.pause(0, MS(1500));

@@ -1,0 +1,104 @@
+//! Reports of the kernel that the addresses or the interfaces of this host have changed (rtnetlink(7)). On systems
+//! other than Linux, [`ChangeReports::open`] fails.
+//!
+//! The addition and the renewal of a floating address are not reported, because a leader renews it four times per
+//! second. Its removal and its expiry are reported.
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+use rustix::io::Errno;
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject {
+    Addresses,
+    /// The kernel can report a lost link up to a second late, so ask for that state instead of waiting for a report.
+    AddressesAndInterfaces,
+}
+
+#[derive(Debug)]
+pub(crate) struct ChangeReports(OwnedFd);
+
+impl ChangeReports {
+    #[cfg(target_os = "linux")]
+    pub(crate) fn open(subject: Subject) -> io::Result<ChangeReports> {
+        use rustix::net::netlink::SocketAddrNetlink;
+        use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
+        const RTMGRP_LINK: u32 = 0x1;
+        const RTMGRP_IPV4_IFADDR: u32 = 0x10;
+        const RTMGRP_IPV6_IFADDR: u32 = 0x100;
+        let groups = match subject {
+            Subject::Addresses => RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR,
+            Subject::AddressesAndInterfaces => RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR | RTMGRP_LINK,
+        };
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        // `None` selects protocol 0, which is NETLINK_ROUTE.
+        let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
+        // Without the filter, the further reports only cost time.
+        if let Err(why) = socket2::SockRef::from(&socket).attach_filter(&renewal_filter()) {
+            log::debug!(target: "agent", "The kernel also reports the renewals of floating addresses: {why}");
+        }
+        bind(&socket, &SocketAddrNetlink::new(0, groups))?;
+        Ok(ChangeReports(socket))
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn open(_: Subject) -> io::Result<ChangeReports> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Lets each report wake a poll.
+    pub(crate) fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
+        registry.register(&mut SourceFd(&self.0.as_raw_fd()), token, Interest::READABLE)
+    }
+
+    /// Discards the waiting reports. Returns whether anything may have changed since the last call.
+    pub(crate) fn drain(&self) -> bool {
+        let mut has_changed = false;
+        loop {
+            // The kernel drops the part of a report that does not fit.
+            match rustix::io::read(&self.0, &mut [0; 1]) {
+                // NOBUFS means that reports were lost, because the socket's buffer was full.
+                Ok(1..) | Err(Errno::NOBUFS) => has_changed = true,
+                Err(Errno::AGAIN) => return has_changed,
+                Ok(0) | Err(_) => return true,
+            }
+        }
+    }
+}
+
+/// Returns a socket filter (classic BPF) that drops the report of a new or changed address if the address is deprecated
+/// and expires within 15 seconds.
+#[cfg(target_os = "linux")]
+fn renewal_filter() -> [socket2::SockFilter; 14] {
+    use super::netlink::{HEADER_LEN, IFA_CACHEINFO, IFA_F_DEPRECATED, IFA_F_PERMANENT, RTM_NEWADDR};
+    use nix::libc::{
+        BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_IMM, BPF_IND, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_LD,
+        BPF_LDX, BPF_MISC, BPF_RET, BPF_TAX, BPF_W, SKF_AD_NLATTR, SKF_AD_OFF,
+    };
+    const SHORT_LIFETIME_BITS: u32 = 0xf;
+    const { assert!(crate::tasks::floating::MAX_ADDRESS_LIFETIME.as_secs() <= SHORT_LIFETIME_BITS as u64) };
+    let body = HEADER_LEN as u32;
+    let jump =
+        |code: u32, value, if_true, if_false| socket2::SockFilter::new(code as u16, if_true, if_false, value);
+    let step = |code, value| jump(code, value, 0, 0);
+    // The filter reads numbers as big-endian. Each jump skips the given number of steps, and leads to the last one.
+    [
+        step(BPF_LD | BPF_H | BPF_ABS, 4),
+        jump(BPF_JMP | BPF_JEQ, RTM_NEWADDR.to_be().into(), 0, 11),
+        step(BPF_LD | BPF_B | BPF_ABS, body + 2),
+        step(BPF_ALU | BPF_AND, (IFA_F_DEPRECATED | IFA_F_PERMANENT).into()),
+        jump(BPF_JMP | BPF_JEQ, IFA_F_DEPRECATED.into(), 0, 8),
+        // Find the attribute with the lifetimes.
+        step(BPF_LD | BPF_IMM, body + 8),
+        step(BPF_LDX | BPF_IMM, IFA_CACHEINFO.into()),
+        step(BPF_LD | BPF_W | BPF_ABS, (SKF_AD_OFF + SKF_AD_NLATTR).cast_unsigned()),
+        jump(BPF_JMP | BPF_JEQ, 0, 4, 0),
+        step(BPF_MISC | BPF_TAX, 0),
+        step(BPF_LD | BPF_W | BPF_IND, 8),
+        jump(BPF_JMP | BPF_JSET, (!SHORT_LIFETIME_BITS).to_be(), 1, 0),
+        step(BPF_RET, 0),
+        step(BPF_RET, u32::MAX),
+    ]
+}
