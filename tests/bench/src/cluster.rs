@@ -85,15 +85,8 @@ impl Agent {
     }
 
     /// Returns the processor time of the agent's current threads so far, in seconds.
-    ///
-    /// `schedstat` counts nanoseconds. `stat` counts in steps of 10 ms, which an idle agent uses in half a minute.
     pub fn cpu(&self) -> Outcome<f64> {
-        let mut nanoseconds = 0.0;
-        for thread in fs::read_dir(format!("/proc/{}/task", self.child.id()))? {
-            let times = fs::read_to_string(thread?.path().join("schedstat"))?;
-            nanoseconds += times.split(' ').next().unwrap_or_default().parse::<f64>()?;
-        }
-        Ok(nanoseconds / 1e9)
+        read_cpu_time(self.child.id())
     }
 
     /// Returns the processor time of the scripts that have ended so far, in seconds.
@@ -212,4 +205,16 @@ pub fn loopback_bytes() -> Outcome<f64> {
         .and_then(|counters| counters.split_whitespace().next())
         .ok_or("no loopback interface")?
         .parse()?)
+}
+
+/// Returns the processor time of the current threads of a process so far, in seconds.
+///
+/// `schedstat` counts nanoseconds. `stat` counts in steps of 10 ms, which an idle agent uses in half a minute.
+pub fn read_cpu_time(process: u32) -> Outcome<f64> {
+    let mut nanoseconds = 0.0;
+    for thread in fs::read_dir(format!("/proc/{process}/task"))? {
+        let times = fs::read_to_string(thread?.path().join("schedstat"))?;
+        nanoseconds += times.split(' ').next().unwrap_or_default().parse::<f64>()?;
+    }
+    Ok(nanoseconds / 1e9)
 }

@@ -1,7 +1,8 @@
-//! Measures a floating address: how soon it moves, beside keepalived; which pauses and losses it outlasts; and whether
-//! two hosts ever have it.
+//! Measures a floating address: how soon it moves, beside keepalived; which pauses and losses it outlasts; whether two
+//! hosts ever have it; and what it costs to hold it.
 
 mod hosts;
+mod upkeep;
 
 use crate::cluster::{Outcome, Program};
 use crate::scenarios::{Figure, median};
@@ -19,11 +20,12 @@ const LOSS_TIME: Duration = Duration::from_secs(600);
 /// A name for the command line, and the function that measures this part.
 type Part = (&'static str, fn(&Program, &Network) -> Outcome<Vec<Figure>>);
 
-const PARTS: [Part; 4] = [
+const PARTS: [Part; 5] = [
     ("default", measure_default),
     ("stop-times", measure_stop_times),
     ("holders", measure_holders),
     ("loss", measure_loss),
+    ("upkeep", upkeep::measure),
 ];
 
 /// Failure of the host that has the address.

@@ -3,7 +3,7 @@
 //! `scripts/bench` runs this in namespaces with an empty `/run`. The hosts, files and processes end with the
 //! namespaces.
 
-use crate::cluster::{Outcome, TIMEOUT};
+use crate::cluster::{Outcome, TIMEOUT, read_cpu_time};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -155,6 +155,18 @@ impl Group {
     pub fn signal(&self, name: &str, hosts: &[u8]) -> Outcome<()> {
         let pid = |host: &u8| self.processes[usize::from(host - 1)].id().to_string();
         shell(&format!("kill -{name} {}", hosts.iter().map(pid).collect::<Vec<_>>().join(" ")))
+    }
+
+    /// Returns the processor time of a host's program so far, in milliseconds. keepalived works in a child process, so
+    /// children count too.
+    pub fn cpu(&self, host: u8) -> Outcome<f64> {
+        let id = self.processes[usize::from(host - 1)].id();
+        let children = Command::new("pgrep").args(["-P", &id.to_string()]).output()?.stdout;
+        let mut seconds = read_cpu_time(id)?;
+        for child in String::from_utf8(children)?.lines() {
+            seconds += read_cpu_time(child.parse()?)?;
+        }
+        Ok(seconds * 1000.0)
     }
 
     /// Replaces the process of a host, which has to have been killed.
