@@ -175,9 +175,7 @@ impl Members {
         self.settle_awaited_member(row, now, effects);
         let incarnation = row.incarnation;
         let node = row.node.clone();
-        // A second agent with the name of a running member must not take that member along when it leaves.
-        let is_elsewhere = |mine: &Row| mine.is_active() && mine.addr != canonical_addr(row.addr);
-        if row.state == PeerState::Left && node != self.me && self.rows.get(&node).is_some_and(is_elsewhere) {
+        if row.state == PeerState::Left && self.is_claimant_beside_holder(row) {
             let from = self.me.clone();
             return self.handle_suspect(&Suspect { incarnation, node, from }, now, effects);
         }
@@ -197,6 +195,14 @@ impl Members {
             }
         }
         self.merge_intent(row, now, effects);
+    }
+
+    /// Returns whether a row describes a second agent that has claimed the name of an active member. That agent must not
+    /// take the member along when it leaves. Without a claim, the member itself has probably moved.
+    fn is_claimant_beside_holder(&self, row: &PeerRow) -> bool {
+        let addr = canonical_addr(row.addr);
+        self.name_reclaims.claimant_versions(&row.node, addr).is_some()
+            && self.rows.get(&row.node).is_some_and(|holder| holder.is_active() && holder.addr != addr)
     }
 
     /// Merges the last join or leave intent of a received row. The intent is not broadcast, because the member that

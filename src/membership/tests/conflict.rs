@@ -29,14 +29,26 @@ fn first_holder_keeps_its_name_and_is_notified_once_per_minute() {
     b.assert_no_effects();
 }
 
+fn merge_leave_at_other_address(b: &mut TestMember) {
+    let left = PeerRow { leaving: true, status_ltime: LamportTime(9), ..peer_row("x", 1, PeerState::Left) };
+    b.merge(vec![PeerRow { addr: claimant(), ..left }]);
+}
+
 #[test]
 fn leave_of_a_claimant_in_a_sync_only_makes_the_holder_a_suspect() {
     let mut b = TestMember::with(&["x", "a"]);
-    let left = PeerRow { leaving: true, status_ltime: LamportTime(9), ..peer_row("x", 1, PeerState::Left) };
-    b.merge(vec![PeerRow { addr: claimant(), ..left }]);
+    b.alive_at("x", 1, claimant());
+    merge_leave_at_other_address(&mut b);
     assert!(b.is_suspect("x"));
     b.alive("x", 2);
     assert_eq!((b.status("x"), b.take_events()), ("alive", vec![]));
+}
+
+#[test]
+fn member_that_has_moved_unnoticed_leaves_by_a_sync() {
+    let mut b = TestMember::with(&["x", "a"]);
+    merge_leave_at_other_address(&mut b);
+    assert_eq!(b.status("x"), "left");
 }
 
 #[test]
