@@ -18,6 +18,9 @@ const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
 /// Time for which the load still counts as heavy after the rate was too high. Congestion itself lowers the rate of new
 /// messages, and would otherwise bring back tree broadcast and repair just when members have no time for them.
 const HEAVY_LOAD_AFTERMATH: Duration = Duration::from_secs(5);
+/// Rate limit for the retries of membership messages. Just below the rate of a heavy load, each message would otherwise
+/// get all its retries, for as long as the congestion lasts.
+const MEMBERSHIP_RETRY_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_secs(1), burst: 8 };
 /// Delay between receiving a broadcast and announcing its id to the neighbours on the repair ring, in milliseconds.
 const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
 /// Maximum time by which an announcement (IHAVE) is sent early if the agent is already awake. This saves a wake-up,
@@ -37,6 +40,8 @@ pub(super) struct MembershipLoad {
     since: Moment,
     count: usize,
     heavy_until: Moment,
+    /// Earliest time at which the rate limit permits the next retry.
+    retry_free_at: Moment,
 }
 
 impl MembershipLoad {
@@ -55,6 +60,15 @@ impl MembershipLoad {
     /// Returns whether there are too many membership messages for tree broadcast. Gossip carries them in that case.
     pub(super) fn is_heavy(&self, now: Moment) -> bool {
         now < self.heavy_until
+    }
+
+    /// Returns whether a membership message may be retried now. If so, records the retry.
+    pub(super) fn try_retry(&mut self, now: Moment) -> bool {
+        let is_allowed = !self.is_heavy(now) && now >= self.retry_free_at;
+        if is_allowed {
+            self.retry_free_at = MEMBERSHIP_RETRY_LIMIT.next_allowed_at(self.retry_free_at, now);
+        }
+        is_allowed
     }
 }
 

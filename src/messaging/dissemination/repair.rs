@@ -7,7 +7,7 @@
 //! other member could resend the broadcast.
 //!
 //! A neighbour that is overloaded looks like one that has lost the broadcast, and overload causes membership messages.
-//! These therefore get only [`MAX_MEMBERSHIP_RETRIES`], and none while there are many of them (`pacing`). Gossip and the
+//! These therefore get only [`MAX_MEMBERSHIP_RETRIES`], under a rate limit that they share (`pacing`). Gossip and the
 //! digests of the table bring them as well.
 //!
 //! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
@@ -181,17 +181,19 @@ impl Disseminator {
         ctx: &mut DisseminationContext,
         resends: &mut BTreeMap<NodeName, BTreeSet<BroadcastId>>,
     ) {
-        let busy = self.load.is_heavy(ctx.now);
         let Some(item) = self.store.get_mut(id) else { return };
-        let is_left_to_digests = item.is_repaired_by_digests()
-            && (busy || item.repair_states[side].attempts > MAX_MEMBERSHIP_RETRIES);
-        let is_needed = item.is_worth_sending(ctx.clocks, ctx.now) && !is_left_to_digests;
+        let earlier_attempts = item.repair_states[side].attempts;
         item.repair_states[side].attempts += 1;
         let attempt = item.repair_states[side].attempts;
         let delay = RETRY_DELAYS_MS.get(usize::from(attempt) - 1);
         let is_confirmed = |row: &&Row| item.is_confirmed_by(Confirmer::new(&row.name));
         let is_done = neighbours.first().is_none_or(is_confirmed);
-        let Some(delay) = delay.filter(|_| is_needed && !is_done) else {
+        let is_needed = !is_done && item.is_worth_sending(ctx.clocks, ctx.now);
+        let is_allowed = |_: &_| {
+            !item.is_repaired_by_digests()
+                || earlier_attempts <= MAX_MEMBERSHIP_RETRIES && self.load.try_retry(ctx.now)
+        };
+        let Some(delay) = delay.filter(|_| is_needed).filter(is_allowed) else {
             item.repair_states[side].done = true;
             return;
         };

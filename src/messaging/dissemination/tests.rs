@@ -380,6 +380,19 @@ fn membership_message_gets_few_retries_unless_a_caller_waits_for_it() {
 }
 
 #[test]
+fn membership_messages_below_a_heavy_load_share_one_retry_per_second() {
+    let mut w = TestDisseminator::with_many(50);
+    let is_alive = |message: &&Message| matches!(message, Message::Membership(_));
+    let mut resends = 0;
+    for number in 0..100 {
+        w.broadcast(alive(&format!("x{number}"), 1).into(), None);
+        resends += w.run(MS(200)).iter().flat_map(|(_, (_, messages))| messages).filter(is_alive).count();
+    }
+    // Eight retries are free, and a second retry goes to two neighbours.
+    assert!((20..=2 * (8 + 20)).contains(&resends), "{resends}");
+}
+
+#[test]
 fn events_that_are_too_old_for_all_members_are_not_resent() {
     let x = event(1, "x");
     let mut w = TestDisseminator::with_many(50);
