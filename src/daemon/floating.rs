@@ -222,7 +222,7 @@ impl FloatingAddresses {
             if !netlink.has_link(*interface)? {
                 return Ok(AddressResult::Unfit(AddressObstacle::NoLink));
             }
-            announcer.prepare(*interface)?;
+            announcer.prepare(*interface, listed)?;
         }
         let AddressStep::Hold { gone_by, renews, announces } = *step else {
             return Ok(AddressResult::Done);
@@ -262,7 +262,7 @@ impl FloatingAddresses {
             placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
         // Announcements are repeated, so an error is only logged. A typical cause is a full queue of the interface.
         if (announces || was_missing)
-            && let Err(why) = announcer.announce(&places)
+            && let Err(why) = announcer.announce(&places, listed)
         {
             self.log_error(election, "announce", &why);
         }

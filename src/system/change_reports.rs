@@ -68,36 +68,42 @@ impl ChangeReports {
     }
 }
 
-/// Returns a socket filter (classic BPF) that drops the report of a new or changed address if the address is deprecated
-/// and expires within 15 seconds.
+/// Returns a socket filter (classic BPF) that drops the report of a new or changed address, if the address is floating
+/// (`InterfaceAddress::is_floating`) and has no longer lifetime than the agent would give it.
 #[cfg(target_os = "linux")]
-fn renewal_filter() -> [socket2::SockFilter; 14] {
+fn renewal_filter() -> [socket2::SockFilter; 19] {
     use super::netlink::{HEADER_LEN, IFA_CACHEINFO, IFA_F_DEPRECATED, IFA_F_PERMANENT, RTM_NEWADDR};
     use nix::libc::{
-        BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_IMM, BPF_IND, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_LD,
-        BPF_LDX, BPF_MISC, BPF_RET, BPF_TAX, BPF_W, SKF_AD_NLATTR, SKF_AD_OFF,
+        AF_INET, BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_IMM, BPF_IND, BPF_JEQ, BPF_JGT, BPF_JMP,
+        BPF_JSET, BPF_LD, BPF_LDX, BPF_MISC, BPF_RET, BPF_TAX, BPF_W, SKF_AD_NLATTR, SKF_AD_OFF,
     };
-    const SHORT_LIFETIME_BITS: u32 = 0xf;
-    const { assert!(crate::tasks::floating::MAX_ADDRESS_LIFETIME.as_secs() <= SHORT_LIFETIME_BITS as u64) };
+    let max_lifetime = crate::tasks::floating::MAX_ADDRESS_LIFETIME.as_secs() as u32;
     let body = HEADER_LEN as u32;
     let jump =
         |code: u32, value, if_true, if_false| socket2::SockFilter::new(code as u16, if_true, if_false, value);
     let step = |code, value| jump(code, value, 0, 0);
-    // The filter reads numbers as big-endian. Each jump skips the given number of steps, and leads to the last one.
+    // The filter reads numbers as big-endian. A jump skips the given number of steps. The last step passes the report.
     [
         step(BPF_LD | BPF_H | BPF_ABS, 4),
-        jump(BPF_JMP | BPF_JEQ, RTM_NEWADDR.to_be().into(), 0, 11),
+        jump(BPF_JMP | BPF_JEQ, RTM_NEWADDR.to_be().into(), 0, 16),
+        // The address has to be IPv4, or a single one.
+        step(BPF_LD | BPF_B | BPF_ABS, body),
+        jump(BPF_JMP | BPF_JEQ, AF_INET.cast_unsigned(), 2, 0),
+        step(BPF_LD | BPF_B | BPF_ABS, body + 1),
+        jump(BPF_JMP | BPF_JEQ, 128, 0, 12),
         step(BPF_LD | BPF_B | BPF_ABS, body + 2),
         step(BPF_ALU | BPF_AND, (IFA_F_DEPRECATED | IFA_F_PERMANENT).into()),
-        jump(BPF_JMP | BPF_JEQ, IFA_F_DEPRECATED.into(), 0, 8),
+        jump(BPF_JMP | BPF_JEQ, IFA_F_DEPRECATED.into(), 0, 9),
         // Find the attribute with the lifetimes.
         step(BPF_LD | BPF_IMM, body + 8),
         step(BPF_LDX | BPF_IMM, IFA_CACHEINFO.into()),
         step(BPF_LD | BPF_W | BPF_ABS, (SKF_AD_OFF + SKF_AD_NLATTR).cast_unsigned()),
-        jump(BPF_JMP | BPF_JEQ, 0, 4, 0),
+        jump(BPF_JMP | BPF_JEQ, 0, 5, 0),
         step(BPF_MISC | BPF_TAX, 0),
         step(BPF_LD | BPF_W | BPF_IND, 8),
-        jump(BPF_JMP | BPF_JSET, (!SHORT_LIFETIME_BITS).to_be(), 1, 0),
+        // Only the lowest byte of the lifetime may be set, so that the comparison works in both byte orders.
+        jump(BPF_JMP | BPF_JSET, (!0xff_u32).to_be(), 2, 0),
+        jump(BPF_JMP | BPF_JGT, max_lifetime.to_be(), 1, 0),
         step(BPF_RET, 0),
         step(BPF_RET, u32::MAX),
     ]

@@ -43,6 +43,8 @@ pub(super) const IFA_F_PERMANENT: u8 = 0x80;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 // Attributes, type and flag of interfaces.
 const IFLA_ADDRESS: u16 = 1;
+const IFLA_EXT_MASK: u16 = 29;
+const RTEXT_FILTER_SKIP_STATS: u32 = 0x8;
 /// Nested attributes that lead to the IPv4 sysctls of an interface: IFLA_AF_SPEC, AF_INET and IFLA_INET_CONF.
 const IPV4_SYSCTLS: [u16; 3] = [26, 2, 1];
 const IPV4_DEVCONF_PROMOTE_SECONDARIES: u16 = 20;
@@ -125,21 +127,22 @@ impl Netlink {
         Ok(addresses)
     }
 
-    /// Returns whether an interface is up and has a link.
+    /// Returns whether an interface exists, is up and has a link.
     pub(crate) fn has_link(&mut self, interface: u32) -> io::Result<bool> {
         let mut flags = 0;
-        let request = [0, interface, 0, 0].map(u32::to_ne_bytes);
         let mut read_flags = |body: &[u8]| flags = read_at(body, 8).map_or(0, u32::from_ne_bytes);
-        self.get(RTM_GETLINK, request.as_flattened(), &mut read_flags)?;
-        Ok(flags & IFF_LOWER_UP != 0)
+        match self.get(RTM_GETLINK, &link_request(interface), &mut read_flags) {
+            // The kernel deletes an interface before it reports the loss of its addresses.
+            Err(why) if why.raw_os_error() == Some(nix::libc::ENODEV) => Ok(false),
+            result => result.map(|()| flags & IFF_LOWER_UP != 0),
+        }
     }
 
     /// Returns the hardware address of an interface, or `None` unless it uses Ethernet with ARP.
     #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has floating addresses"))]
     pub(crate) fn ethernet_address(&mut self, interface: u32) -> io::Result<Option<HardwareAddress>> {
         let mut found = None;
-        let request = [0, interface, 0, 0].map(u32::to_ne_bytes);
-        self.get(RTM_GETLINK, request.as_flattened(), &mut |body| found = parse_ethernet_address(body))?;
+        self.get(RTM_GETLINK, &link_request(interface), &mut |body| found = parse_ethernet_address(body))?;
         Ok(found)
     }
 
@@ -278,6 +281,14 @@ impl Netlink {
             }
         }
     }
+}
+
+/// Returns the request for the state of an interface without its statistics, which the kernel sums up over all
+/// processors.
+fn link_request(interface: u32) -> Vec<u8> {
+    let mut request = [0, interface, 0, 0].map(u32::to_ne_bytes).concat();
+    push_attribute(&mut request, IFLA_EXT_MASK, &RTEXT_FILTER_SKIP_STATS.to_ne_bytes());
+    request
 }
 
 /// Returns false instead of an error of this kind.

@@ -3,6 +3,7 @@
 
 #[cfg(target_os = "linux")]
 use crate::model::HardwareAddress;
+use crate::model::Moment;
 use std::io;
 use std::net::IpAddr;
 
@@ -14,6 +15,9 @@ pub(super) struct Announcer {
     /// Socket addresses of the interfaces. They are stored because reading them needs a free file descriptor.
     #[cfg(target_os = "linux")]
     links: Vec<nix::sys::socket::LinkAddr>,
+    /// `Listing::listed` at the time when `links` was read.
+    #[cfg(target_os = "linux")]
+    links_read: Option<Moment>,
     /// Interfaces for which `links` has been read.
     #[cfg(target_os = "linux")]
     prepared: Vec<u32>,
@@ -30,26 +34,32 @@ impl Announcer {
         Ok(Announcer {
             socket: socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?,
             links: Vec::new(),
+            links_read: None,
             prepared: Vec::new(),
             routing: Vec::new(),
         })
     }
 
     /// Reads what is needed for announcements on an interface, unless it is known.
-    pub(super) fn prepare(&mut self, interface: u32) -> io::Result<()> {
+    pub(super) fn prepare(&mut self, interface: u32, listed: Moment) -> io::Result<()> {
         if !self.prepared.contains(&interface) {
-            self.read_links()?;
+            self.read_links(listed)?;
             self.prepared.push(interface);
             self.read_forwarding(interface);
         }
         Ok(())
     }
 
-    /// Reads the hardware addresses of all interfaces. If that fails, the previous list is kept.
-    pub(super) fn read_links(&mut self) -> io::Result<()> {
+    /// Reads the hardware addresses of all interfaces, once for each `Listing::listed`. If that fails, the previous list
+    /// is kept.
+    pub(super) fn read_links(&mut self, listed: Moment) -> io::Result<()> {
+        if self.links_read == Some(listed) {
+            return Ok(());
+        }
         // This list is the only source of a socket address for a link that needs no unsafe code.
         let links = nix::ifaddrs::getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied());
         self.links = links.filter(|link| link.hatype() == nix::libc::ARPHRD_ETHER).collect();
+        self.links_read = Some(listed);
         Ok(())
     }
 
@@ -84,9 +94,9 @@ impl Announcer {
 
     /// Announces addresses, each on the interface with the given index, and returns the first error. Links without
     /// Ethernet addresses, such as tunnels, need no announcement.
-    pub(super) fn announce(&mut self, addresses: &[(u32, IpAddr)]) -> io::Result<()> {
+    pub(super) fn announce(&mut self, addresses: &[(u32, IpAddr)], listed: Moment) -> io::Result<()> {
         // A hardware address can change, for example that of a bond.
-        let mut result = self.read_links();
+        let mut result = self.read_links(listed);
         for &(interface, ip) in addresses {
             let Some(own) = self.link(interface).and_then(|link| link.addr()) else { continue };
             if ip.is_ipv6() {
@@ -105,11 +115,11 @@ impl Announcer {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    pub(super) fn prepare(&mut self, _: u32) -> io::Result<()> {
+    pub(super) fn prepare(&mut self, _: u32, _: Moment) -> io::Result<()> {
         Ok(())
     }
 
-    pub(super) fn announce(&mut self, _: &[(u32, IpAddr)]) -> io::Result<()> {
+    pub(super) fn announce(&mut self, _: &[(u32, IpAddr)], _: Moment) -> io::Result<()> {
         Ok(())
     }
 }

@@ -136,10 +136,10 @@ pub(super) fn place_addresses(
         let named = config.named_interface(address.ip).map(find_interface).transpose()?;
         let own =
             all.iter().filter(|own| !own.is_floating && named.is_none_or(|named| named == own.interface));
-        let near = own.filter(|own| shares_subnet(own, address));
-        let has_choice = near.clone().nth(1).is_some();
+        let near: Vec<_> = own.filter(|own| shares_subnet(own, address)).collect();
+        let has_choice = near.len() > 1;
         let routed = if has_choice { find_routed_interface(address.ip, netlink) } else { None };
-        let best = near.max_by_key(|own| {
+        let best = near.into_iter().max_by_key(|own| {
             let has_link = has_choice && netlink.has_link(own.interface).unwrap_or(false);
             (
                 own.network.contains(address.ip),

@@ -9,7 +9,7 @@ use super::announcer::Announcer;
 use super::frames::{self, Packet, PacketKind};
 use super::placement::{Placement, find_misplaced_address, place_addresses, shares_subnet};
 use crate::election::ArpAbility;
-use crate::model::{HardwareAddress, Moment};
+use crate::model::HardwareAddress;
 use crate::system::netlink::Netlink;
 use crate::tasks::floating::{AddressConfig, ArpResult, ArpSender, ArpStep, ArpTask, Arrivals};
 use nix::sys::socket::{
@@ -40,8 +40,6 @@ pub(super) struct ArpRequester {
     watched: Vec<(u32, IpAddr)>,
     /// Received packets that no election has collected yet, each with the index of its interface.
     arrived: Vec<(u32, Packet)>,
-    /// [`Listing::listed`] at the time when the interfaces were last read.
-    links_read: Option<Moment>,
 }
 
 impl ArpRequester {
@@ -60,10 +58,10 @@ impl ArpRequester {
         let ArpStep::Request { rejoins } = *step else {
             return Ok(ArpResult::Collected(self.collect(config, address.ip, interface)));
         };
-        let is_held = all.iter().any(|own| own.is_floating && own.network.ip == address.ip);
-        // A new interface also replies for the address. If the interfaces cannot be read, send the request anyway.
-        if is_held && self.links_read != Some(*listed) && announcer.read_links().is_ok() {
-            self.links_read = Some(*listed);
+        if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
+            // Refresh the list of interfaces, because a new interface also replies for the address. If that fails, send
+            // the request anyway.
+            let _ = announcer.read_links(*listed);
         }
         let hardware = netlink.ethernet_address(interface)?;
         // Listen for all addresses on this interface, because the other candidates may be testing any of them.

@@ -61,11 +61,17 @@ fn leader_notices_each_change_also_behind_thousands_of_others() {
             ("addr del 10.99.0.100/32 dev eth0", "active", ""),
             ("addr replace 10.99.0.100/32 dev eth0", "another program", "addr del 10.99.0.100/32 dev eth0"),
             ("addr add 10.99.0.100/24 dev lo", "another program", "addr del 10.99.0.100/24 dev lo"),
+            (
+                "addr add 10.99.0.100/24 dev lo valid_lft 15 preferred_lft 0",
+                "another program",
+                "addr del 10.99.0.100/24 dev lo",
+            ),
             ("link set eth0 down", "has no link", "link set eth0 up"),
         ] {
             machine.run(&format!("kill -STOP $(pidof serf); {noise}; ip {change}; kill -CONT $(pidof serf)"));
             wait_for_state(&agent, state);
-            machine.run(&format!("echo {repair} | ip -batch -; ip addr flush dev lo to 172.20.0.0/16"));
+            machine
+                .run(&format!("echo {repair} | ip -batch - || true; ip addr flush dev lo to 172.20.0.0/16"));
             wait_for_state(&agent, "active");
             wait_for_success(&machine, "ip addr show eth0 | grep '10.99.0.100/32 .* deprecated'");
         }
