@@ -83,7 +83,7 @@ fn membership_messages_stay_quick_when_a_fifth_of_the_datagrams_is_lost() {
             world.run_for(MS(10));
             waited += MS(10);
         }
-        world.run_for(S(2));
+        world.run_for(MS(100));
     }
     assert!(waited / CHANGES < MS(100), "{:?} on average", waited / CHANGES);
 }

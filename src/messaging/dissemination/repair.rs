@@ -7,8 +7,8 @@
 //! other member could resend the broadcast.
 //!
 //! A neighbour that is overloaded looks like one that has lost the broadcast, and overload causes membership messages.
-//! These therefore get only [`MAX_MEMBERSHIP_RETRIES`], under a rate limit that they share (`pacing`). Gossip and the
-//! digests of the table bring them as well.
+//! These therefore get only [`MAX_MEMBERSHIP_RETRIES`] under a shared rate limit, and none under a heavy load (`pacing`).
+//! Gossip and the digests of the table bring them as well. Overload causes no leaves, so a leave keeps its retries.
 //!
 //! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
 //! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
@@ -33,7 +33,7 @@ use std::time::Duration;
 const RETRY_DELAYS_MS: [u64; 8] = [50, 50, 100, 200, 400, 800, 1600, 3200];
 /// Maximum delay before the first retry, which also waits for the neighbour's last round trip.
 const MAX_FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Maximum number of retries on each side for a membership message, unless a local caller waits for its confirmation.
+/// Maximum number of retries on each side for a membership message, unless it announces a leave.
 /// With fewer retries, a lossy network would delay some of these messages by many seconds.
 const MAX_MEMBERSHIP_RETRIES: u8 = 2;
 /// Maximum number of neighbours on each side to which a broadcast is resent.
@@ -190,8 +190,15 @@ impl Disseminator {
         let is_done = neighbours.first().is_none_or(is_confirmed);
         let is_needed = !is_done && item.is_worth_sending(ctx.clocks, ctx.now);
         let is_allowed = |_: &_| {
-            !item.is_repaired_by_digests()
-                || earlier_attempts <= MAX_MEMBERSHIP_RETRIES && self.load.try_retry(ctx.now)
+            if !item.is_repaired_by_digests() {
+                return true;
+            }
+            if self.load.is_heavy(ctx.now) {
+                return false;
+            }
+            let members = ctx.members.rings().len();
+            item.is_leave()
+                || earlier_attempts <= MAX_MEMBERSHIP_RETRIES && self.load.try_retry(members, ctx.now)
         };
         let Some(delay) = delay.filter(|_| is_needed).filter(is_allowed) else {
             item.repair_states[side].done = true;

@@ -145,6 +145,14 @@ impl StoredBroadcast {
         self.is_membership() && self.notify_id.is_none()
     }
 
+    pub(super) fn is_leave(&self) -> bool {
+        match self.message.message() {
+            Message::Membership(MembershipMessage::LeaveIntent(_)) => true,
+            Message::Membership(MembershipMessage::Dead(dead)) => dead.node == dead.from,
+            _ => false,
+        }
+    }
+
     pub(super) fn record_confirmation(&mut self, confirmer: Confirmer) {
         if self.confirmers.len() < MAX_CONFIRMERS && !self.confirmers.contains(&confirmer) {
             self.confirmers.push(confirmer);

@@ -368,7 +368,7 @@ fn unconfirmed_broadcast_is_resent_to_more_and_more_neighbours() {
 }
 
 #[test]
-fn membership_message_gets_few_retries_unless_a_caller_waits_for_it() {
+fn membership_message_gets_few_retries_unless_it_is_a_leave() {
     let count_resends = |message: Message, notify_id| {
         let mut w = TestDisseminator::with_many(50);
         w.broadcast(message.clone(), notify_id);
@@ -376,20 +376,23 @@ fn membership_message_gets_few_retries_unless_a_caller_waits_for_it() {
     };
     assert_eq!(count_resends(alive("x", 1).into(), None), 6);
     assert!(count_resends(leave("me", 2).into(), Some(1)) > 30);
+    assert!(count_resends(leave("x", 2).into(), None) > 30);
     assert!(count_resends(event(1, "x"), None) > 30);
 }
 
 #[test]
-fn membership_messages_below_a_heavy_load_share_one_retry_per_second() {
-    let mut w = TestDisseminator::with_many(50);
-    let is_alive = |message: &&Message| matches!(message, Message::Membership(_));
-    let mut resends = 0;
-    for number in 0..100 {
-        w.broadcast(alive(&format!("x{number}"), 1).into(), None);
-        resends += w.run(MS(200)).iter().flat_map(|(_, (_, messages))| messages).filter(is_alive).count();
+fn only_a_large_cluster_limits_the_retries_below_a_heavy_load() {
+    // Without a limit, each of the 100 messages is resent six times.
+    for (members, expected) in [(10, 590..=600), (500, 32..=2 * (32 + 20))] {
+        let mut w = TestDisseminator::with_many(members);
+        let is_alive = |message: &&Message| matches!(message, Message::Membership(_));
+        let mut resends = 0;
+        for number in 0..100 {
+            w.broadcast(alive(&format!("x{number}"), 1).into(), None);
+            resends += w.run(MS(200)).iter().flat_map(|(_, (_, messages))| messages).filter(is_alive).count();
+        }
+        assert!(expected.contains(&resends), "{members} members: {resends}");
     }
-    // Eight retries are free, and a second retry goes to two neighbours.
-    assert!((20..=2 * (8 + 20)).contains(&resends), "{resends}");
 }
 
 #[test]
