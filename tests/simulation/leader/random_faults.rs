@@ -457,7 +457,7 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
         "reload",
         "removal",
         "start fails",
-        "scripts that could not be launched",
+        "no launch",
         "stop hangs",
         "handovers",
         "setups with several sites",
@@ -470,5 +470,6 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
 #[test]
 fn never_two_leaders_on_hosts_with_shortages() {
     let seeds = 0..runs(by_effort(4, 60));
-    run("leader::random_faults::shortages", seeds, &Shortage::NAMES, |seed| run_one(seed, Resources::Scarce));
+    let expected = [&Shortage::NAMES[..], &["scripts that could not be launched"]].concat();
+    run("leader::random_faults::shortages", seeds, &expected, |seed| run_one(seed, Resources::Scarce));
 }
