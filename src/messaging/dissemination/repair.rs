@@ -2,13 +2,14 @@
 //!
 //! Shortly after a member has received a broadcast, it sends the broadcast's id to its neighbours on the repair ring
 //! (IHAVE). A neighbour that lacks the broadcast requests it (IWANT). A neighbour that has it confirms with an IHAVE of
-//! its own. If a neighbour does not respond, the member sends it the broadcast itself, and each retry also goes to one
+//! its own. If a neighbour does not respond, the member sends the whole broadcast, and each retry also reaches one
 //! more member on the ring. The origin of a broadcast takes part in repair too: if all its datagrams were lost, no
 //! other member could resend the broadcast.
 //!
 //! A neighbour that is overloaded looks like one that has lost the broadcast, and overload causes membership messages.
-//! These therefore get only [`MAX_MEMBERSHIP_RETRIES`] under a shared rate limit, and none under a heavy load (`pacing`).
-//! Gossip and the digests of the table bring them as well. Overload causes no leaves, so a leave keeps its retries.
+//! A membership message therefore gets at most [`MAX_MEMBERSHIP_RETRIES`] under a shared rate limit (`pacing`). Overload
+//! causes no leaves, so a leave is exempt from both limits. Under a heavy load, only a message whose caller waits for it
+//! is retried. Gossip and the digests of the table also deliver membership messages.
 //!
 //! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
 //! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
