@@ -2,12 +2,13 @@
 
 use super::ballots::{build_ballot, send_ballot};
 use super::contest::{Election, Release};
+use super::group::successor_head_start;
 use super::pair;
 use super::reason::Reason;
 use super::step::ContestStage;
 use super::voter::Voter;
 use crate::membership::{Effects, Members};
-use crate::model::Moment;
+use crate::model::{Moment, NodeName};
 use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use std::time::Duration;
 
@@ -18,20 +19,45 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) fn begin_release(election: &mut Election, now: Moment) {
     let ends_term = matches!(election.stage, ContestStage::Leader | ContestStage::Resigning(_));
     let has_yielded = election.stage == ContestStage::Resigning(Reason::HigherPriority);
+    let asked = election.last_requests;
+    let successor = choose_successor(election, asked, ends_term, has_yielded);
+    election.release = Some(Release { successor, ends_term, since: now, next: now });
+}
+
+/// Returns the best offer in the responses to the requests up to the time `asked`.
+fn choose_successor(
+    election: &mut Election,
+    asked: Moment,
+    ends_term: bool,
+    must_be_steady: bool,
+) -> Option<NodeName> {
     // The responses to the latest requests may still be on their way.
-    let since =
-        Moment::from_start(election.last_requests.since_start().saturating_sub(election.result.lease / 3));
+    let since = asked.minus(election.result.lease / 3);
     // A candidate that has not won proposes a successor only if the successor outranks it. Otherwise two
     // candidates that cannot win would keep proposing each other.
     let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);
-    let best = election.group.highest_priority_offer(since, has_yielded).filter(is_better);
+    let best = election.group.highest_priority_offer(since, must_be_steady).filter(is_better);
     // The successor in a pair would take the address without asking for it, although another program has it here.
     let successor =
         best.filter(|_| !pair::must_withhold_vote(&election.candidacy)).map(|(peer, _)| peer.name.clone());
     if ends_term {
         election.history.proposed_successor.clone_from(&successor);
     }
-    election.release = Some(Release { successor, ends_term, since: now, next: now });
+    successor
+}
+
+/// Chooses again if the successor has withdrawn its offer, because the other candidates would wait for it in vain. That
+/// happens if a rollout drains both hosts together.
+fn replace_withdrawn_successor(election: &mut Election, now: Moment) {
+    let Some(Release { successor: Some(name), ends_term, since, .. }) = &election.release else { return };
+    let has_withdrawn = election.group.peer(name).is_none_or(|peer| peer.record.offer.is_none());
+    // Once the turns have begun, a new successor would only compete with the candidate whose turn it is.
+    if has_withdrawn && now < *since + successor_head_start(election.result.lease) {
+        let successor = choose_successor(election, election.last_requests.min(*since), *ends_term, false);
+        if let Some(release) = &mut election.release {
+            release.successor = successor;
+        }
+    }
 }
 
 /// Sends the release of the last round to the voters, and schedules its repetition.
@@ -43,6 +69,7 @@ pub(super) fn send_release(
     now: Moment,
     effects: &mut Effects,
 ) {
+    replace_withdrawn_successor(election, now);
     let Some(release) = &mut election.release else { return };
     let is_first = release.next == release.since;
     let best = release.successor.clone();

@@ -70,6 +70,13 @@ const SITUATIONS: &[Situation] = &[
         max_vacant: (100, 2),
     },
     Situation {
+        name: "maintenance of the leader and of the next candidate at the same moment",
+        homes: ONE_FAR,
+        run: |contest| [0, 1].into_iter().for_each(|at| contest.reload(at, begin_maintenance)),
+        next_leader: 2,
+        max_vacant: (100, 2),
+    },
+    Situation {
         name: "the leader stops",
         homes: ALL_APART,
         run: |contest| contest.shut_down(0, false),

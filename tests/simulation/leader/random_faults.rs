@@ -233,6 +233,15 @@ impl Run {
         fault
     }
 
+    /// Drains a host and another one at the same moment, as a rollout with `-batch=2` does.
+    fn drain_two(&mut self, at: usize) -> &'static str {
+        let other = pick(&mut self.rng, &self.contest.all_but(&[at]));
+        for at in [at, other] {
+            self.contest.reload(at, |host| host.maintenance = Some("vip"));
+        }
+        "two maintenances"
+    }
+
     fn inject_fault(&mut self) {
         let any = self.rng.usize(..self.contest.world.hosts.len());
         let at = self.contest.leaders().first().copied().filter(|_| self.rng.u8(..3) == 0).unwrap_or(any);
@@ -242,6 +251,7 @@ impl Run {
                 "boot"
             }
             4..7 if self.contest.world.is_running(at) => self.disturb_agent(at),
+            7.. if self.contest.world.is_running(at) && self.rng.u8(..6) == 0 => self.drain_two(at),
             7.. if self.contest.world.is_running(at) => self.reconfigure(at),
             _ => self.disturb_network(at),
         };
@@ -459,6 +469,7 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
         "start fails",
         "no launch",
         "stop hangs",
+        "two maintenances",
         "handovers",
         "setups with several sites",
     ];

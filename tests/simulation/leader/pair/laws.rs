@@ -1,4 +1,4 @@
-//! Pairs under random faults that overlap. Two laws have to hold:
+//! Pairs under random faults that overlap, also at a distance. Two laws have to hold:
 //!
 //! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
 //! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last.
@@ -11,8 +11,9 @@ use crate::leader::contest::{MS, S, STEP, set_stop_time};
 use crate::leader::random_faults::pick;
 use crate::network::NetworkFaults;
 use crate::seeds::runs;
-use crate::setup::by_effort;
+use crate::setup::{by_effort, lan};
 use crate::shortage::{Resources, Shortage};
+use crate::sites::Sites;
 use crate::switch::PortState;
 use crate::tally::Tally;
 use fastrand::Rng;
@@ -55,6 +56,7 @@ impl Run {
             host.stop_takes = MS(pick(&mut rng, &[10, 800]));
             host.port.ability = (rng.u8(..10) == 0).then_some(ArpAbility::Waived);
         });
+        pair.contest.world.set_sites(Sites::from_seed(seed, &lan()));
         // The orders of the names and of the hardware addresses are independent.
         if rng.bool() {
             let [first, second] = &mut pair.contest.world.hosts[..] else { unreachable!("there are two") };
@@ -83,6 +85,7 @@ impl Run {
             "pause",
             "service",
             "maintenance",
+            "two maintenances",
         ];
         let fault = match pick(&mut self.rng, &faults) {
             _ if !self.pair.contest.world.has_agent(at) => "boot",
@@ -111,6 +114,9 @@ impl Run {
             "pause" => contest.pause(at, MS(pick(&mut self.rng, &[300, 2000, 6000]))),
             "service" => contest.reload(at, |host| host.is_service_down ^= true),
             "maintenance" => contest.reload(at, |host| host.maintenance = host.maintenance.xor(Some("vip"))),
+            "two maintenances" => {
+                BOTH.into_iter().for_each(|at| contest.reload(at, |host| host.maintenance = Some("vip")))
+            }
             _ => {}
         }
         if matches!(fault, "boot" | "reboot") {
@@ -228,8 +234,18 @@ fn run_one(seed: u64, resources: Resources) -> (Tally, Duration) {
 
 #[test]
 fn no_takeover_beside_a_known_holder_and_one_holder_after_the_faults() {
-    let expected =
-        ["takeovers", "second holders", "firewall", "deaf", "cut", "cable", "kill", "leave", "pause"];
+    let expected = [
+        "takeovers",
+        "second holders",
+        "firewall",
+        "deaf",
+        "cut",
+        "cable",
+        "kill",
+        "leave",
+        "pause",
+        "setups with several sites",
+    ];
     run("leader::pair", 0..runs(by_effort(24, 2000)), &expected, |seed| run_one(seed, Resources::Plenty));
 }
 
