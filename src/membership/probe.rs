@@ -505,6 +505,7 @@ impl Prober {
                 r.last_ping_acked = true;
                 r.round_trip_ms = u16::try_from(now.since(round.sent).as_millis()).unwrap_or(u16::MAX);
                 r.udp_misses = 0;
+                r.refutations = 0;
                 r.is_tcp_blocked = r.tcp_failed > r.udp_failed;
                 r.udp_ok = r.udp_ok.saturating_add(1);
             });

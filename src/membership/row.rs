@@ -79,6 +79,8 @@ pub struct ProbeRecord {
     pub has_pinged: bool,
     /// Number of UDP pings in a row that were not acked.
     pub udp_misses: u8,
+    /// Number of suspicions that the member has refuted since its last direct ack.
+    pub refutations: u8,
     /// Number of syncs in a row that have failed.
     pub sync_misses: u8,
     /// Time that the last direct ack took, in milliseconds. Zero if there has been none.
@@ -134,13 +136,12 @@ impl ProbeRecord {
 impl Row {
     /// Returns whether the member is running, but this agent does not reach it directly over UDP or TCP.
     ///
-    /// A suspect has usually failed. But a member behind a very slow link is suspected again after each refutation, and
-    /// so collects more missing acks than a failure does.
+    /// A suspect has usually failed or is restarting. But a member behind a very slow link is suspected again after each
+    /// refutation, without an ack in between.
     pub fn is_unreached(&self) -> bool {
-        const MAX_MISSES_OF_FAILURE: u8 = 6;
         match self.state {
             State::Alive => self.probes.lacks_udp() || self.probes.lacks_tcp(),
-            State::Suspect(_) => self.probes.udp_misses > MAX_MISSES_OF_FAILURE,
+            State::Suspect(_) => self.probes.lacks_udp() && self.probes.refutations > 0,
             State::Failed | State::Left => false,
         }
     }

@@ -191,6 +191,9 @@ impl Members {
                 row.meta = msg.meta.as_slice().into();
                 warn_malformed_tags(&msg.node, &msg.meta);
             }
+            if matches!(row.state, State::Suspect(_)) {
+                row.probes.refutations = row.probes.refutations.saturating_add(1);
+            }
             row.state = State::Alive;
             row.is_secondhand = false;
             if returns {

@@ -70,3 +70,18 @@ fn member_beyond_the_probe_timeout_is_steadily_reported_as_unreached() {
         }
     }
 }
+
+#[test]
+fn member_within_its_crash_patience_is_not_reported_as_unreached() {
+    let mut config = lan();
+    config.crash_patience = S(30);
+    let mut world = cluster_at_sites(2, 0, config, Sites::default());
+    world.run_for(S(5));
+    world.crash(1);
+    world.run_for(S(3));
+    for _ in 0..100 {
+        world.run_for(MS(200));
+        let other = world.node(0).members().row(&world.processes[1].name).expect("the member is listed");
+        assert!(other.is_active() && !other.is_unreached(), "at {}", world.now);
+    }
+}
