@@ -62,6 +62,7 @@ pub(super) struct Targets {
     round_from: Moment,
     elections: ElectionTags,
     num_tolerated_failures: usize,
+    num_spared: usize,
 }
 
 impl Targets {
@@ -109,14 +110,20 @@ impl Targets {
     pub(super) fn set_stage(&mut self, name: &NodeName, stage: TargetStage) {
         if let Some(target) = self.targets.get_mut(name) {
             target.set_stage(stage);
-            if matches!(stage, TargetStage::Finished { end: TurnEnd::ToleratedFailure, .. }) {
-                self.num_tolerated_failures += 1;
+            match target.turn_end() {
+                Some(TurnEnd::ToleratedFailure) => self.num_tolerated_failures += 1,
+                Some(TurnEnd::Spared) => self.num_spared += 1,
+                Some(TurnEnd::Success) | None => {}
             }
         }
     }
 
     pub(super) fn num_tolerated_failures(&self) -> usize {
         self.num_tolerated_failures
+    }
+
+    pub(super) fn num_spared(&self) -> usize {
+        self.num_spared
     }
 
     /// Returns the elections in which a target with a tolerated failure is a candidate.

@@ -50,7 +50,7 @@ fn is_healthy_candidate(row: &Row, election: &Text, check: &Text, group: &Target
         return false;
     };
     let is_fit = match target.turn_end() {
-        None => can_lead(role),
+        None | Some(TurnEnd::Spared) => can_lead(role),
         // The script may have repaired a candidate whose check had failed.
         Some(TurnEnd::Success) => can_lead(role) || role == Role::Failed,
         Some(TurnEnd::ToleratedFailure) => false,

@@ -41,7 +41,7 @@ enum Rank {
 pub(super) enum Blocker {
     /// The rollout waits until another member can replace this leader.
     Leader(HeldLeader),
-    /// The rollout stops.
+    /// The rollout skips this target, and goes on.
     LastCandidate(LastCandidate),
 }
 

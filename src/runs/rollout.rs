@@ -4,7 +4,6 @@ mod rounds;
 
 use super::claims::CLAIM_TIME;
 use super::group::{HeldLeader, Objection, Recipients, Targets};
-use super::last_candidate::LastCandidate;
 use super::mode::{Blocker, Mode};
 use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
 use super::payload::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
@@ -284,8 +283,8 @@ impl Rollout {
     /// Returns whether the run has a failure that `-max-failures` does not allow.
     fn has_to_stop(&self) -> bool {
         let failures = self.results.iter().filter(|(result, _)| **result != JobResult::Ok);
-        self.error.is_some()
-            || failures.map(|(_, count)| count).sum::<usize>() > self.group.num_tolerated_failures()
+        let allowed = self.group.num_tolerated_failures() + self.group.num_spared();
+        self.error.is_some() || failures.map(|(_, count)| count).sum::<usize>() > allowed
     }
 
     fn handle_objection(&mut self, name: &NodeName, objection: Objection, ctx: &mut RunContext) {
@@ -311,11 +310,7 @@ impl Rollout {
     fn start_batch(&mut self, deadline: Moment, ctx: &mut RunContext) {
         let batch = match self.mode.next_batch(&self.waiting, &self.group, ctx.members, &self.params) {
             Ok(batch) => batch,
-            Err(Blocker::LastCandidate(LastCandidate { name, election })) => {
-                let why = format!("it is the last healthy candidate in election '{election}'");
-                self.report_result(vec![name], JobResult::Skipped.with_message(why), ctx);
-                return self.skip_remaining_targets(ctx);
-            }
+            Err(Blocker::LastCandidate(last)) => return self.spare(last, ctx),
             Err(Blocker::Leader(leader)) => {
                 self.phase = RolloutPhase::Holding(leader, deadline);
                 return;

@@ -37,6 +37,9 @@ pub(super) enum TurnEnd {
     Success,
     /// A failure that `-max-failures` allows. The target has to stay alive and to vote, but its check need not pass.
     ToleratedFailure,
+    /// The script has not run, because the target is the last healthy candidate of an election. The target has to stay
+    /// alive and to vote.
+    Spared,
 }
 
 #[derive(Debug, Default)]

@@ -6,7 +6,9 @@ use crate::membership::{Members, Row};
 use crate::model::{JobResult, Moment, NodeName};
 use crate::runs::claims::CLAIM_TIME;
 use crate::runs::group::{HeldLeader, Objection};
+use crate::runs::last_candidate::LastCandidate;
 use crate::runs::mode::{Blocker, Mode};
+use crate::runs::target::{TargetStage, TurnEnd};
 use std::time::Duration;
 
 /// Minimum time that the targets get to respond to the status query after a successor for a leader has been found.
@@ -54,6 +56,20 @@ impl Rollout {
         self.group.begin_round(Moment::from_start(now.since_start() - age));
         self.phase = RolloutPhase::Asking(deadline);
         self.interval = FIRST_INTERVAL;
+    }
+
+    /// Skips the last healthy candidate of an election, and asks whether the next batch may start.
+    pub(super) fn spare(&mut self, LastCandidate { name, election }: LastCandidate, ctx: &mut RunContext) {
+        let why = format!(
+            "it is the last healthy candidate in election '{election}'; to run the script there anyway, select only \
+             this member with -node"
+        );
+        self.group.set_stage(
+            &name,
+            TargetStage::Finished { end: TurnEnd::Spared, at: ctx.now, returns_by: ctx.now },
+        );
+        self.report_result(vec![name], JobResult::Skipped.with_message(why), ctx);
+        self.begin_round(self.round_deadline(ctx.now), ctx.now);
     }
 
     /// Checks whether another member can now replace each leader in the next batch, and if so starts a new round of

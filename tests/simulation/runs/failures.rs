@@ -12,7 +12,7 @@ use crate::seeds::runs;
 use crate::setup::by_effort;
 use fastrand::Rng;
 use serf::election::Voters;
-use serf::model::JobResult::{Failed, Skipped, Timeout};
+use serf::model::JobResult::{self, Failed, Skipped, Timeout};
 use serf::runs::{BatchSize, RunParams};
 
 /// Returns a script that fails, and leaves the service down.
@@ -88,6 +88,37 @@ fn missing_check_is_no_tolerated_failure() {
     let params = draining(&trial, &[1, 2]);
     start(&mut trial, params);
     assert_eq!(trial.finish(0).results(), [Failed, Skipped]);
+}
+
+#[test]
+fn rollout_goes_on_after_a_spared_candidate_until_the_next_trouble() {
+    type Situation = (fn(&mut Rng, &Host) -> Script, fn(&mut Trial), [JobResult; 2]);
+    let succeed = |_: &mut Rng, _: &Host| Script::succeeding(S(3));
+    let situations: [Situation; 3] = [
+        (succeed, |_| (), [JobResult::Ok; 2]),
+        (break_service, |_| (), [Failed, Skipped]),
+        (succeed, |trial| trial.apply(1, Effect::Signal(Signal::Kill)), [JobResult::Ok, Skipped]),
+    ];
+    for (later_script, happen, expected) in situations {
+        let prepare = |at, host: &mut Host| {
+            let mut election = election();
+            election.is_witness = at == 2;
+            host.election = (at <= 2).then_some(election);
+        };
+        let mut trial = Trial::new(5, 0, prepare, move |rng, host| {
+            let is_candidate = host.election.as_ref().is_some_and(|it| !it.is_witness);
+            if is_candidate { break_service(rng, host) } else { later_script(rng, host) }
+        });
+        trial.max_downtime = S(1 << 20);
+        trial.run_for(S(20));
+        let params = RunParams { max_failures: 1, pause: S(10), ..draining(&trial, &[0, 1, 2, 3]) };
+        trial.start_run(4, params);
+        while trial.runs[0].results.len() < 3 {
+            trial.run_for(MS(100));
+        }
+        happen(&mut trial);
+        assert_eq!(trial.finish(0).results(), [[Failed, Skipped], expected].concat());
+    }
 }
 
 /// Returns a cluster in which the first hosts are candidates, and the next one is a witness. Half of the scripts break
