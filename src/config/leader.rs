@@ -225,7 +225,10 @@ pub(super) fn read_elections(
             );
         }
     }
-    for ElectionConfig { name, rules, is_witness, .. } in &elections {
+    for election @ ElectionConfig { name, rules, is_witness, .. } in &elections {
+        if let Some(warning) = election.find_circular_check(checks) {
+            raw.warn(format!("election '{name}': {warning}"));
+        }
         match rules.voters {
             Voters::Unset if !is_witness => raw.warn(format!(
                 "election '{name}' can have two leaders if the network is divided; set \"voters\" to the number of \

@@ -11,6 +11,7 @@ use crate::model::compact::CollectMap;
 use crate::model::{Lock, Moment, ResultTag, Text, format_duration};
 use crate::rpc::record::{BrokenHandler, Startup, Transport, VoterCounts};
 use crate::rpc::server::stats_writer::StatsWriter;
+use crate::tasks::{IfCheckFails, ScriptConfig};
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics, unwritten};
 use crate::wire::seal::Keyring;
@@ -190,7 +191,7 @@ impl StatsSource {
         }
         out.end_group_unless_empty("checks");
         self.settings.write_names(&mut out);
-        write_election_stats(members, handle, &mut out);
+        write_election_stats(members, handle, &self.checks.config(), &mut out);
         out
     }
 
@@ -283,9 +284,15 @@ fn write_counters(out: &mut StatsWriter) {
     out.end_group("counters");
 }
 
-fn write_election_stats(members: &Members, handle: &Handle, out: &mut StatsWriter) {
+fn write_election_stats(members: &Members, handle: &Handle, config: &ScriptConfig, out: &mut StatsWriter) {
     let now = handle.now();
-    let statuses = handle.elections().lock().statuses(now);
+    let mut statuses = handle.elections().lock().statuses(now);
+    // With `last_resort`, some host takes the address although all checks fail.
+    for election in config.elections.iter().filter(|it| it.if_check_fails == IfCheckFails::Withdraw) {
+        if let Some(status) = statuses.iter_mut().find(|status| status.name == election.name) {
+            status.warnings.extend(election.find_circular_check(&config.checks));
+        }
+    }
     let age = |since: Moment| format_duration(now.since(since));
     let mut write = |group, value: &dyn Fn(&ElectionStatus) -> Option<Text>| {
         for status in &statuses {

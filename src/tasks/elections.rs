@@ -16,7 +16,7 @@ use super::floating::{AddressSchedule, ArpBudget, Segments, Tenure};
 use crate::election::{Cause, ElectionResult, Readiness, Reason, TermLimit, VotingRules};
 use crate::model::{CheckState, Moment, Role, Text};
 pub use config::{ElectionConfig, IfCheckFails};
-use effect::StartEffect;
+use effect::{FirstStop, StartEffect};
 use std::time::Duration;
 
 /// Minimum time between a failure as the leader and this member's next candidacy.
@@ -91,6 +91,7 @@ pub(super) struct ElectionSchedule {
     is_removed: bool,
     phase: TermPhase,
     effect: StartEffect,
+    first_stop: FirstStop,
     execution: ExecutionState,
     address: AddressSchedule,
     tenure: Tenure,
@@ -144,6 +145,7 @@ impl ElectionSchedule {
                 TermPhase::Stopping(Reason::AgentStarted)
             },
             effect: StartEffect::default(),
+            first_stop: FirstStop::Early,
             address: AddressSchedule::new(config.address.clone()),
             tenure: Tenure::default(),
             questions: None,
@@ -187,6 +189,7 @@ impl ElectionSchedule {
         }
         if self.phase == TermPhase::Idle && old.is_witness && !new.is_witness {
             self.phase = TermPhase::Stopping(Reason::ConfigChanged);
+            self.first_stop = FirstStop::Early;
         }
         self.due = if new.start == old.start { self.due.min(now + new.interval) } else { now };
     }
@@ -286,6 +289,7 @@ impl ElectionSchedule {
         // A step without an action, such as an empty script, can lead to the next phase at once.
         loop {
             let before = self.phase;
+            self.settle_first_stop(host);
             self.condition = self.current_condition(host, now);
             self.advance_phase(now);
             let task = self.next_disconnection().or_else(|| self.next_address_task(budget, now));
@@ -329,6 +333,7 @@ impl ElectionSchedule {
             (TermPhase::Idle, Some(_)) | (TermPhase::LateStop, _) => self.finished_term = votes.term,
             (TermPhase::Idle, None) if votes.term > self.finished_term => {
                 self.phase = TermPhase::Starting;
+                self.first_stop = FirstStop::Settled;
                 self.due = now;
                 self.postponed_since = None;
                 self.accepts_late_votes = self.failure.is_some_and(|(_, reason)| reason == Reason::LateVotes);

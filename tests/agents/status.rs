@@ -213,6 +213,37 @@ fn failed_start_is_a_concern_and_turns_the_priority_off() {
     wait_for_status(&agent, "Priority:  off in db since a failed start");
 }
 
+#[test]
+fn check_of_the_own_floating_address_is_a_concern_unless_the_election_has_a_last_resort() {
+    const WARNING: &str = "its check 'web' names the floating address 10.99.0.100";
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = boot(&hosts);
+    let configure = |check: &str, last_resort: bool| {
+        let election = format!(
+            r#""voters": 1, "check": "web", "address": "10.99.0.100/24", "last_resort": {last_resort}"#
+        );
+        let config = format!(r#"{{"checks": {{"web": {{{check}}}}}, "leader": {{"vip": {{{election}}}}}}}"#);
+        machine.write("etc/serf/vip.json", &config);
+    };
+    configure(r#""script": "true""#, false);
+    let mut agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    for (check, last_resort, has_warning, has_concern) in [
+        (r#""tcp": "10.99.0.100:80""#, false, true, true),
+        (r#""script": "true 10.99.0.10""#, false, false, false),
+        (r#""script": "true http://10.99.0.100/""#, false, true, true),
+        (r#""http": "http://10.99.0.100/""#, true, true, false),
+    ] {
+        configure(check, last_resort);
+        let verdict = machine.run("serf agent -check-config -config-dir=/etc/serf 2>&1");
+        assert_eq!(verdict.contains(WARNING), has_warning, "{verdict}");
+        agent.send_signal("HUP");
+        wait_until(soon(), check, || {
+            let status = agent.ctl(&["status"]).stdout;
+            if status.contains(WARNING) == has_concern { Ok(()) } else { Err(status) }
+        });
+    }
+}
+
 /// The previous agent may have been the leader, so such a failure must not pass for a `stop` with nothing to undo.
 #[test]
 fn first_stop_is_a_concern_if_it_lacks_a_permission_or_times_out() {

@@ -67,7 +67,7 @@ pub(crate) struct Diagnosis {
 }
 
 impl ScriptStatus {
-    pub(super) fn config(&self) -> Arc<ScriptConfig> {
+    pub(crate) fn config(&self) -> Arc<ScriptConfig> {
         Arc::clone(&self.0.lock().config)
     }
 

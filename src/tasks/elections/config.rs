@@ -2,7 +2,9 @@
 
 use crate::election::VotingRules;
 use crate::model::Text;
+use crate::tasks::checks::{Check, CheckMethod};
 use crate::tasks::floating::AddressConfig;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,10 +27,53 @@ pub struct ElectionConfig {
     pub rules: VotingRules,
 }
 
+impl ElectionConfig {
+    /// Returns a warning if the check of this election names one of its floating addresses. Such a check tests the
+    /// leader instead of this host, and cannot pass again once no host has the address.
+    pub(crate) fn find_circular_check(&self, checks: &[Check]) -> Option<String> {
+        let check = checks.iter().find(|check| Some(&check.name) == self.check.as_ref())?;
+        let text = match &check.method {
+            CheckMethod::Script(script) => script.to_lossy(),
+            CheckMethod::Network(endpoint) => endpoint.server.host.as_str().into(),
+        };
+        let ip =
+            self.address.as_ref()?.addresses.iter().map(|it| it.ip).find(|ip| names_address(&text, *ip))?;
+        Some(format!(
+            "its check '{}' names the floating address {ip}, so it can fail on all hosts when the leader fails; check \
+             localhost instead",
+            check.name
+        ))
+    }
+}
+
+fn names_address(text: &str, ip: IpAddr) -> bool {
+    let separator = if ip.is_ipv4() { '.' } else { ':' };
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != separator).any(|word| word.parse() == Ok(ip))
+}
+
 /// Consequence of a failed check for this member: the setting `last_resort`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfCheckFails {
     Withdraw,
     /// The member leads only while no member with a passing check can.
     LeadAsLastResort,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_address_counts_as_named() {
+        for (text, ip, is_named) in [
+            ("10.0.0.10", "10.0.0.10", true),
+            ("curl -f http://10.0.0.10:8080/", "10.0.0.10", true),
+            ("curl -f 'http://[FD00:0::10]:80/'", "fd00::10", true),
+            ("fe80::10%eth0", "fe80::10", true),
+            ("ping 10.0.0.100 && ping 110.0.0.10", "10.0.0.10", false),
+            ("ping fd00::100", "fd00::10", false),
+        ] {
+            assert_eq!(names_address(text, ip.parse().unwrap()), is_named, "{text}");
+        }
+    }
 }

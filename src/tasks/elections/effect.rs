@@ -25,6 +25,27 @@ impl From<&ExecutionEnd> for StopOutcome {
     }
 }
 
+/// State of the `stop` that a candidate runs before its first term. If the service is still starting then, the script
+/// fails, and the service may come up in the role of the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FirstStop {
+    /// The script has not ended, and the election's check had not passed at its launch.
+    Early,
+    /// The early script has failed, and runs once more when the check passes.
+    Owed,
+    Settled,
+}
+
+impl FirstStop {
+    pub(super) fn after_stop(self, outcome: StopOutcome) -> FirstStop {
+        if self == FirstStop::Early && outcome != StopOutcome::Succeeded {
+            FirstStop::Owed
+        } else {
+            FirstStop::Settled
+        }
+    }
+}
+
 /// State of the effect of an election's `start` script on this host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum StartEffect {

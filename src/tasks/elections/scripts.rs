@@ -1,7 +1,7 @@
 //! Decides when `start` and `stop` run, and what follows from their ends.
 
-use super::effect::{StartEffect, StopOutcome};
-use super::{ElectionSchedule, TermPhase, UnlaunchedStop};
+use super::effect::{FirstStop, StartEffect, StopOutcome};
+use super::{ElectionSchedule, HostState, RequiredCheck, TermPhase, UnlaunchedStop};
 use crate::election::Reason;
 use crate::model::{CheckState, JobResult, Moment, format_duration};
 use crate::tasks::execution::{Action, ElectionScript, ExecutionEnd, ExecutionState, Launch, ScriptId};
@@ -44,6 +44,23 @@ impl ElectionSchedule {
         let id = ScriptId::Election(self.config.name.clone(), script);
         let launch = self.execution.start(id, command, now + self.rules().timeout);
         Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
+    }
+
+    /// Repeats a first `stop` that has failed before the check passed, once the check passes.
+    pub(super) fn settle_first_stop(&mut self, host: HostState) {
+        if host.check != RequiredCheck::Passing || self.execution != ExecutionState::None {
+            return;
+        }
+        if self.first_stop == FirstStop::Owed {
+            // With `last_resort`, this member may have won already, and its `start` then sets the role of the service.
+            let has_won = self.election_result.term > self.finished_term;
+            if self.phase != TermPhase::Idle || has_won || self.is_removed || host.is_stopping {
+                return;
+            }
+            log::info!(target: "agent", "Election '{}': repeating the script 'stop', because the check passes now", self.config.name);
+            self.phase = TermPhase::Stopping(Reason::AgentStarted);
+        }
+        self.first_stop = FirstStop::Settled;
     }
 
     /// Returns whether the `start` script is due and may begin. Also records whether the script or the address waits
@@ -129,6 +146,7 @@ impl ElectionSchedule {
     /// Records the end of `stop`. The other members wait until then, whether the script succeeds or not.
     fn finish_stop(&mut self, outcome: StopOutcome, now: Moment) {
         self.effect = self.effect.after_stop(outcome);
+        self.first_stop = self.first_stop.after_stop(outcome);
         self.old_stop = None;
         self.unlaunched_stop = None;
         self.due = now;

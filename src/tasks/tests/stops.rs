@@ -1,7 +1,7 @@
 //! Tests of a `start` or `stop` that fails, and of a `stop` that has to wait for another program.
 
 use super::*;
-use crate::election::AddressObstacle;
+use crate::election::{AddressObstacle, Readiness};
 use crate::model::Network;
 use crate::tasks::floating::{AddressConfig, AddressStep};
 
@@ -36,6 +36,53 @@ fn stop_with_nothing_to_undo_is_reported_only_if_its_program_is_missing() {
             "a restart with a corrected script ends the concern"
         );
     }
+}
+
+/// Returns a candidate whose first `stop` has ended with this status, before its check has passed.
+fn booting_candidate(status: u8, if_check_fails: IfCheckFails) -> Bench {
+    let mut bench = Bench::new(|config| {
+        add_check(config);
+        config.checks[0].successes = 1;
+        config.checks[0].failures = 1;
+        config.elections.push(ElectionConfig {
+            check: Some("web".into()),
+            if_check_fails,
+            ..election_with_scripts()
+        });
+    });
+    assert_eq!(bench.tick(), "stop,check");
+    bench.exit(status);
+    assert_eq!(bench.finish(Critical), "");
+    bench
+}
+
+#[test]
+fn failed_first_stop_runs_once_more_before_the_host_is_a_candidate() {
+    for (status, expected) in [(0, ""), (1, "stop"), (127, "stop")] {
+        let mut bench = booting_candidate(status, IfCheckFails::Withdraw);
+        assert_eq!((bench.wait(), bench.finish(Passing)), ("check".into(), expected.into()));
+        let is_ready = |bench: &Bench| bench.scripts.candidacies()[0].readiness == Readiness::Ready;
+        if status != 0 {
+            assert!(!is_ready(&bench));
+            assert_eq!(bench.exit(status), "");
+        }
+        assert!(is_ready(&bench));
+        for state in [Critical, Passing] {
+            assert_eq!((bench.wait(), bench.finish(state)), ("check".into(), String::new()));
+        }
+    }
+}
+
+#[test]
+fn failed_first_stop_is_not_repeated_after_a_start() {
+    let mut bench = booting_candidate(1, IfCheckFails::LeadAsLastResort);
+    assert_eq!(bench.scripts.candidacies()[0].readiness, Readiness::LastResort);
+    bench.election_result.held_until = bench.now + S(61);
+    begin_term(&mut bench, 0);
+    assert_eq!((bench.wait(), bench.finish(Passing)), ("check".into(), String::new()));
+    assert!(bench.tags().contains("vip=active"));
+    end_term(&mut bench, 1);
+    assert!(bench.running.is_empty());
 }
 
 #[test]
