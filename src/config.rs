@@ -44,7 +44,7 @@ pub(crate) mod text_file;
 
 pub use crate::tasks::EventScript;
 pub use addresses::RpcAddress;
-pub(crate) use addresses::{host_name, parse_listen_address, resolve_host};
+pub(crate) use addresses::{NO_ANSWER, host_name, parse_listen_address, resolve_host};
 pub use agent::AgentConfig;
 pub(crate) use agent::LoadedConfig;
 pub use cross_checks::MdnsConfig;

@@ -91,6 +91,9 @@ fn is_own_host_name(host: &str) -> bool {
     host_name().is_some_and(|own| own.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.')))
 }
 
+/// Kind of the error of a lookup that no name server has answered, so that the name may well exist.
+pub(crate) const NO_ANSWER: io::ErrorKind = io::ErrorKind::TimedOut;
+
 /// Returns all addresses of a host. Blocks until the system's resolver has replied.
 pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     match ask_c_library(host, port) {
@@ -105,5 +108,12 @@ fn ask_c_library(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if !is_valid_host(host) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, invalid_host_error(host)));
     }
-    Ok((host, port).to_socket_addrs()?.map(canonical_addr).collect())
+    // The standard library passes on only the text for EAI_AGAIN, in the words of glibc or musl.
+    let is_temporary =
+        |text: String| text.ends_with("Temporary failure in name resolution") || text.ends_with("Try again");
+    match (host, port).to_socket_addrs() {
+        Ok(addrs) => Ok(addrs.map(canonical_addr).collect()),
+        Err(why) if is_temporary(why.to_string()) => Err(io::Error::new(NO_ANSWER, why)),
+        Err(why) => Err(why),
+    }
 }

@@ -334,6 +334,7 @@ impl ExecutorActor {
         let config = self.sender.status().config();
         if !Arc::ptr_eq(&config, &self.config) {
             self.scripts.configure(&config, self.clock.now());
+            self.network_checks.configure(&config.checks);
             self.has_elections |= !config.elections.is_empty();
             if config.needs_processes() {
                 // After an error, each launch tries again, and reports its error.

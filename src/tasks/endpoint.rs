@@ -24,11 +24,13 @@ pub(crate) enum Protocol {
 }
 
 impl Endpoint {
-    /// Parses `host:port`.
+    /// Parses `host:port` or `tcp://host:port`.
     pub(crate) fn parse_tcp(text: &str) -> Result<Endpoint, Problem> {
         check_characters(text)?;
+        let url = text.split_once("://").filter(|(scheme, _)| scheme.eq_ignore_ascii_case("tcp"));
+        let text = url.map_or(text, |(_, rest)| rest.strip_suffix('/').unwrap_or(rest));
         if text.contains('/') {
-            return Err("expected host:port, such as localhost:5432; for a URL, use `http`".into());
+            return Err("expected host:port, such as localhost:5432; for a web page, use `http`".into());
         }
         Ok(Endpoint { server: parse_server(text, 0)?, protocol: Protocol::Tcp })
     }
@@ -56,7 +58,9 @@ impl Endpoint {
             );
         }
         let path = encode_path(path.strip_prefix('/').unwrap_or(path));
-        let host = server.to_string();
+        // A zone has a meaning only on this host, and servers refuse it.
+        let host = server.host.split('%').next().unwrap_or_default().into();
+        let host = HostPort { host, port: server.port }.to_string();
         let host = host.strip_suffix(&format!(":{HTTP_PORT}")).unwrap_or(&host);
         let request = format!(
             "GET /{path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\nConnection: close\r\n\r\n"
@@ -83,7 +87,13 @@ fn check_characters(text: &str) -> Result<(), Problem> {
 }
 
 fn parse_server(text: &str, default_port: u16) -> Result<HostPort, Problem> {
-    let server = HostPort::parse_destination(text, default_port)?;
+    let mut server = HostPort::parse_destination(text, default_port)?;
+    // A URL writes the percent sign before a zone as `%25` (RFC 6874). Digits alone are the index of an interface.
+    if let Some((ip, zone)) =
+        server.host.split_once("%25").filter(|(_, zone)| zone.contains(|c: char| !c.is_ascii_digit()))
+    {
+        server.host = format!("{ip}%{zone}");
+    }
     if server.port == 0 {
         return Err(problem!("'{text}' needs a port from 1 to 65535 (expected host:port or [v6]:port)"));
     }
@@ -123,6 +133,9 @@ mod tests {
             ("HTTP://web:8080/a/b?c=d@e#f", "web:8080", "/a/b?c=d@e", "web:8080"),
             ("http://10.0.0.1:80?next=http://x/", "10.0.0.1:80", "/?next=http://x/", "10.0.0.1"),
             ("http://[::80]:81//ä%20", "[::80]:81", "//%C3%A4%20", "[::80]:81"),
+            ("http://[fe80::1%25eth0]/", "[fe80::1%eth0]:80", "/", "[fe80::1]"),
+            ("http://[fe80::1%eth0]:81", "[fe80::1%eth0]:81", "/", "[fe80::1]:81"),
+            ("http://[fe80::1%251]", "[fe80::1%251]:80", "/", "[fe80::1]"),
             ("http://:81#/x", "127.0.0.1:81", "/", "127.0.0.1:81"),
         ] {
             let endpoint = Endpoint::parse_http(url).unwrap();

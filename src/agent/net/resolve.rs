@@ -5,11 +5,11 @@ use super::srv_lookup;
 use crate::agent::channels::{JoinRequest, ToSync};
 use crate::channel::Mailbox;
 use crate::config;
-use crate::model::{HostPort, Problem, SeedAddress, is_valid_host};
+use crate::model::{HostPort, Problem, SeedAddress, canonical_addr, is_valid_host};
 use crate::node::stream_protocol::{JoinError, JoinTarget, OwnPorts};
 use crate::system::{getent, thread};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 /// Returns the parsed addresses if all of them are IP addresses, and `None` if any of them must be resolved.
@@ -81,28 +81,39 @@ pub(crate) fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAd
 ///
 /// The C library of the release packages, musl, queries all name servers at once and uses the first reply, even if it
 /// states that the name does not exist. With an internal and a public name server, an internal name would therefore be
-/// found only sometimes. With musl, the agent queries the name servers itself, one after the other, as glibc does.
+/// found only sometimes. With musl, the agent queries the name servers itself, one after the other, as glibc does. It
+/// also reads `/etc/hosts` itself, because musl overlooks a name in other capitals, and one at the very end of the file.
 pub(crate) fn look_up_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let needs_servers = || {
-        is_valid_host(host)
-            && host.parse::<IpAddr>().is_err()
-            && !host.contains(':')
-            && !is_in_hosts_file(host)
-    };
-    if cfg!(target_env = "musl") && needs_servers() {
-        srv_lookup::look_up_host(host, port)
-            .or_else(|why| getent::look_up_host(host, port).ok_or(io::Error::other(why)))
-    } else {
-        config::resolve_host(host, port)
+    let is_name = is_valid_host(host) && host.parse::<IpAddr>().is_err() && !host.contains(':');
+    if !cfg!(target_env = "musl") || !is_name {
+        return config::resolve_host(host, port);
     }
+    let file = std::fs::read("/etc/hosts").unwrap_or_default();
+    let listed = find_in_hosts_file(&String::from_utf8_lossy(&file), host, port);
+    if !listed.is_empty() {
+        return Ok(listed);
+    }
+    srv_lookup::look_up_host(host, port).or_else(|why| getent::look_up_host(host, port).ok_or(why))
 }
 
-/// Returns whether `/etc/hosts` has addresses for a host, which the system's resolver returns without asking a server.
-fn is_in_hosts_file(host: &str) -> bool {
-    let text = std::fs::read("/etc/hosts").unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let mut lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
-    lines.any(|line| line.split_whitespace().skip(1).any(|name| name.eq_ignore_ascii_case(host)))
+/// Returns the addresses of the lines of a hosts file that name a host.
+fn find_in_hosts_file(text: &str, host: &str, port: u16) -> Vec<SocketAddr> {
+    let mut found = Vec::new();
+    for line in text.lines() {
+        let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+        let Some(ip) = words.next().filter(|_| words.any(|name| name.eq_ignore_ascii_case(host))) else {
+            continue;
+        };
+        // Only the C library can read the zone of a link-local address. It asks no name server for an address.
+        let is_address = ip.split('%').next().is_some_and(|ip| ip.parse::<IpAddr>().is_ok());
+        let addrs = is_address.then(|| (ip, port).to_socket_addrs().ok()).flatten();
+        for addr in addrs.into_iter().flatten().map(canonical_addr) {
+            if !found.contains(&addr) {
+                found.push(addr);
+            }
+        }
+    }
+    found
 }
 
 #[cfg(test)]
@@ -138,6 +149,20 @@ mod tests {
                 (port, fallback),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn hosts_file_gives_the_addresses_of_all_matching_lines() {
+        for (text, expected) in [
+            ("10.0.0.1 DB\n", "10.0.0.1:5"),
+            ("10.0.0.2 web\n10.0.0.1 db", "10.0.0.1:5"),
+            ("10.0.0.1\tweb db # old\r\n::1 db\r\n10.0.0.1 db\r\n", "10.0.0.1:5 [::1]:5"),
+            ("fe80::1%1 db\n", "[fe80::1%1]:5"),
+            ("10.0.0.1 web # db\n10.0.0.2 db-1\ndb\nlocalhost db\n", ""),
+        ] {
+            let found: Vec<_> = find_in_hosts_file(text, "db", 5).iter().map(SocketAddr::to_string).collect();
+            assert_eq!(found.join(" "), expected, "{text}");
         }
     }
 

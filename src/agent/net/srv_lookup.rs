@@ -5,6 +5,7 @@
 //! belong to the query are ignored.
 
 use super::resolv_conf::ResolvConf;
+use crate::config::NO_ANSWER;
 use crate::model::{Problem, compact, problem};
 use fastrand::Rng;
 use simple_dns::rdata::RData;
@@ -55,13 +56,22 @@ pub(super) fn resolve_service(
     let deadline = Instant::now() + TOTAL_TIMEOUT;
     let mut rng = Rng::with_seed(getrandom::u64().map_err(|e| e.to_string())?);
     let targets = query_candidate_names(ResolvConf::load(), name, &[TYPE::SRV], deadline, &mut rng)?;
+    if targets.is_empty() {
+        return Err("there are no SRV records".into());
+    }
     let found = resolve_targets(order_by_priority(targets, &mut rng), deadline, addresses);
     if found.is_empty() { Err("its SRV records lead to no address".into()) } else { Ok(found) }
 }
 
 /// Returns the addresses of a host, IPv4 first.
-pub(super) fn look_up_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Problem> {
-    query_host_addresses(ResolvConf::load(), host, port)
+pub(super) fn look_up_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    match query_host_addresses(ResolvConf::load(), host, port) {
+        Ok(addrs) if addrs.is_empty() => {
+            Err(io::Error::other("the name servers have no address for this name"))
+        }
+        Ok(addrs) => Ok(addrs),
+        Err(why) => Err(io::Error::new(NO_ANSWER, why)),
+    }
 }
 
 fn query_host_addresses(conf: ResolvConf, host: &str, port: u16) -> Result<Vec<SocketAddr>, Problem> {
@@ -108,7 +118,7 @@ fn order_by_priority(targets: Vec<SrvTarget>, rng: &mut Rng) -> Vec<SrvTarget> {
 }
 
 /// Queries `name` with and without the search domains, in the order of `resolv.conf`. Returns the records of the first
-/// name that has any.
+/// name that has any, and none if the servers have denied all names.
 fn query_candidate_names(
     mut conf: ResolvConf,
     name: &str,
@@ -129,10 +139,7 @@ fn query_candidate_names(
             return Ok(found);
         }
     }
-    Err(error.unwrap_or_else(|| match kinds {
-        [TYPE::SRV] => "there are no SRV records".into(),
-        _ => "the name servers have no address for this name".into(),
-    }))
+    error.map_or(Ok(Vec::new()), Err)
 }
 
 /// Queries one name server after the other until one replies. Later queries of the same lookup begin with the server

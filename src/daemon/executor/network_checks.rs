@@ -15,7 +15,7 @@ mod reply;
 
 use crate::channel::Mailbox;
 use crate::model::{JobResult, Moment, format_duration, problem};
-use crate::tasks::{ExecutionEnd, NetworkAttempt, Protocol, ScriptId, ScriptInput};
+use crate::tasks::{Check, CheckMethod, ExecutionEnd, NetworkAttempt, Protocol, ScriptId, ScriptInput};
 use connector::Connector;
 use exchange::Exchange;
 use lookup::Lookups;
@@ -49,13 +49,24 @@ impl NetworkChecks {
         NetworkChecks { attempts: Vec::new(), lookups: Lookups::new(mailbox) }
     }
 
+    /// Forgets the addresses of the servers that these checks no longer name.
+    pub(super) fn configure(&mut self, checks: &[Check]) {
+        self.lookups.retain_servers(|server| {
+            checks
+                .iter()
+                .any(|check| matches!(&check.method, CheckMethod::Network(it) if it.server == *server))
+        });
+    }
+
     /// Adds an attempt, which begins with the next poll. If the body of the previous reply is still arriving, closes
     /// that connection.
     pub(super) fn start(&mut self, task: NetworkAttempt, now: Moment) {
         self.attempts.retain(|attempt| attempt.task.id != task.id);
         let deadline = now + task.timeout;
         let stage = match task.endpoint.known_addresses() {
-            Some(addresses) => Stage::Connecting(Connector::new(addresses, deadline.since(now))),
+            Some(addresses) => {
+                Stage::Connecting(Connector::new(&task.endpoint.server, addresses, deadline.since(now)))
+            }
             None => Stage::Resolving,
         };
         self.attempts.push(Attempt { task, deadline, stage });
@@ -72,6 +83,7 @@ impl NetworkChecks {
     pub(super) fn deadline(&self) -> Moment {
         let deadline_of = |attempt: &Attempt| match &attempt.stage {
             Stage::Connecting(connector) => attempt.deadline.min(connector.deadline()),
+            Stage::Resolving => attempt.deadline.min(self.lookups.fallback_time(&attempt.task)),
             _ => attempt.deadline,
         };
         self.attempts.iter().map(deadline_of).fold(Moment::NEVER, Moment::min)
@@ -103,12 +115,14 @@ impl NetworkChecks {
 impl Attempt {
     /// Takes all steps that are possible without waiting. Returns the verdict when it is reached.
     fn advance(&mut self, lookups: &mut Lookups, registry: &Registry, now: Moment) -> Option<Verdict> {
-        let NetworkAttempt { id, endpoint, .. } = &self.task;
+        let endpoint = &self.task.endpoint;
         loop {
             let next = match &mut self.stage {
                 Stage::Resolving => {
-                    let addresses = lookups.resolve(id, &endpoint.server)?;
-                    addresses.map(|it| Stage::Connecting(Connector::new(it, self.deadline.since(now))))
+                    let addresses = lookups.resolve(&self.task, now)?;
+                    addresses.map(|it| {
+                        Stage::Connecting(Connector::new(&endpoint.server, it, self.deadline.since(now)))
+                    })
                 }
                 Stage::Connecting(connector) => {
                     let stream = connector.poll(registry, now)?;
@@ -134,11 +148,11 @@ impl Attempt {
             return None;
         }
         let time = format_duration(self.task.timeout);
-        let why = match self.stage {
+        let why = match &self.stage {
             Stage::Resolving => {
                 problem!("cannot resolve '{}': no response within {time}", self.task.endpoint.server.host)
             }
-            Stage::Connecting(_) => problem!("cannot connect: no response within {time}"),
+            Stage::Connecting(connector) => connector.explain_timeout(&time),
             Stage::Requesting(_) => problem!("no response within {time}"),
             Stage::Discarding(_) | Stage::Ended => return None,
         };

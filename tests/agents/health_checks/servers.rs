@@ -49,6 +49,7 @@ fn real_servers_give_plain_reasons_and_log_no_errors() {
     machine.run(
         "exec > /dev/null 2>&1; cd /run; rm /etc/hosts; seq 10000 > health; chmod 644 health
          nginx -c /etc/nginx.conf; haproxy -D -n 50 -f /etc/haproxy.cfg; busybox httpd -p '[::1]:82'
+         ip addr add fe80::7/64 dev eth0 nodad; busybox httpd -p 85
          python3 -m http.server 83 2> python.log &",
     );
     let table = [
@@ -60,8 +61,10 @@ fn real_servers_give_plain_reasons_and_log_no_errors() {
         ("http://localhost:82/health", "passing: 200 OK"),
         ("http://[::1]:82/absent", "critical: 404 Not Found"),
         ("http://localhost:83/health", "passing: 200 OK"),
-        ("http://localhost:84", "critical: connection refused"),
+        ("http://localhost:84", "critical: connection refused (127.0.0.1:84)"),
         ("localhost:81", "passing: connection accepted"),
+        ("tcp://localhost:81", "passing: connection accepted"),
+        ("http://[fe80::7%25eth0]:85/health", "passing: 200 OK"),
         ("localhost:82", "passing: connection accepted"),
         ("127.0.0.1:82", "critical: connection refused"),
     ];
@@ -107,9 +110,40 @@ fn name_is_resolved_for_each_attempt_and_all_its_addresses_are_tried() {
     );
     let agent = check_table(&hosts, &machine, &[("http://app", "passing"), ("app:80", "passing")]);
     machine.write("etc/hosts", "127.0.0.8 app\n");
-    wait_for_reason(&agent, "c0", "critical: connection refused");
-    machine.write("etc/hosts", "");
-    wait_for_reason(&agent, "c1", "critical: cannot resolve 'app'");
+    wait_for_reason(&agent, "c0", "critical: connection refused (127.0.0.8:80)");
+    machine.write("etc/hosts", "127.0.0.7 APP");
+    wait_for_reason(&agent, "c0", "critical: cannot connect: no response within 1s (127.0.0.7:80)");
+}
+
+#[test]
+fn check_outlasts_its_name_servers_until_they_deny_the_name() {
+    const NAME_SERVER: &str =
+        "dnsmasq -C /dev/null -u root -x /run/dnsmasq.pid --no-resolv --no-hosts --local=/#/";
+    const SILENCE: &str = "nft add rule ip t c udp dport 53 ip daddr";
+    let Some((hosts, machine)) = boot(&["busybox", "nft", "dnsmasq"]) else { return };
+    machine.write(
+        "etc/resolv.conf",
+        "nameserver 127.0.0.53\nnameserver 127.0.0.54\noptions timeout:2 attempts:1\n",
+    );
+    machine.run(&format!(
+        "nft 'table ip t {{ chain c {{ type filter hook input priority 0; }}; }}'; {SILENCE} 127.0.0.53 drop
+         {NAME_SERVER} --host-record=app.test,127.0.0.9
+         touch /run/index.html; busybox httpd -h /run -p 127.0.0.9:80 > /dev/null 2>&1"
+    ));
+    // Each answer comes after the timeout of the check.
+    let agent = check_table(&hosts, &machine, &[("http://app.test", "passing")]);
+    for trouble in [
+        ":".into(),
+        format!("{SILENCE} 127.0.0.54 drop"),
+        "nft flush chain ip t c; kill $(cat /run/dnsmasq.pid)".into(),
+    ] {
+        machine.run(&trouble);
+        check_throughout(Duration::from_secs(5), "the check passes", || {
+            machine.try_run("serf members | grep c0=passing").map(drop)
+        });
+    }
+    machine.run(NAME_SERVER);
+    wait_for_reason(&agent, "c0", "critical: cannot resolve 'app.test'");
 }
 
 /// The root has only the program and, unless that is the packaged one, its libraries.

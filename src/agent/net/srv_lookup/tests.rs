@@ -87,10 +87,7 @@ fn srv_records_are_returned_with_their_addresses() {
     let expected =
         [target(10, 5, "a.example.com", 7946, &["10.0.0.1"]), target(20, 0, "b.example.com", 1, &[])];
     assert_eq!(found.unwrap(), expected);
-    assert_eq!(
-        query_test_server(|query| vec![build_reply(query, &[], &[])], no_reply).unwrap_err(),
-        "there are no SRV records"
-    );
+    assert_eq!(query_test_server(|query| vec![build_reply(query, &[], &[])], no_reply).unwrap(), []);
 }
 
 /// A server that only refers to others cannot answer the query, but the next server may be able to. The system's
@@ -243,10 +240,7 @@ fn the_first_name_server_counts_even_if_another_one_is_faster() {
     };
     let expected = ["10.0.0.1:7946", "[fd00::1]:7946"].map(|addr| addr.parse().unwrap());
     assert_eq!(query_host_addresses(conf(), "web", 7946).unwrap(), expected);
-    assert_eq!(
-        query_host_addresses(conf(), "nobody", 7946).unwrap_err(),
-        "the name servers have no address for this name"
-    );
+    assert_eq!(query_host_addresses(conf(), "nobody", 7946).unwrap(), []);
     assert_eq!(public_queries.load(Ordering::Relaxed), 0, "the first server has replied");
 }
 

@@ -2,7 +2,7 @@
 //! a silent one does not use up the timeout.
 
 use crate::daemon::executor::pipes::PIPES;
-use crate::model::{Moment, Problem};
+use crate::model::{HostPort, Moment, Problem, problem};
 use mio::net::TcpStream;
 use mio::{Interest, Registry};
 use std::collections::VecDeque;
@@ -16,18 +16,21 @@ const MAX_HEAD_START: Duration = Duration::from_millis(250);
 const MAX_SOCKETS: usize = 4;
 
 pub(super) struct Connector {
+    /// Address that the check's setting gives instead of a name.
+    configured: Option<SocketAddr>,
     untried: VecDeque<SocketAddr>,
-    pending: VecDeque<TcpStream>,
+    pending: VecDeque<(SocketAddr, TcpStream)>,
     head_start: Duration,
     next_start: Moment,
     /// The first error is reported, because a later one often only means that this host has no IPv6.
-    first_error: Option<io::Error>,
+    first_error: Option<(SocketAddr, io::Error)>,
 }
 
 impl Connector {
     /// Prepares to try all addresses within `time`.
-    pub(super) fn new(addresses: Vec<SocketAddr>, time: Duration) -> Connector {
+    pub(super) fn new(server: &HostPort, addresses: Vec<SocketAddr>, time: Duration) -> Connector {
         Connector {
+            configured: server.socket_addr(),
             head_start: MAX_HEAD_START.min(time / addresses.len().max(1) as u32),
             untried: addresses.into(),
             pending: VecDeque::new(),
@@ -42,11 +45,11 @@ impl Connector {
 
     /// Returns the connection, or an error when all addresses have failed.
     pub(super) fn poll(&mut self, registry: &Registry, now: Moment) -> Option<Result<TcpStream, Problem>> {
-        for stream in std::mem::take(&mut self.pending) {
+        for (addr, stream) in std::mem::take(&mut self.pending) {
             match is_connected(&stream) {
                 Ok(true) => return Some(Ok(stream)),
-                Ok(false) => self.pending.push_back(stream),
-                Err(why) => self.record_error(why),
+                Ok(false) => self.pending.push_back((addr, stream)),
+                Err(why) => self.record_error(addr, why),
             }
         }
         while now >= self.next_start
@@ -54,11 +57,26 @@ impl Connector {
         {
             self.next_start = now + self.head_start;
             if let Err(why) = self.connect(addr, registry) {
-                self.record_error(why);
+                self.record_error(addr, why);
             }
         }
-        let explain = || self.first_error.as_ref().map_or("the name has no address".into(), describe_error);
-        self.pending.is_empty().then(explain).map(Err)
+        self.pending.is_empty().then(|| match &self.first_error {
+            Some((addr, why)) => Err(self.add_address(describe_error(why), Some(*addr))),
+            None => Err("the name has no address".into()),
+        })
+    }
+
+    pub(super) fn explain_timeout(&self, time: &str) -> Problem {
+        let silent = self.pending.front().map(|(addr, _)| *addr);
+        self.add_address(problem!("cannot connect: no response within {time}"), silent)
+    }
+
+    /// A name can lead to an unexpected address, such as 127.0.1.1 for the host's own name on Debian.
+    fn add_address(&self, why: Problem, addr: Option<SocketAddr>) -> Problem {
+        match addr.filter(|addr| Some(*addr) != self.configured) {
+            Some(addr) => problem!("{why} ({addr})"),
+            None => why,
+        }
     }
 
     fn connect(&mut self, addr: SocketAddr, registry: &Registry) -> io::Result<()> {
@@ -68,12 +86,12 @@ impl Connector {
         if self.pending.len() == MAX_SOCKETS {
             self.pending.pop_front();
         }
-        self.pending.push_back(stream);
+        self.pending.push_back((addr, stream));
         Ok(())
     }
 
-    fn record_error(&mut self, why: io::Error) {
-        self.first_error.get_or_insert(why);
+    fn record_error(&mut self, addr: SocketAddr, why: io::Error) {
+        self.first_error.get_or_insert((addr, why));
         self.next_start = Moment::ZERO;
     }
 }
