@@ -106,6 +106,10 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     wait_for(balancer, 8080, "n2 n3");
     wait_for(balancer, 8008, "n2 n3");
 
+    // No request fails while haproxy still lists a server that has died.
+    balancer
+        .run("ip route add unreachable 10.99.0.3; for _ in 1 2 3 4; do curl -f localhost:8080/name; done");
+
     n3.kill();
     wait_for(balancer, 8080, "n2");
     wait_for(balancer, 8008, "n2");

@@ -67,7 +67,7 @@ pub(super) const SETUPS: &[Setup] = &[
 
 /// Starts the web server to which the README's check connects. The client's pings stand for its requests.
 pub(super) const START_WEB_SERVER: &str = "echo 0 > /proc/sys/net/ipv4/icmp_echo_ignore_all
-    busybox httpd -f -h /run > /dev/null 2>&1 & echo $! > /run/httpd.pid";
+    touch /run/index.html; busybox httpd -f -h /run > /dev/null 2>&1 & echo $! > /run/httpd.pid";
 pub(super) const STOP_WEB_SERVER: &str = "echo 1 > /proc/sys/net/ipv4/icmp_echo_ignore_all
     kill $(cat /run/httpd.pid)";
 
@@ -79,7 +79,7 @@ pub(super) fn follow_readme(site: &Site) {
     // An upgrade can begin with a release that has only scripts as checks.
     let config = match site.server(1).try_run("serf help checks | grep -w tcp") {
         Ok(_) => config,
-        Err(_) => config.replace(r#""tcp": "localhost:80""#, r#""script": "pidof busybox""#),
+        Err(_) => config.replace(r#""http": "http://localhost/""#, r#""script": "pidof busybox""#),
     };
     site.init_cluster();
     for host in site.servers() {
