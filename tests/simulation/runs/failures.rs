@@ -1,5 +1,6 @@
 //! Rollouts with `-max-failures` among the voters of an election.
 
+use super::laws::is_spared;
 use super::trial::{Effect, MS, S, Script, Trial};
 use super::turns::{
     CALLER, LEADER, draining, election, isolate, make_last_a_witness, restart_agent, rollout, voters,
@@ -153,7 +154,7 @@ fn check_last_candidate(trial: &mut Trial, num_candidates: usize, mut healthy: V
             }
         }
     }
-    let spared = run.results.iter().find(|(_, it)| it.message.to_lossy().contains("last healthy candidate"));
+    let spared = run.results.iter().find(|(_, it)| is_spared(it));
     if let Some((name, _)) = spared {
         assert!(has_candidate_failed && healthy == [trial.host_of(name)], "{name} is spared: {healthy:?}");
         trial.world.tally.count("spared candidates");

@@ -10,6 +10,7 @@
 //! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
 //! 7. A host in maintenance stays out.
 //! 8. No batch starts after more than `-max-failures` results `failed`, or after any other result than `ok`.
+//!    A candidate that law 9 has spared does not count.
 //! 9. With `-check`, after a candidate of an election has failed, no batch contains all its remaining healthy candidates.
 //!    `failures.rs` checks this law, because its hosts have an election.
 //!
@@ -23,6 +24,10 @@ use serf::model::{JobId, JobOutcome, JobResult, Moment, NodeName, ResultTag, Tag
 use serf::runs::{BatchSize, RunProgress};
 use serf::tasks::ScriptId;
 use std::collections::BTreeSet;
+
+pub(super) fn is_spared(outcome: &JobOutcome) -> bool {
+    outcome.result == JobResult::Skipped && outcome.message.to_lossy().contains("last healthy candidate")
+}
 
 /// Actual effects of a run on one host.
 #[derive(Clone, Debug, Default)]
@@ -275,7 +280,13 @@ impl Trial {
             RunProgress::Stopping(_) => {}
             RunProgress::Waiting(description) => run.waits.extend(description.map(|text| text.to_string())),
             RunProgress::Batch(names) => {
-                let failures: Vec<_> = run.results().into_iter().filter(|it| *it != JobResult::Ok).collect();
+                let failures: Vec<_> = run
+                    .results
+                    .values()
+                    .filter(|it| !is_spared(it))
+                    .map(|it| it.result)
+                    .filter(|it| *it != JobResult::Ok)
+                    .collect();
                 let may_start = failures.len() <= run.params.max_failures
                     && failures.iter().all(|it| *it == JobResult::Failed);
                 assert!(
