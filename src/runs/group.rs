@@ -224,7 +224,10 @@ impl Targets {
         }
         if is_latest && matches!(target.stage, TargetStage::Finished { .. }) && target.record_uptime(&answer)
         {
-            return Some(Objection::Stop(problem!("the agent of '{name}' keeps restarting after its turn")));
+            return Some(Objection::Stop(problem!(
+                "the agent of '{name}' keeps restarting {}",
+                target.describe_past()
+            )));
         }
         let check = params.check.clone().unwrap_or_default();
         let facts = answer.check.unwrap_or_default();
@@ -251,14 +254,16 @@ impl Targets {
                     return None;
                 }
             }
-            TargetStage::Finished { end: TurnEnd::Success, .. } if params.check.is_some() => {
+            TargetStage::Finished { end: TurnEnd::Success | TurnEnd::Spared, .. }
+                if params.check.is_some() =>
+            {
                 let has_lapsed = is_latest && target.record_check_failures(&answer);
                 // Only a failure that the target itself reports stops the rollout. Tags can be outdated, and a check
                 // has no result just after a restart, so in those cases the round waits.
                 let is_failing = source == AnswerSource::Target
                     && (answer.check.is_none() || facts.is_passing == Some(false));
                 if has_lapsed || is_failing {
-                    return Some(Objection::Stop(describe_failing_check(name, params)));
+                    return Some(Objection::Stop(describe_failing_check(name, target, params)));
                 }
                 if is_latest && facts.is_passing != Some(true) {
                     target.wait = Some(Wait::Check);
@@ -317,8 +322,10 @@ impl Targets {
             } else {
                 // A deployment that crashes hosts or shuts them down after a delay must not spread to all hosts.
                 let what = if status == Some(Status::Failed) { "failed" } else { "left" };
-                objections
-                    .push((name.clone(), Objection::Stop(problem!("'{name}' has {what} after its turn"))));
+                objections.push((
+                    name.clone(),
+                    Objection::Stop(problem!("'{name}' has {what} {}", target.describe_past())),
+                ));
             }
         }
         objections
@@ -328,7 +335,7 @@ impl Targets {
 /// Returns the reason to stop the rollout for a target that is alive, but has not confirmed a round of status queries
 /// in time.
 fn explain_missing_confirmation(name: &NodeName, target: &Target, params: &RunParams) -> Objection {
-    let has_succeeded = matches!(target.stage, TargetStage::Finished { end: TurnEnd::Success, .. });
+    let has_to_pass = matches!(target.turn_end(), Some(TurnEnd::Success | TurnEnd::Spared));
     match &target.wait {
         Some(Wait::Vote(election)) => {
             Objection::Stop(problem!("'{name}' does not vote in election '{election}'"))
@@ -336,14 +343,16 @@ fn explain_missing_confirmation(name: &NodeName, target: &Target, params: &RunPa
         _ if target.stage == TargetStage::Waiting => {
             Objection::Result(JobResult::Lost.with_message("the agent does not respond"))
         }
-        _ if has_succeeded && params.check.is_some() => Objection::Stop(describe_failing_check(name, params)),
-        _ => Objection::Stop(problem!("'{name}' does not respond after its turn")),
+        _ if has_to_pass && params.check.is_some() => {
+            Objection::Stop(describe_failing_check(name, target, params))
+        }
+        _ => Objection::Stop(problem!("'{name}' does not respond {}", target.describe_past())),
     }
 }
 
-fn describe_failing_check(name: &NodeName, params: &RunParams) -> Problem {
+fn describe_failing_check(name: &NodeName, target: &Target, params: &RunParams) -> Problem {
     let check = params.check.clone().unwrap_or_default();
-    problem!("check '{check}' no longer passes on '{name}' after its turn")
+    problem!("check '{check}' no longer passes on '{name}' {}", target.describe_past())
 }
 
 /// Builds a response from the tags of a member whose release does not support status queries. The member is assumed to

@@ -38,7 +38,7 @@ pub(super) enum TurnEnd {
     /// A failure that `-max-failures` allows. The target has to stay alive and to vote, but its check need not pass.
     ToleratedFailure,
     /// The script has not run, because the target is the last healthy candidate of an election. The target has to stay
-    /// alive and to vote.
+    /// as healthy as after a success.
     Spared,
 }
 
@@ -83,6 +83,15 @@ impl Target {
 
     pub(super) fn turn_end(&self) -> Option<TurnEnd> {
         if let TargetStage::Finished { end, .. } = self.stage { Some(end) } else { None }
+    }
+
+    /// Returns the end of a sentence about a trouble of a finished target, so that nobody blames a script that has not run.
+    pub(super) fn describe_past(&self) -> &'static str {
+        if self.turn_end() == Some(TurnEnd::Spared) {
+            "although the script has not run there"
+        } else {
+            "after its turn"
+        }
     }
 
     /// Returns the role that the target has last reported for an election before its batch.

@@ -62,7 +62,7 @@ impl Rollout {
     pub(super) fn spare(&mut self, LastCandidate { name, election }: LastCandidate, ctx: &mut RunContext) {
         let why = format!(
             "it is the last healthy candidate in election '{election}'; to run the script there anyway, select only \
-             this member with -node"
+             this member with -node, and leave out -drain and -reboot"
         );
         self.group.set_stage(
             &name,

@@ -95,9 +95,10 @@ fn missing_check_is_no_tolerated_failure() {
 fn rollout_goes_on_after_a_spared_candidate_until_the_next_trouble() {
     type Situation = (fn(&mut Rng, &Host) -> Script, fn(&mut Trial), [JobResult; 2]);
     let succeed = |_: &mut Rng, _: &Host| Script::succeeding(S(3));
-    let situations: [Situation; 3] = [
+    let situations: [Situation; 4] = [
         (succeed, |_| (), [JobResult::Ok; 2]),
         (break_service, |_| (), [Failed, Skipped]),
+        (succeed, |trial| trial.world.hosts[1].is_service_down = true, [JobResult::Ok, Skipped]),
         (succeed, |trial| trial.apply(1, Effect::Signal(Signal::Kill)), [JobResult::Ok, Skipped]),
     ];
     for (later_script, happen, expected) in situations {
