@@ -226,7 +226,7 @@ fn check_of_the_own_floating_address_is_a_concern_unless_the_election_has_a_last
         machine.write("etc/serf/vip.json", &config);
     };
     configure(r#""script": "true""#, false);
-    let mut agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
+    let agent = machine.agent(&hosts, 1, &["-config-dir=/etc/serf"]);
     for (check, last_resort, has_warning, has_concern) in [
         (r#""tcp": "10.99.0.100:80""#, false, true, true),
         (r#""script": "true 10.99.0.10""#, false, false, false),
@@ -236,7 +236,7 @@ fn check_of_the_own_floating_address_is_a_concern_unless_the_election_has_a_last
         configure(check, last_resort);
         let verdict = machine.run("serf agent -check-config -config-dir=/etc/serf 2>&1");
         assert_eq!(verdict.contains(WARNING), has_warning, "{verdict}");
-        agent.send_signal("HUP");
+        machine.run("kill -HUP $(pidof serf)");
         wait_until(soon(), check, || {
             let status = agent.ctl(&["status"]).stdout;
             if status.contains(WARNING) == has_concern { Ok(()) } else { Err(status) }
