@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a candidate waits for the leader's reply to a regular ARP request. The network can span distant sites,
-/// and a candidate that misses the replies is passed over.
+/// and a candidate that misses the replies is passed over, or in a pair takes the address too.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for which a candidate waits for the reply to any other ARP request. It is shorter, because a takeover waits for
 /// several of them.
@@ -134,7 +134,8 @@ pub(super) struct ArpSchedule {
     candidates: Vec<HardwareAddress>,
     /// Number of rounds since such a request has arrived.
     rounds_without_requests: usize,
-    /// Time at which the last round ended.
+    /// Time at which the last round ended, or would have ended with [`REPLY_TIMEOUT`]. A longer wait must not let a
+    /// takeover rely on an older request.
     collected: Moment,
     /// The last [`RECENT_REQUESTS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
@@ -176,11 +177,25 @@ impl ArpSchedule {
     /// repeated quickly only before a takeover, or if the leader used to reply and has stopped. If no reply has ever
     /// arrived, the network may be filtering the replies.
     pub(super) fn urgency(&self) -> Option<Urgency> {
-        let is_in_doubt = match self.last_answered {
+        let urgency = if self.is_in_doubt() { Urgency::Repetition } else { Urgency::Regular };
+        self.open_since.is_none().then_some(urgency)
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        match self.last_answered {
             Some(_) => (1..RECENT_REQUESTS).contains(&self.misses),
             None => self.purpose == Purpose::Takeover && self.misses < RECENT_REQUESTS,
-        };
-        self.open_since.is_none().then_some(if is_in_doubt { Urgency::Repetition } else { Urgency::Regular })
+        }
+    }
+
+    /// Returns the time for which the current round waits for replies. A short wait is enough if a miss causes a quick
+    /// repetition, because a late reply then arrives in the next round.
+    fn reply_timeout(&self) -> Duration {
+        match self.purpose {
+            Purpose::TestLeader if !self.is_in_doubt() => LEADER_REPLY_TIMEOUT,
+            Purpose::Takeover if self.misses >= RECENT_REQUESTS => LEADER_REPLY_TIMEOUT,
+            _ => REPLY_TIMEOUT,
+        }
     }
 
     /// Returns the next step and its address.
@@ -197,10 +212,7 @@ impl ArpSchedule {
     /// Records the result of a step. Returns whether the hardware address of the interface has changed.
     pub(super) fn finish_step(&mut self, result: ArpResult, leader: &LeaderHardware, now: Moment) -> bool {
         let previous = self.sender.as_ref().map(|sender| sender.hardware);
-        let reply_timeout = match (self.purpose, self.urgency()) {
-            (Purpose::TestLeader, Some(Urgency::Regular)) => LEADER_REPLY_TIMEOUT,
-            _ => REPLY_TIMEOUT,
-        };
+        let reply_timeout = self.reply_timeout();
         match (result, self.open_since.take()) {
             (ArpResult::Requested(sender), _) if sender.ability == ArpAbility::Possible => {
                 self.sender = Some(sender);
@@ -222,7 +234,7 @@ impl ArpSchedule {
             }
             (ArpResult::Collected(arrivals), Some(asked)) => {
                 self.failures = 0;
-                self.collected = now;
+                self.collected = now.minus(reply_timeout - REPLY_TIMEOUT);
                 self.finish_round(arrivals, asked, leader);
             }
             (ArpResult::Collected(_), None) => {}
