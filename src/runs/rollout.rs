@@ -1,22 +1,19 @@
 //! Coordination of `serf run` in the calling agent: starts one batch after the other, and decides when to stop.
 
+mod preconditions;
 mod rounds;
 
 use super::claims::CLAIM_TIME;
 use super::group::{HeldLeader, Objection, Recipients, Targets};
 use super::mode::{Blocker, Mode};
 use super::params::{RESTART_TIME, RUN_QUERY, RunParams, RunProgress};
-use super::payload::{Answer, JobState, Purpose, Question, RunMessage, Ticket};
+use super::payload::{Answer, JobState, Purpose, Question, RunMessage};
 use super::target::{TargetStage, TurnEnd};
-use super::turn::{NO_STATUS, Poll, Subject, Turn, TurnContext};
+use super::turn::{Poll, Subject, Turn, TurnContext};
 use super::waits::{Wait, WaitReports, describe_pause, describe_waits};
 use crate::membership::Members;
-use crate::model::{
-    JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Status, Text, problem,
-};
-use crate::wire::datagram::max_broadcast_size;
+use crate::model::{JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Text};
 use crate::wire::message::{Query, QueryFilter, QueryResponse};
-use crate::wire::serf_encoded_size;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -107,7 +104,7 @@ impl Rollout {
         members: &Members,
     ) -> Result<Rollout, Problem> {
         let targets = std::mem::take(&mut params.targets);
-        check_targets(&params, &targets, members)?;
+        Rollout::check_targets(&params, &targets, members)?;
         let mode = Mode::new(&params, targets.len());
         let group =
             if mode == Mode::AllAtOnce { Targets::default() } else { Targets::new(&targets, members) };
@@ -145,25 +142,6 @@ impl Rollout {
         };
         log::info!(target: "agent", "{} {what} {}", rollout.label(), format_names(rollout.waiting.iter()));
         Ok(rollout)
-    }
-
-    fn check_size(&self, size_limit: usize, members: &Members) -> Result<(), Problem> {
-        let ticket = Ticket { process: u64::MAX, issued: Moment::NEVER, deadline: Moment::NEVER };
-        let poll = Poll::Job(Subject::Script, RunMessage::Job(Turn::script_request(&self.params, ticket)));
-        let longest =
-            self.waiting.iter().max_by_key(|name| name.as_bytes().len()).ok_or("no member matches")?;
-        let size = serf_encoded_size(&self.build_query(longest, poll, members, Moment::NEVER).into());
-        let is_local = self.waiting.iter().all(|name| name == members.local_name());
-        let room = if is_local { usize::MAX } else { max_broadcast_size(members.config().datagram_budget) };
-        for (limit, what) in [(size_limit, "query_size_limit"), (room, "a datagram")] {
-            if size > limit {
-                return Err(problem!(
-                    "the text is {} bytes too long for {what} ({limit} bytes)",
-                    size - limit
-                ));
-            }
-        }
-        Ok(())
     }
 
     fn label(&self) -> String {
@@ -551,33 +529,6 @@ impl Rollout {
         } else {
             self.end_turn_if_done(&name, ctx);
         }
-    }
-}
-
-/// Returns an error if the run must not start with these targets.
-fn check_targets(params: &RunParams, targets: &[NodeName], members: &Members) -> Result<(), Problem> {
-    let rows = || targets.iter().filter_map(|name| members.row(name));
-    let alive = rows().filter(|row| row.status() == Status::Alive).count();
-    let expected = params.expect;
-    if alive < expected {
-        return Err(problem!("only {alive} of the {expected} expected members are alive"));
-    }
-    let has_own_turn =
-        targets.contains(members.local_name()) && !params.finished.contains(members.local_name());
-    if params.resume.is_some() && (!has_own_turn || params.is_dry) {
-        return Err("a run can only be resumed in the turn of this member".into());
-    }
-    // A restarted agent lists the targets as failed until it has reached another member. Refuse to resume until then;
-    // the client repeats its request.
-    if params.resume.is_some() && members.num_active() <= 1 && rows().any(|row| row.is_secondhand) {
-        return Err("this agent has not reached its cluster since its restart".into());
-    }
-    match rows().find(|row| row.is_active() && !row.versions.supports_jobs()) {
-        Some(old) if params.reboot || params.check.is_some() => {
-            Err(problem!("cannot wait for a check or a reboot: '{}' runs {NO_STATUS}", old.name))
-        }
-        Some(old) if params.is_dry => Err(problem!("cannot ask '{}': it runs {NO_STATUS}", old.name)),
-        _ => Ok(()),
     }
 }
 
