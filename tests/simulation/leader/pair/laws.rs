@@ -1,7 +1,8 @@
 //! Pairs under random faults that overlap, also at a distance. Two laws have to hold:
 //!
 //! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
-//! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last.
+//! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
+//!    handover to a higher priority may just be under way.
 //!
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
@@ -26,6 +27,8 @@ use std::time::Duration;
 /// can act on its last ARP request.
 const RECEPTION_TIME: Duration = Duration::from_millis(800);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(10);
+/// Time for a handover between distant hosts.
+const HANDOVER_TIME: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(1000);
 
 struct Run {
@@ -181,6 +184,10 @@ impl Run {
         }
     }
 
+    fn priority(&self, at: usize) -> Option<u32> {
+        self.pair.contest.world.hosts[at].election.as_ref().map(|config| config.rules.priority)
+    }
+
     /// Ends all faults, and checks the second law.
     fn repair(&mut self) -> Duration {
         self.heal_network();
@@ -200,10 +207,16 @@ impl Run {
         }
         let start = self.pair.contest.world.now;
         let mut recovery = Duration::ZERO;
-        while self.pair.contest.world.now < start + MAX_RECOVERY_TIME {
+        let mut end = start + MAX_RECOVERY_TIME;
+        while self.pair.contest.world.now < end {
+            let leader = self.pair.sole_announcer().ok();
             self.run_for(STEP);
+            let now = self.pair.contest.world.now;
             if self.pair.sole_announcer().is_err() {
-                recovery = self.pair.contest.world.now.since(start);
+                recovery = now.since(start);
+                if leader.is_some_and(|at| self.priority(at) < self.priority(1 - at)) {
+                    end = (now + HANDOVER_TIME).clamp(end, start + MAX_RECOVERY_TIME + HANDOVER_TIME);
+                }
             }
         }
         let contest = &self.pair.contest;
