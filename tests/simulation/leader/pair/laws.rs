@@ -1,6 +1,8 @@
 //! Pairs under random faults that overlap, also at a distance. Two laws have to hold:
 //!
 //! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
+//!    A leader whose scripts have stood still behind a firewall resumes its term without asking, because the other host
+//!    may as well be down.
 //! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
 //!    handover to a higher priority may just be under way.
 //!
@@ -154,10 +156,16 @@ impl Run {
         [votes, arp]
     }
 
+    fn is_stalled_leader(&self, at: usize) -> bool {
+        let contest = &self.pair.contest;
+        contest.world.hosts[at].is_stalled() && contest.status(at).is_some_and(|it| it.role == Role::Active)
+    }
+
     /// Advances the time, and checks the first law.
     fn run_for(&mut self, length: Duration) {
         for _ in 0..length.as_millis() / STEP.as_millis() {
             let before = self.pair.holders();
+            let resumes = BOTH.map(|at| self.is_stalled_leader(at));
             self.pair.run_for(STEP);
             let holders = self.pair.holders();
             for at in BOTH {
@@ -172,10 +180,10 @@ impl Run {
                     } else {
                         "second holders"
                     });
-                    let times = self.receptions[at];
+                    let [votes, arp] = self.receptions[at];
                     assert!(
-                        times.iter().all(|time| *time < RECEPTION_TIME),
-                        "law 1: at {}, host {at} takes the address after {times:?}: {}",
+                        votes < RECEPTION_TIME && (arp < RECEPTION_TIME || resumes[at]),
+                        "law 1: at {}, host {at} takes the address after {votes:?} and {arp:?}: {}",
                         contest.world.now,
                         contest.describe()
                     );
