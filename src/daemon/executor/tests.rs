@@ -461,8 +461,10 @@ fn flood_of_events_for_hanging_script_does_not_affect_other_scripts() {
 fn unchanged_handlers_keep_their_queues_after_reload() {
     let stays = "user=[ -e $DIR/began ] || { echo > $DIR/began; while [ ! -e $DIR/go ]; do sleep 0.01; done; }; cat >> $DIR/stays";
     let goes = "user=echo > $DIR/going; while [ ! -e $DIR/go ]; do sleep 0.01; done; cat >> $DIR/goes";
-    let bench = Bench::start(&[stays, goes]);
+    let bench = Bench::start(&[stays, goes, "user=cat >> $DIR/seen"]);
     (1..=3).for_each(|n| bench.send(user("x", &n.to_string())));
+    // A reload can overtake events that the thread has not read yet.
+    wait("all events are in the queues", || bench.text("seen") == "1\n2\n3\n");
     wait("both run", || bench.file("began").exists() && bench.file("going").exists());
     bench.reconfigure(&["user=cat >> $DIR/comes", stays]);
     wait("the queue of the removed handler is dropped", || bench.dropped() == 2);
