@@ -132,7 +132,7 @@ pub enum Holder {
     Untested,
     /// This host cannot ask for any of the addresses.
     Untestable,
-    /// The last few requests have had no answer. The value is the time at which the wait for the last answer ended.
+    /// The last few requests have had no answer. The value is the time at which the last answer was due.
     Nobody(Moment),
     Other(HardwareAddress),
 }

@@ -134,9 +134,6 @@ pub(super) struct ArpSchedule {
     candidates: Vec<HardwareAddress>,
     /// Number of rounds since such a request has arrived.
     rounds_without_requests: usize,
-    /// Time at which the last round ended, or would have ended with [`REPLY_TIMEOUT`]. A longer wait must not let a
-    /// takeover rely on an older request.
-    collected: Moment,
     /// The last [`RECENT_REQUESTS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
     /// Number of consecutive ARP requests to which the leader has not replied.
@@ -234,7 +231,6 @@ impl ArpSchedule {
             }
             (ArpResult::Collected(arrivals), Some(asked)) => {
                 self.failures = 0;
-                self.collected = now.minus(reply_timeout - REPLY_TIMEOUT);
                 self.finish_round(arrivals, asked, leader);
             }
             (ArpResult::Collected(_), None) => {}
@@ -319,10 +315,12 @@ impl ArpSchedule {
     pub(super) fn arp_evidence(&self) -> ArpEvidence {
         let recent = || self.rounds.iter().rev().take(STEADY_ROUNDS);
         let replier = recent().find_map(|round| round.replier);
+        // A round that has ended late, for example after a stall, says nothing about the time since its request.
+        let tested = recent().next().map_or(Moment::ZERO, |round| round.asked + REPLY_TIMEOUT);
         let holder = match (self.purpose, replier) {
             _ if self.unsent >= self.addresses.len() || self.failures >= STEADY_ROUNDS => Holder::Untestable,
             (Purpose::Takeover, Some(hardware)) => Holder::Other(hardware),
-            (Purpose::Takeover, None) if self.misses >= STEADY_ROUNDS => Holder::Nobody(self.collected),
+            (Purpose::Takeover, None) if self.misses >= STEADY_ROUNDS => Holder::Nobody(tested),
             // A leader gives way only while the other host goes on answering.
             (Purpose::DetectConflict(_), Some(hardware))
                 if recent().take(2).all(|it| it.replier.is_some()) =>

@@ -61,7 +61,7 @@ fn router_with_proxy_arp_prevents_no_takeover_once_the_other_host_has_sent_a_req
     for _ in 0..3 {
         standby.play_round(&[ROUTER], &[]);
     }
-    assert_eq!(standby.schedule.arp_evidence().holder, Holder::Nobody(standby.now));
+    assert_eq!(standby.schedule.arp_evidence().holder, Holder::Nobody(standby.now + S(1) / 4));
 }
 
 /// The leader would take twelve old requests without an answer for a sign that it has become unreachable.
