@@ -73,7 +73,7 @@ fn address_of_the_readme_leaves_a_host_whose_web_server_stops() {
     let mut paragraphs = include_str!("../../README.md").split("\n\n");
     let config = paragraphs.find(|text| text.starts_with("    {")).unwrap().replace("10.0.0.", "10.99.0.");
     for machine in &machines {
-        machine.run("busybox httpd -f -h /run > /dev/null 2>&1 &");
+        machine.run("touch /run/index.html; busybox httpd -f -h /run > /dev/null 2>&1 &");
     }
     let holders = hosts.watch_address(hosts.ip(100));
     let _agents = start_agents(&hosts, &machines, &config);
