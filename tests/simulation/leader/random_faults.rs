@@ -339,14 +339,15 @@ impl Run {
         let contest = &self.contest;
         assert_eq!(contest.takeovers, takeovers, "the leader keeps changing: {}", contest.describe());
         let leader = contest.leaders().first().copied();
-        // The imitation of release 1.2.0 sends no ARP requests, so the current code passes it over.
+        // The imitation of release 1.2.0 sends no ARP requests, so the current code passes it over. As the leader, it
+        // announces the current version without reporting its hardware address, so others can stay passed over too.
         let makes_offers = |at: &usize| {
             contest.world.hosts[*at].release == Release::Current || self.elections[*at].address.is_none()
         };
         let highest = contest
             .all_but(&[])
             .into_iter()
-            .filter(makes_offers)
+            .filter(|at| makes_offers(at) && leader.as_ref().is_some_and(makes_offers))
             .filter_map(|at| contest.offered_priority(at))
             .max();
         let actual = leader.and_then(|at| contest.offered_priority(at));
