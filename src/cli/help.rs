@@ -113,9 +113,13 @@ pub(super) fn print_help(
         Some(meant) => format!(" Did you mean '{meant}'?"),
         None => String::new(),
     };
-    let listed = if topics.is_empty() { "commands" } else { "commands and topics" };
+    let listed = if topics.is_empty() {
+        &format!("commands.\n{}", usage::MANUAL_ELSEWHERE)
+    } else {
+        "commands and topics."
+    };
     Err(Failure::Message(format!(
-        "{program} has no help on '{wanted}'.{meant} '{program} help' lists {listed}."
+        "{program} has no help on '{wanted}'.{meant} '{program} help' lists {listed}"
     )))
 }
 

@@ -2,7 +2,7 @@
 
 use super::console::{Console, Failure};
 use super::help::Program;
-use super::usage::{flag_with_placeholder, option_description};
+use super::usage::{describe_command, flag_with_placeholder, option_description};
 use crate::config::options::{CommandSpec, OptionSpec};
 use crate::manual::roff;
 
@@ -87,7 +87,10 @@ fn render_page(page: &Page, program: Program) -> String {
             for command in client_commands {
                 let word = command.name;
                 let arguments = command.arguments;
-                text += &format!("## {word}\n\n    {name} {word} {arguments}\n\n{}\n\n", command.about);
+                text += &format!(
+                    "## {word}\n\n    {name} {word} {arguments}\n\n{}\n\n",
+                    describe_command(name, command)
+                );
                 text += &format!("{}\n", format_option_table(command.options));
             }
         }

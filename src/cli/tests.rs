@@ -166,7 +166,11 @@ fn help_on_unknown_word_suggests_similar_topic() {
         assert_eq!(refused.err, text);
     }
     let refused = ran_as_ctl(&["help", "limits"]);
-    assert_eq!(refused.err, "serf-ctl has no help on 'limits'. 'serf-ctl help' lists commands.\n");
+    assert!(refused.err.starts_with("serf-ctl has no help on 'limits'. 'serf-ctl help' lists commands."));
+    assert!(refused.err.contains(usage::MANUAL_ELSEWHERE), "{}", refused.err);
+    assert!(ran_as_ctl(&["ready", "-h"]).out.contains(usage::MANUAL_ELSEWHERE));
+    let help = ran_as_ctl(&["completion", "-h"]).out;
+    assert!(help.contains("<(serf-ctl") && !help.contains("(serf "), "{help}");
 }
 
 #[test]

@@ -12,6 +12,10 @@ const TEXT_COLUMN: usize = 30;
 /// Names of the commands that the list of commands shows first, in this order.
 const EVERYDAY_COMMANDS: [&str; 8] = ["status", "members", "run", "jobs", "leader", "tags", "top", "init"];
 
+/// Line with which a program without the manual refers to it.
+pub(super) const MANUAL_ELSEWHERE: &str =
+    "Manual: 'serf help' on a host with the agent, or src/manual in the source code";
+
 /// Returns the usage line of a command, or of the whole program.
 fn usage_line(program: &str, command: Option<&CommandSpec>) -> String {
     match command {
@@ -26,10 +30,15 @@ pub(super) fn short_usage(program: &str, command: Option<&CommandSpec>) -> Strin
     format!("\n{}\nFor help, run '{program}{name} -h'.", usage_line(program, command))
 }
 
+/// Returns the description of a command. Each program has its own completion, and a host may have only `serf-ctl`.
+pub(super) fn describe_command(program: &str, command: &CommandSpec) -> String {
+    command.about.replace("serf completion", &format!("{program} completion"))
+}
+
 /// Returns the help text of a command, without a final line break.
 pub(super) fn command_help(program: &str, command: &CommandSpec) -> String {
     let mut out = usage_line(program, Some(command)) + "\n\n";
-    for line in wrap_words(command.about, WIDTH - 2) {
+    for line in wrap_words(&describe_command(program, command), WIDTH - 2) {
         let _ = writeln!(out, "  {line}");
     }
     for (index, option) in command.options.iter().enumerate() {
@@ -37,6 +46,9 @@ pub(super) fn command_help(program: &str, command: &CommandSpec) -> String {
             let _ = write!(out, "\n{heading}:\n\n");
         }
         write_option(&mut out, option);
+    }
+    if program != "serf" && out.contains("'serf help") {
+        let _ = write!(out, "\n{MANUAL_ELSEWHERE}");
     }
     out.truncate(out.trim_end().len());
     out
@@ -56,11 +68,9 @@ pub(super) fn format_command_list<'a>(
     let table = format_name_table(commands);
     let mut lines: Vec<&str> = table.lines().collect();
     lines.insert(num_everyday, "");
-    let mut usage = usage_line(program, None);
-    if has_manual {
-        let _ = write!(usage, "\nManual: {program} help");
-    }
-    format!("{usage}\n\nAvailable commands are:\n{}\n", lines.join("\n"))
+    let usage = usage_line(program, None);
+    let manual = if has_manual { &format!("Manual: {program} help") } else { MANUAL_ELSEWHERE };
+    format!("{usage}\n{manual}\n\nAvailable commands are:\n{}\n", lines.join("\n"))
 }
 
 /// Formats names and their descriptions in two columns.
@@ -176,6 +186,7 @@ mod tests {
                 [&force_leave::COMMAND, &info::COMMAND, &leader::COMMAND, &members::COMMAND]
             ),
             "Usage: serf-ctl [--version] [--help] <command> [<args>]\n\
+             Manual: 'serf help' on a host with the agent, or src/manual in the source code\n\
              \n\
              Available commands are:\n\
              \x20   members        Lists the members of a Serf cluster\n\
