@@ -5,7 +5,7 @@
 //! | `agent`, `init` | start an agent, and set up its host |
 //! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
-//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `maintenance`, `members`, `monitor`, `query`, `reachability`, `ready`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
+//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `maintenance`, `members`, `monitor`, `query`, `reachability`, `ready`, `reload`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORDS` prints a command's help, or a topic or section of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `pager` | shows long pages of `help` in the user's pager |
@@ -59,6 +59,7 @@ mod payload;
 mod query;
 mod reachability;
 mod ready;
+mod reload;
 mod rtt;
 mod run;
 mod run_command;
@@ -144,6 +145,7 @@ const CLIENT_COMMANDS: &[CliCommand] = &[
     client_command(&query::COMMAND, query::run),
     client_command(&reachability::COMMAND, reachability::run),
     client_command(&ready::COMMAND, ready::run),
+    client_command(&reload::COMMAND, reload::run),
     client_command(&rtt::COMMAND, rtt::run),
     client_command(&run::COMMAND, run::run),
     client_command(&status::COMMAND, status::run),

@@ -5,7 +5,7 @@
 //! | --- | --- | --- |
 //! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
-//! | `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
+//! | `reload`, `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
 //! | `findings/` | | what is wrong with a configuration on this host, for reloads and for the commands that check or restart |
 //! | `assistants` | | the entry of the processes that outlive the agent: keepers of jobs, and the sweeper of addresses |
 //! | `readiness` | | whether the agent is ready, for `/readyz` and `serf ready` |
@@ -44,6 +44,7 @@ mod metrics;
 mod notify;
 mod process;
 mod readiness;
+mod reload;
 mod requests;
 mod rpc;
 mod services;

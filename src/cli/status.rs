@@ -6,7 +6,7 @@ mod leaders;
 mod report;
 mod watch;
 
-use super::connection::connect;
+use super::connection::{agent_query_error, connect};
 use super::console::{Console, Failure};
 use super::run::parse_tag_filters;
 use crate::config::Flags;
@@ -14,7 +14,7 @@ use crate::model::TagSelector;
 use crate::rpc::attention::Expectation;
 pub(super) use flags::COMMAND;
 use flags::{EXPECT, FOR, LEADERS, RUN, WATCH};
-use report::Report;
+use report::{Purpose, Report};
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let min_running = match flags.number_value(&EXPECT) {
@@ -34,8 +34,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if let Some(flag) = [&FOR.spec, &LEADERS.spec, &RUN.spec].into_iter().find(|flag| flags.is_given(flag)) {
         return Err(Failure::Misuse(format!("-{} needs -watch.", flag.name())));
     }
-    let report = Report::fetch(&mut connect(flags)?, &expectation);
-    let report = report.map_err(|why| Failure::from_request("Error querying agent", why))?;
+    let report =
+        Report::fetch(&mut connect(flags)?, &expectation, Purpose::Inquiry).map_err(agent_query_error)?;
     match report.print(console) {
         // A reader such as `head` must not turn the result into a success.
         Ok(()) | Err(Failure::ReaderGone) if !report.attention.is_empty() => Err(Failure::Printed),

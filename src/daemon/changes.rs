@@ -1,83 +1,17 @@
-//! Reloads the configuration, changes this member's tags, and stores the tags and the drains. These operations run on
-//! the main thread, because they read or write files, which can be slow.
+//! Changes this member's tags, and stores the tags and the drains. These operations run on the main thread, because
+//! they write files, which can be slow.
 
 use super::executor::JobFiles;
-use super::findings::{Entrance, Ports, RunningConfig, examine};
 use super::main_loop::Daemon;
-use super::start::log_warning;
-use super::stats::ReloadOutcome;
 use super::tags::write_tags_file;
-use super::terminal::print_line;
-use crate::config::{AgentConfig, LoadedConfig};
+use crate::config::AgentConfig;
 use crate::model::{Moment, Problem, problem};
 use crate::rpc::record::TagsCall;
 use crate::rpc::server::{CallId, RpcReply};
-use crate::system::privileges::lowest_own_port;
-use crate::system::process::Process;
 use crate::tasks::{DrainMap, DrainWrite, ScriptConfig, ScriptInput};
 use std::time::Duration;
 
 impl Daemon {
-    /// Reloads the configuration after a SIGHUP. If the configuration contains an error, nothing changes.
-    pub(super) fn reload(&mut self) -> Result<ReloadOutcome, Problem> {
-        print_line(&self.logger, "Reloading configuration...");
-        let LoadedConfig { config: new, warnings, sources } =
-            AgentConfig::load_with_sources(&self.flags, true)?;
-        let find_member_at = |ip| {
-            let members = self.handle.members();
-            members.rows().find(|row| row.addr.ip() == ip && row.is_active()).map(|row| row.name.clone())
-        };
-        let entrance = Entrance::Reload(RunningConfig {
-            config: &self.config,
-            ignored_texts: &self.ignored_texts,
-            find_member_at: &find_member_at,
-        });
-        // The process shows which address `interface` has resulted in.
-        let held =
-            Process(std::process::id()).listen_addresses().or_else(|| Some(self.config.listen_addresses()));
-        let ports = Ports { held, starting_agent: None, lowest_allowed: lowest_own_port() };
-        let findings = examine(&new, &sources, entrance, &ports);
-        findings.check_is_accepted()?;
-        let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), log_warning);
-        let tags = tags.map_err(|why| why.to_string())?;
-        warnings.into_iter().chain(findings.warnings()).for_each(log_warning);
-        let outcome = if findings.prevent_start() {
-            ReloadOutcome::AppliedButUnstartable
-        } else {
-            ReloadOutcome::Applied
-        };
-        if tags.effective_tags() != self.tags.effective_tags() {
-            self.handle.set_tags(tags.effective_tags()).map_err(Problem::new)?;
-        }
-        self.tags = tags;
-        self.ignored_texts = sources.ignored_texts().to_vec();
-        self.services.report_ignored_texts(&self.ignored_texts);
-        let changes = self.config.reload(new);
-        if changes.is_applied("log_level") {
-            self.logger.set_level(self.config.log_level);
-        }
-        // This input precedes the new configuration, so that it cannot clear the failure of a new `stop` script.
-        self.services.executor.sender.send_input(ScriptInput::Reloaded);
-        // Reconfigure the scripts first, so that they lose access to `serf as-root` before the new settings can open
-        // RPC to other users.
-        self.configure_scripts();
-        // The members of a group may have changed, even if the settings have not.
-        self.services.set_access(&self.config);
-        if changes.is_applied("event_handlers") {
-            self.handle.set_handler_filters(self.config.handler_filters());
-        }
-        if changes.is_applied("retry_join") {
-            self.handle.set_retry_join(self.config.retry_join.clone());
-        }
-        let checksum = changes.at_restart.is_empty().then_some(sources.checksum);
-        self.services.report_settings(&self.config, checksum);
-        log::info!(target: "agent", "Reloaded configuration; changed: {}", format_setting_names(&changes.applied));
-        if !changes.at_restart.is_empty() {
-            log::warn!(target: "agent", "These settings changed and take effect after a restart: {}", format_setting_names(&changes.at_restart));
-        }
-        Ok(outcome)
-    }
-
     /// Changes this member's tags at the request of an RPC client. The new tags are announced even if the tags file
     /// cannot be written, because the client may be using them to report a fault on this host, such as a full disk.
     pub(super) fn change_tags(&mut self, call: TagsCall, call_id: CallId) {
@@ -181,8 +115,4 @@ impl Daemon {
         });
         self.publish_stage();
     }
-}
-
-fn format_setting_names(keys: &[&str]) -> String {
-    if keys.is_empty() { "nothing".to_string() } else { keys.join(", ") }
 }

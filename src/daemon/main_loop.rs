@@ -6,7 +6,6 @@ use super::notify::Notifier;
 use super::readiness::Stage;
 use super::services::Services;
 use super::signals::{Signal, Signals};
-use super::stats::ReloadOutcome;
 use super::terminal::{copy_to_syslog, print_error, print_indented, print_line};
 use crate::agent::{EndReason, Handle, RunningMember};
 use crate::channel::{Mailbox, Receiver};
@@ -60,6 +59,8 @@ pub(super) struct Daemon {
     pub(super) phase: DaemonPhase,
     /// RPC `leave` requests that have not received their reply yet.
     pub(super) leave_calls: Vec<CallId>,
+    /// RPC `reload` requests that have not received their reply yet.
+    pub(super) reload_calls: Vec<CallId>,
     /// Whether a signal has already started a graceful leave. A second signal forces the exit.
     pub(super) interrupted: bool,
     /// Whether the agent has begun to leave or to stop.
@@ -146,6 +147,7 @@ impl Daemon {
             ToMain::Signal(signal) => return self.handle_signal(signal),
             ToMain::Ended(ending) => return self.handle_member_stopped(ending),
             ToMain::Leave(call_id) => self.handle_leave_request(call_id),
+            ToMain::Reload(call_id) => self.handle_reload_request(call_id),
             ToMain::ChangeTags(call, call_id) => self.change_tags(call, call_id),
         }
         Continue(())
@@ -192,7 +194,7 @@ impl Daemon {
             self.begin_leave();
         }
         if let DaemonPhase::Joining { reload: true } = before {
-            self.reload_and_notify();
+            self.reload_and_report();
         }
         self.handle.start_retry_join();
     }
@@ -224,7 +226,7 @@ impl Daemon {
             Signal::Terminate => self.config.leave_on_terminate,
             Signal::Quit => false,
             Signal::Hangup | Signal::User1 => {
-                self.reload_and_notify();
+                self.reload_and_report();
                 return Continue(());
             }
         };
@@ -253,17 +255,5 @@ impl Daemon {
             self.withdraw_from_elections();
             self.handle.leave(self.config.broadcast_timeout);
         }
-    }
-
-    /// Reloads the configuration, and notifies the service manager when the reload begins and ends.
-    fn reload_and_notify(&mut self) {
-        self.notifier.notify_reloading();
-        let outcome = self.reload().unwrap_or_else(|why| {
-            log::error!(target: "agent", "Failed to reload configuration, nothing has changed: {why}");
-            ReloadOutcome::Refused
-        });
-        self.services.report_reload(outcome);
-        self.notifier.report_reload(outcome != ReloadOutcome::Refused);
-        self.notifier.notify_ready();
     }
 }

@@ -16,5 +16,6 @@ pub(super) enum ToMain {
     Signal(Signal),
     Ended(EndReason),
     Leave(CallId),
+    Reload(CallId),
     ChangeTags(TagsCall, CallId),
 }

@@ -150,6 +150,7 @@ impl RequestExecutor for AgentExecutor {
                 self.handle.make_leave_final();
                 self.handle_request(AgentRequest::Leave, call_id)
             }
+            AgentRequest::Reload => self.send_to_main(ToMain::Reload(call_id), OVERLOADED),
             AgentRequest::Tags(call) => self.send_to_main(ToMain::ChangeTags(call, call_id), OVERLOADED),
             AgentRequest::Event(EventCall { name, payload, coalesce }) => {
                 log::debug!(

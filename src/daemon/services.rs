@@ -151,6 +151,11 @@ impl Services {
         self.config_health.lock().has_ignored_settings = texts.iter().any(|text| text.is_vital);
     }
 
+    /// Records for `serf status` which settings differ from the files until the next start.
+    pub(super) fn report_need_of_restart(&self, keys: Vec<&'static str>) {
+        self.config_health.lock().needs_restart = keys;
+    }
+
     /// Records the result of a reload for `serf status`. A successful reload may have repaired the event handlers.
     pub(super) fn report_reload(&self, outcome: ReloadOutcome) {
         self.config_health.lock().last_reload = outcome;

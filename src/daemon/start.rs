@@ -96,6 +96,7 @@ pub(super) fn start(
         messages,
         phase: DaemonPhase::Joining { reload },
         leave_calls: Vec::new(),
+        reload_calls: Vec::new(),
         interrupted: false,
         is_stopping: false,
         drain_file: DrainFile::default(),

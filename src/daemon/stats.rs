@@ -11,7 +11,7 @@ use crate::model::compact::CollectMap;
 use crate::model::{Lock, Moment, ResultTag, Text, format_duration};
 use crate::rpc::record::{BrokenHandler, Startup, Transport, VoterCounts};
 use crate::rpc::server::stats_writer::StatsWriter;
-use crate::tasks::{IfCheckFails, ScriptConfig};
+use crate::tasks::{CheckMethod, IfCheckFails, ScriptConfig};
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics, unwritten};
 use crate::wire::seal::Keyring;
@@ -33,11 +33,13 @@ pub(super) enum ReloadOutcome {
 }
 
 /// Facts about the configuration files that `serf status` reports.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ConfigHealth {
     pub(super) last_reload: ReloadOutcome,
     /// Whether the current settings come from files in which `checks` or `leader` is ignored.
     pub(super) has_ignored_settings: bool,
+    /// Keys of the settings whose changes the last applied reload has left for a restart.
+    pub(super) needs_restart: Vec<&'static str>,
 }
 
 /// Data for the `stats` command that comes from the daemon rather than from the local member's handle.
@@ -190,8 +192,15 @@ impl StatsSource {
             out.add_text(name, shown(&text.to_lossy()));
         }
         out.end_group_unless_empty("checks");
+        let config = self.checks.config();
+        for check in config.checks.iter().filter(|check| matches!(check.method, CheckMethod::Network(_))) {
+            out.add_formatted(&check.name, true);
+        }
+        out.end_group_unless_empty("network_checks");
+        self.config_health.lock().needs_restart.iter().for_each(|key| out.add_formatted(key, true));
+        out.end_group_unless_empty("needs_restart");
         self.settings.write_names(&mut out);
-        write_election_stats(members, handle, &self.checks.config(), &mut out);
+        write_election_stats(members, handle, &config, &mut out);
         out
     }
 
@@ -226,7 +235,7 @@ impl StatsSource {
     ) {
         let [event_time, query_time] = handle.lamport_times();
         let gauges = handle.gauges();
-        let ConfigHealth { last_reload, has_ignored_settings } = *self.config_health.lock();
+        let ConfigHealth { last_reload, has_ignored_settings, .. } = *self.config_health.lock();
         out.add_formatted("members", members.len());
         out.add_formatted("failed", members.num_failed());
         out.add_formatted("left", members.num_left());
@@ -264,6 +273,12 @@ impl StatsSource {
 fn write_native_stats(members: &Members, handle: &Handle, out: &mut StatsWriter) {
     let hashicorp = members.rings().num_hashicorp_members();
     out.add_formatted("incarnation", members.local_row().incarnation);
+    // Once another member has reached this one, an old error would not explain a later isolation.
+    if !handle.gauges().has_been_reached.load(Relaxed)
+        && let Some(why) = &*handle.gauges().join_error.lock()
+    {
+        out.add_text("join_error", why);
+    }
     out.add_formatted("membership_queue", handle.gauges().membership.load(Relaxed));
     out.add_formatted("news_unconfirmed", handle.gauges().unconfirmed.load(Relaxed));
     out.add_formatted("resident_bytes", metrics::RESIDENT_BYTES.value());

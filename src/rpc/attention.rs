@@ -25,6 +25,8 @@ use summary::{ExpectedMembers, MAX_NAMES, MemberGroup};
 
 /// Maximum number of concerns that are shown to a person. With the summary, they fit on one screen.
 const MAX_CONCERNS: usize = 10;
+/// Maximum length of the reason of a check in an advice, in characters. `serf info` has the whole output.
+const MAX_REASON_CHARS: usize = 200;
 /// Time for which dropped events are reported.
 const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 
@@ -43,9 +45,9 @@ pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo) -> Vec<
     let mut concerns = Concerns::default();
     concerns.add_failed_members(cluster, agent);
     concerns.add_missing_members(cluster);
-    concerns.add_checks(cluster);
+    concerns.add_checks(cluster, agent);
     concerns.add_elections(cluster, agent);
-    concerns.add_maintenance(cluster);
+    concerns.add_maintenance(cluster, agent);
     concerns.add_connections(cluster, agent);
     concerns.add_mistakes(agent);
     concerns.add_losses(agent);
@@ -116,6 +118,7 @@ impl Concerns {
         tag: &Text,
         value: ResultTag,
         state: &str,
+        agent: &AgentInfo,
     ) {
         let filter = format!("{tag}={}", value.as_str());
         let undo = format!("run there: sudo serf tags -delete={}", quote(tag));
@@ -126,8 +129,12 @@ impl Concerns {
                  then {undo}"
             ),
             _ if kind == ConcernKind::Maintenance => format!("To end that, {undo}"),
-            1 | 2 => "For the reason, run there: sudo serf info".into(),
-            _ => format!("See: serf members -tag {}", quote(&filter.as_str().into())),
+            count => match (find_own_reason(agent, tag, value), count) {
+                (Some(reason), 1) => format!("Reason: {reason}"),
+                (Some(reason), _) => format!("Reason on this host: {reason}"),
+                (None, ..=2) => "For the reason, run there: sudo serf status".into(),
+                (None, _) => format!("See: serf members -tag {}", quote(&filter.as_str().into())),
+            },
         };
         let concern = Concern::new(kind, format!("{tag} {state} on {members}"), advice);
         let mut keys = members.keys(&filter);
@@ -138,10 +145,10 @@ impl Concerns {
         self.0.push(Concern { keys, tag: Some(filter), ..concern });
     }
 
-    fn add_checks(&mut self, cluster: &ClusterSummary) {
+    fn add_checks(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
         for tag in cluster.tags.names(TagKind::Check) {
             for (kind, value, state) in CHECK_CONCERNS {
-                self.add_tag(kind, &cluster.members_with(tag, value), tag, value, state);
+                self.add_tag(kind, &cluster.members_with(tag, value), tag, value, state, agent);
             }
         }
     }
@@ -150,7 +157,10 @@ impl Concerns {
         for (name, leaders) in cluster.leaders(agent) {
             let pair_hosts = agent.pair_hosts(&name);
             if leaders.count == 0 {
-                let advice = "For the reason, run on each voter: sudo serf info";
+                let advice = match agent.describe_role(&name) {
+                    Some(role) => format!("This host is {role}. On the other voters, run: serf status"),
+                    None => "For the reason, run on each voter: serf status".into(),
+                };
                 self.add(ConcernKind::Leader, format!("{name} has no leader"), advice);
             } else if leaders.count > 1 {
                 let advice = match pair_hosts {
@@ -168,7 +178,14 @@ impl Concerns {
                 self.add(ConcernKind::NoSpareVoter, format!("The pair {name} lacks its second host"), advice);
             }
             if let Some(members) = cluster.unable_to_lead.get(&name) {
-                self.add_tag(ConcernKind::Election, members, &name, Role::Failed.into(), "cannot be led");
+                self.add_tag(
+                    ConcernKind::Election,
+                    members,
+                    &name,
+                    Role::Failed.into(),
+                    "cannot be led",
+                    agent,
+                );
             }
             // In a pair, the missing host already explains the role.
             if pair_hosts != Some(1) {
@@ -179,6 +196,7 @@ impl Concerns {
                     &name,
                     Role::Isolated.into(),
                     "reaches no majority",
+                    agent,
                 );
             }
         }
@@ -213,7 +231,7 @@ impl Concerns {
         self.0.push(concern.with_key(summary));
     }
 
-    fn add_maintenance(&mut self, cluster: &ClusterSummary) {
+    fn add_maintenance(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
         let kind = ConcernKind::Maintenance;
         let value = ResultTag::Maintenance;
         for (tag, members) in &cluster.wholly_in_maintenance {
@@ -224,16 +242,24 @@ impl Concerns {
             self.0.push(Concern { keys: members.keys(&filter), tag: Some(filter), ..concern });
         }
         for (tag, members) in &cluster.partly_in_maintenance {
-            self.add_tag(kind, members, tag, value, "is in maintenance");
+            self.add_tag(kind, members, tag, value, "is in maintenance", agent);
         }
     }
 
     fn add_connections(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
+        let explain = |advice: &str| match agent.join_error() {
+            Some(why) => format!("{why}. See: serf help missing"),
+            None => advice.into(),
+        };
         if agent.contact == Some(Contact::Isolated) {
-            let advice = "Check the network and the firewall of this host";
+            let advice = explain("Check the network and the firewall of this host");
             self.add(ConcernKind::Isolated, "This agent reaches no other member", advice);
         } else if agent.awaits_first_join() && agent.expects_peers != Some(false) {
-            self.add(ConcernKind::Isolated, "This agent has not found its cluster", "See: serf help missing");
+            self.add(
+                ConcernKind::Isolated,
+                "This agent has not found its cluster",
+                explain("See: serf help missing"),
+            );
         }
         if agent.is_name_contested == Some(true) {
             let advice = "Give one of the two hosts another node_name";
@@ -260,7 +286,7 @@ impl Concerns {
     }
 
     fn add_mistakes(&mut self, agent: &AgentInfo) {
-        let advice = "Correct the error that the agent has logged, and reload the agent";
+        let advice = "For the cause, run: sudo serf reload";
         if agent.has_failed_reload == Some(true) {
             let message = "The last reload of this agent has failed, so it may not start again";
             self.add(ConcernKind::FailedReload, message, advice);
@@ -271,10 +297,9 @@ impl Concerns {
         }
         if agent.has_ignored_settings == Some(true) {
             let message = "This agent ignores checks or elections in its configuration files";
-            let advice =
-                "Correct the file, and reload the agent. For the place, run: sudo serf agent -check-config";
             self.add(ConcernKind::IgnoredSettings, message, advice);
         }
+        let advice = "Correct the error that the agent has logged, and then run: sudo serf reload";
         for name in agent.failed_starts() {
             let message =
                 format!("The script 'start' of {name} has failed, so this host may be unable to take over");
@@ -289,8 +314,8 @@ impl Concerns {
         }
         for name in agent.failed_stops().filter(|name| agent.blocked_stops().all(|it| it != *name)) {
             let message = format!("The script 'stop' of {name} has failed, so this host may act as a leader");
-            let advice = "Undo 'start' by hand, correct the error that the agent has logged, and reload the agent. If \
-                          'stop' had nothing to undo, end it with: || true";
+            let advice = "Undo 'start' by hand, correct the error that the agent has logged, and run 'sudo serf reload'. \
+                          If 'stop' had nothing to undo, end it with: || true";
             self.add(ConcernKind::FailedStop, message, advice);
         }
         for handler in agent.broken_handlers() {
@@ -326,6 +351,19 @@ impl Concerns {
                 Concern::new(ConcernKind::DroppedEvents, message, "The log of the agent names them");
             self.0.push(concern.with_key(summary));
         }
+    }
+}
+
+/// Returns why the agent's own check or election has this value, on one line. Returns `None` if it has another value.
+fn find_own_reason(agent: &AgentInfo, tag: &Text, value: ResultTag) -> Option<String> {
+    let reason = match agent.result_in_tag(tag).filter(|own| *own == value)? {
+        ResultTag::Check(state) => agent.reason_of_check(tag, state)?,
+        _ => agent.describe_role(tag)?.to_string(),
+    };
+    let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(MAX_REASON_CHARS) {
+        Some((end, _)) => Some(format!("{}... (more in: sudo serf info)", &line[..end])),
+        None => Some(line).filter(|line| !line.is_empty()),
     }
 }
 

@@ -105,6 +105,8 @@ commands! {
     /// The same as `leave`, but the other members also remove the agent from their lists. With `SkipLeave`, the
     /// agent only exits, and does not reply.
     "retire" Retire(RetireCall) -> (), Long;
+    /// Reads the configuration files again, like SIGHUP, and replies when they have been applied or refused.
+    "reload" Reload(ReloadCall) -> ReloadReply, Long;
     /// Deletes and sets tags of the agent.
     "tags" Tags(TagsCall) -> (), Usual;
     /// Sends a user event.
@@ -163,6 +165,7 @@ macro_rules! public_commands {
                     $( Command::$name => RpcCommand::$name, )*
                     Command::Ready | Command::LeaderHistory => RpcCommand::Stats,
                     Command::Retire => RpcCommand::Leave,
+                    Command::Reload => RpcCommand::Tags,
                     Command::Run | Command::Rollout | Command::PausingRollout | Command::TolerantRollout
                     | Command::RotateKey => RpcCommand::Query,
                     Command::Jobs | Command::Versions => RpcCommand::Query,
@@ -190,6 +193,7 @@ pub(super) enum ReplyTimeout {
     /// For commands that the agent can execute without waiting for other members.
     Usual,
     /// For commands that wait for other members, such as a join to an address that does not respond.
+    /// A reload waits for the join at the start.
     Long,
 }
 
@@ -256,16 +260,16 @@ mod tests {
         };
         assert_eq!(
             pick(|c| !c.properties().has_request_body),
-            "members stats ready leave list-keys versions"
+            "members stats ready leave reload list-keys versions"
         );
         assert_eq!(
             pick(|c| c.properties().has_reply_body),
-            "members members-filtered stats ready leader-history get-coordinate join install-key use-key \
-             remove-key list-keys rotate-key run rollout rollout-with-pause rollout-with-failures jobs versions"
+            "members members-filtered stats ready leader-history get-coordinate join reload install-key \
+             use-key remove-key list-keys rotate-key run rollout rollout-with-pause rollout-with-failures jobs versions"
         );
         assert_eq!(
             pick(|c| c.properties().timeout == ReplyTimeout::Long),
-            "force-leave join leave retire install-key use-key remove-key list-keys rotate-key"
+            "force-leave join leave retire reload install-key use-key remove-key list-keys rotate-key"
         );
     }
 

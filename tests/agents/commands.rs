@@ -333,6 +333,7 @@ fn every_command_explains_a_missing_auth_key() {
         "members -watch",
         "monitor",
         "query load",
+        "reload",
         "reachability",
         "rtt n1",
         "rtt n1 n2",

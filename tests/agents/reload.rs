@@ -1,13 +1,17 @@
-//! Reload of the configuration by SIGHUP: either all changes apply, or none.
+//! Reload of the configuration by SIGHUP and by `serf reload`: either all changes apply, or none.
 
+use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, Network, Scratch, Signal, check_statuses, is_long_run, soon, wait_until, within,
+    Agent, Network, Scratch, Signal, check_statuses, check_throughout, is_long_run, serf_ctl, soon,
+    wait_until, within,
 };
 use serde_json::{Value, json};
 use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 /// Configuration file that a test rewrites.
 struct File(PathBuf);
@@ -175,4 +179,87 @@ fn no_event_is_lost_during_reloads() {
     numbers.sort_unstable();
     assert_eq!(numbers, (0..sent).collect::<Vec<_>>(), "each event is received once");
     assert_eq!(two.failures_reported("one"), 0);
+}
+
+#[test]
+fn command_returns_when_the_files_are_in_effect_and_prints_the_result() {
+    let net = Network::claim();
+    let scratch = Scratch::new("reload-command");
+    let agent = net.agent("n1", 1).settings(&scratch, "{}").start();
+    let dns = format!(r#"{{"dns_addr": "{}"}}"#, net.ip(1));
+    for (settings, code, printed, role, status) in [
+        (r#"{"tags": {"role": "web"}}"#, 0, "Applied: tags", Some("web"), "Nothing needs attention"),
+        (
+            r#"{"tags": {"role": "db"}, "node_nmae": "x"}"#,
+            1,
+            "serf.json', line 1: unknown key 'node_nmae'",
+            Some("web"),
+            "The last reload of this agent has failed",
+        ),
+        (
+            r#"{"tags": {"role": "a"}, "tags": {"role": "b"}}"#,
+            0,
+            "Warning: ",
+            Some("b"),
+            "Nothing needs attention",
+        ),
+        (
+            &dns,
+            0,
+            "Restart the agent to apply: dns_addr",
+            None,
+            "Restart:   needed to apply dns_addr\nNothing needs attention",
+        ),
+        ("{}", 0, "Applied: nothing", None, "encrypted.\nNothing needs attention"),
+    ] {
+        scratch.file("serf.json", settings);
+        let output = agent.ctl_with(&serf_ctl(), &["reload"]);
+        assert!(output.code() == Some(code) && output.to_string().contains(printed), "{settings}: {output}");
+        assert_eq!(tag(&agent, "n1", "role").unwrap().as_deref(), role, "{settings}");
+        let output = agent.ctl(&["status"]);
+        assert!(output.stdout.contains(status), "{settings}: {output}");
+    }
+}
+
+#[test]
+fn reply_arrives_although_the_reload_changes_the_auth_key() {
+    let net = Network::claim();
+    let scratch = Scratch::new("reload-rights");
+    let agent = net.agent("n1", 1).settings(&scratch, "{}").start();
+    for (settings, key) in [(r#"{"rpc_auth": "one"}"#, ""), (r#"{"rpc_auth": "two"}"#, "one"), ("{}", "two")]
+    {
+        scratch.file("serf.json", settings);
+        let output = agent.ctl(&["reload", &format!("-rpc-auth={key}")]);
+        assert!(output.expect_success().contains("Applied: rpc_auth"), "{output}");
+    }
+}
+
+#[test]
+fn command_waits_for_an_agent_that_is_still_joining() {
+    let net = Network::claim();
+    let scratch = Scratch::new("reload-joining");
+    let seed = net.agent("n2", 2).start();
+    let silent = TcpListener::bind(net.gossip(3)).unwrap();
+    let mut agent =
+        net.agent("n1", 1).settings(&scratch, "{}").join(seed.gossip()).join(net.gossip(3)).spawn();
+    let connection = silent.accept().unwrap();
+    scratch.file("serf.json", r#"{"tags": {"role": "web"}}"#);
+    thread::scope(|scope| {
+        let command = scope.spawn(|| agent.ctl(&["reload"]));
+        check_throughout(Duration::from_secs(1), "the command waits", || {
+            if command.is_finished() { Err("it has returned".into()) } else { Ok(()) }
+        });
+        drop((connection, silent));
+        assert!(command.join().unwrap().expect_success().contains("Applied: tags"));
+    });
+    assert!(agent.is_running());
+}
+
+#[test]
+fn agent_without_the_command_gets_the_advice_to_send_a_signal() {
+    let Some(program) = hashicorp_serf() else { return };
+    let net = Network::claim();
+    let agent = net.agent("n1", 1).program(&program).start();
+    let output = agent.ctl_with(&serf_ctl(), &["reload"]);
+    assert!(output.code() == Some(1) && output.stderr.contains("Send SIGHUP"), "{output}");
 }

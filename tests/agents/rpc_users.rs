@@ -249,3 +249,20 @@ fn user_of_the_daemon_set_may_command_its_agent_in_a_user_namespace() {
     assert_eq!(call(&mut connect(&agent, 0), &event()), "");
     assert!(call(&mut connect(&agent, OTHER), &event()).starts_with("Permission denied"));
 }
+
+#[test]
+fn client_whose_reload_ends_its_rights_gets_the_reply_and_nothing_more() {
+    if !is_root() {
+        return;
+    }
+    let net = Network::claim();
+    let scratch = Scratch::new("rpc-users-own-reload");
+    let agent = net.agent("n1", 1).settings(&scratch, r#"{"rpc_users": ["64991"]}"#).start();
+    let mut stream = connect(&agent, NAMED);
+    scratch.file("serf.json", r#"{"rpc_users": []}"#);
+    assert_eq!(call(&mut stream, &[request("reload", None), event()].concat()), "");
+    let reply: Value = rmp_serde::from_read(&mut stream).unwrap();
+    assert_eq!(reply["Changed"], json!(["rpc_users"]));
+    assert!(call(&mut stream, &[]).starts_with("closed"));
+    assert!(call(&mut connect(&agent, NAMED), &request("reload", None)).starts_with("Permission denied"));
+}

@@ -384,10 +384,47 @@ fn watch_runs_its_command_only_for_changes_and_repeats_it_after_a_failure() {
     let is_untried = || if scratch.path().join("tried").exists() { Err("it has run".into()) } else { Ok(()) };
     check_throughout(Duration::from_secs(2), "a healthy cluster sends nothing", is_untried);
     agent.ctl(&["tags", "-set=web=critical"]).expect_success();
-    let alarm = "  web is critical on n1. For the reason, run there: sudo serf info\n";
+    let alarm = "  web is critical on n1. For the reason, run there: sudo serf status\n";
     wait_until(soon(), "the second attempt has the report", || has_printed(alarm));
     agent.ctl(&["tags", "-set=web=passing"]).expect_success();
     wait_until(soon(), "the all-clear follows", || has_printed(&format!("{alarm}{ALL_CLEAR}.\n")));
+}
+
+#[test]
+fn status_shows_the_output_of_an_own_check_but_an_alert_does_not() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-reason");
+    let config = format!(
+        r#"{{"checks": {{"db": {{"script": "echo hunter2; exit 2"}}, "web": {{"tcp": "{}:81"}}}}}}"#,
+        net.ip(1)
+    );
+    let agent = net.agent("n1", 1).settings(&scratch, &config).start();
+    wait_for_status(&agent, "hunter2");
+    wait_for_status(&agent, "web is critical on n1. Reason: connection refused");
+    let watch = RunningCommand::watch(
+        &serf(),
+        &["status", "-watch", "-for=0s", "-run=cat", &format!("-rpc-addr={}", agent.rpc())],
+    );
+    let alert = wait_until(soon(), "the alert has the reason of the TCP check", || {
+        if watch.text().contains("connection refused") { Ok(watch.text()) } else { Err(watch.text()) }
+    });
+    assert!(
+        alert.starts_with("n1: db is critical on n1 (and 1 more)\nn1 is the only")
+            && !alert.contains("hunter2"),
+        "{alert}"
+    );
+}
+
+#[test]
+fn status_gives_the_reason_of_the_last_failed_join() {
+    let net = Network::claim();
+    let seed = net.agent("n1", 1).flag("-label=prod").start();
+    for (host, seed, reason) in [(2, seed.gossip(), "label"), (3, net.gossip(9), "refused")] {
+        let agent = net.agent(&format!("n{host}"), host).flag(format!("-retry-join={seed}")).start();
+        let (_, status) =
+            wait_for_status(&agent, &format!("has not found its cluster. Failed to join {seed}: "));
+        assert!(status.contains(reason), "{status}");
+    }
 }
 
 #[test]

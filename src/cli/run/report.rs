@@ -216,7 +216,7 @@ impl Report {
             let handler = serde_json::Value::from(format!("query:{}=COMMAND", self.handler));
             console.print_error_line(format!(
                 "To add the handler to an agent, save this line with your command in a .json file in {CONFIG_FOLDER} \
-                 there, and reload the agent:\n    {{\"event_handlers\": [{handler}]}}\n\
+                 there, and run 'sudo serf reload':\n    {{\"event_handlers\": [{handler}]}}\n\
                  A program that embeds Serf responds only to 'serf query'."
             ));
         }

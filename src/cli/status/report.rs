@@ -13,11 +13,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of checks, and of elections, in the text.
-const MAX_LISTED: usize = 2;
+const MAX_LISTED: usize = 10;
 /// Maximum number of left members in the text.
 const MAX_LISTED_LEFT: usize = 5;
 /// Maximum age of a change of a leader or of a lapse in a report.
 const MAX_EVENT_AGE: Duration = Duration::from_secs(24 * 3600);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The report goes to the user who has asked for it.
+    Inquiry,
+    /// The report may be sent to other people and services, so it must not contain the output of scripts.
+    Alert,
+}
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -52,6 +60,9 @@ struct Overview {
     /// Elections in which a failure has turned the priority of this host off.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lowered_priorities: Vec<Text>,
+    /// Changed settings that take effect only after a restart of the agent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    needs_restart: Vec<Text>,
 }
 
 #[derive(Serialize)]
@@ -84,8 +95,17 @@ struct CheckCount {
 
 impl Report {
     /// Requests the report from the agent.
-    pub(super) fn fetch(client: &mut Client, expectation: &Expectation) -> Result<Report, ClientError> {
-        Ok(Report::new(&client.members()?, &client.agent_info()?, expectation))
+    pub(super) fn fetch(
+        client: &mut Client,
+        expectation: &Expectation,
+        purpose: Purpose,
+    ) -> Result<Report, ClientError> {
+        let members = client.members()?;
+        let mut agent = client.agent_info()?;
+        if purpose == Purpose::Alert {
+            agent.hide_script_output();
+        }
+        Ok(Report::new(&members, &agent, expectation))
     }
 
     fn new(members: &[MemberInfo], agent: &AgentInfo, expectation: &Expectation) -> Report {
@@ -136,11 +156,21 @@ impl Report {
         self.lines().iter().map(|line| reader.escape(line)).collect::<Vec<_>>().join(&b'\n')
     }
 
+    /// Returns the first line of an alert, which is all that the preview on a phone shows.
+    fn headline(&self) -> String {
+        match &self.attention[..] {
+            [] => format!("{}: Nothing needs attention", self.name),
+            [only] => format!("{}: {}", self.name, only.message),
+            [first, others @ ..] => format!("{}: {} (and {} more)", self.name, first.message, others.len()),
+        }
+    }
+
     fn lines(&self) -> Vec<String> {
-        let mut lines = match &self.overview {
-            Some(overview) => overview.lines(&self.name),
-            None => vec![format!("{} has no information about the cluster.", self.name)],
-        };
+        let mut lines = Vec::from_iter(self.time.is_some().then(|| self.headline()));
+        match &self.overview {
+            Some(overview) => lines.extend(overview.lines(&self.name)),
+            None => lines.push(format!("{} has no information about the cluster.", self.name)),
+        }
         lines.extend(self.time.iter().map(|time| format!("Time:      {time}")));
         lines.extend((!self.attention.is_empty()).then(String::new));
         lines.push(
@@ -167,6 +197,7 @@ impl Overview {
             encrypted: agent.is_encrypted == Some(true),
             keys: agent.keyring_size,
             lowered_priorities: agent.lowered_priorities().cloned().collect(),
+            needs_restart: agent.settings_that_need_restart().cloned().collect(),
             checks: cluster.tags.names(TagKind::Check).map(|tag| (tag.clone(), count(tag))).collect_map(),
             leader_change: agent.leader_change().and_then(RecentEvent::new),
             lapse: agent.latest_lapse().and_then(RecentEvent::new),
@@ -211,6 +242,8 @@ impl Overview {
         if let Some(line) = list_items("Priority:  off in", lowered, MAX_LISTED) {
             lines.push(format!("{line} since a failed start. To turn it on, restart this agent"));
         }
+        let waiting = self.needs_restart.iter().map(Text::to_string).collect();
+        lines.extend(list_items("Restart:   needed to apply", waiting, MAX_LISTED));
         if let Some(keys @ 2..) = self.keys {
             lines.push(format!(
                 "Keys:      {keys} are installed, as during a key change. See: serf help security"
@@ -268,6 +301,32 @@ mod tests {
         );
         assert!(report.lines()[1].starts_with("Priority:  off in vip since a failed start"));
         assert_eq!(report.attention, []);
+    }
+
+    #[test]
+    fn ten_elections_are_listed() {
+        let entries: String =
+            ('a'..='k').map(|name| format!("leader.{name}=any leader_names.{name}=m ")).collect();
+        let lines = Report::new(&[], &AgentInfo::from_entries(&entries), &Expectation::default()).lines();
+        assert!(lines[1].ends_with("j is led by m, and 1 more"), "{lines:?}");
+    }
+
+    #[test]
+    fn alert_begins_with_the_host_and_its_first_concern() {
+        for (entries, expected) in [
+            ("", "m1: Nothing needs attention"),
+            ("unwritten.tags=true", "m1: This agent cannot store the tags"),
+            (
+                "unwritten.tags=true serf.contact=isolated",
+                "m1: This agent reaches no other member (and 1 more)",
+            ),
+        ] {
+            let agent = AgentInfo::from_entries(&format!("agent.name=m1 {entries}"));
+            let mut report = Report::new(&[], &agent, &Expectation::default());
+            let usual_first_line = report.lines().remove(0);
+            report.time = Some("now".into());
+            assert_eq!(report.lines()[..2], [expected, &usual_first_line]);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use super::changes::ChangeFilter;
 use super::flags::{DEFAULT_FOR, FOR, LEADERS, RUN};
 use super::leaders::LeaderFilter;
-use super::report::Report;
+use super::report::{Purpose, Report};
 use crate::cli::connection::client_config;
 use crate::cli::console::{Console, Failure, LastWarning};
 use crate::cli::format::{OutputReader, to_json_line};
@@ -104,7 +104,7 @@ struct ReportSource {
 impl ReportSource {
     fn fetch(&mut self) -> Result<Report, ClientError> {
         let mut client = self.client.take().map_or_else(|| Client::connect(&self.config), Ok)?;
-        let report = Report::fetch(&mut client, &self.expectation)?;
+        let report = Report::fetch(&mut client, &self.expectation, Purpose::Alert)?;
         self.client = Some(client);
         self.name.clone_from(&report.name);
         Ok(report)

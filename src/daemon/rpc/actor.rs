@@ -271,6 +271,9 @@ impl RpcActor {
                 // The reply is dropped if the client has disconnected.
                 if let Some(client) = self.clients.get_mut(&call_id.connection) {
                     client.connection.reply(call_id, &reply);
+                    if client.connection.is_revoked && client.connection.awaiting_reply.is_none() {
+                        client.connection.close(now);
+                    }
                 }
             }
             RpcMessage::Event(event) => {
@@ -315,7 +318,7 @@ impl RpcActor {
                 for client in self.clients.values_mut() {
                     if !client.connection.set_access(self.users.identify(&*client.socket), &self.auth_key) {
                         log::warn!(target: "agent.ipc", "Closing client {}: rpc_users no longer allows it", client.peer);
-                        client.connection.abort();
+                        client.connection.revoke();
                     }
                 }
             }

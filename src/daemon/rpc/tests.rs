@@ -122,7 +122,9 @@ impl RequestExecutor for FakeAgent {
                 return Some(RpcReply::from_error("busy"));
             }
             AgentRequest::Join(call) => self.join(&call.existing, call_id),
-            AgentRequest::Leave | AgentRequest::Retire { .. } => drop(self.leave_requests.send(call_id)),
+            AgentRequest::Leave | AgentRequest::Retire { .. } | AgentRequest::Reload => {
+                let _ = self.leave_requests.send(call_id);
+            }
             AgentRequest::Tags(call) => {
                 let delete = call.delete_tags;
                 let result =

@@ -28,6 +28,20 @@ pub enum JoinError {
 }
 
 impl JoinError {
+    /// Returns the first different causes, because a cluster can have many seeds, most of which fail in the same way.
+    pub(crate) fn summarise(&self) -> String {
+        const MAX_CAUSES: usize = 3;
+        let JoinError::All(errors) = self else { return self.to_string() };
+        let mut shown: Vec<&str> = Vec::new();
+        for error in errors {
+            let cause = error.split_once(": ").map_or(error.as_str(), |(_, cause)| cause);
+            if shown.len() < MAX_CAUSES && !shown.iter().any(|known| known.ends_with(cause)) {
+                shown.push(error);
+            }
+        }
+        shown.join("; ")
+    }
+
     /// Returns the errors as a list in HashiCorp's format, for RPC clients.
     pub fn format_as_list(&self) -> String {
         let JoinError::All(errors) = self else { return self.to_string() };

@@ -58,6 +58,11 @@ impl ConcernKind {
         !matches!(self, ConcernKind::NoAgent | ConcernKind::TooFewMembers | ConcernKind::NoKey)
     }
 
+    /// Returns whether a concern of this kind can mean that a service is down.
+    pub(crate) fn is_urgent(self) -> bool {
+        self <= ConcernKind::CriticalCheck
+    }
+
     /// Returns whether a concern of this kind is about the local agent alone.
     fn is_about_agent(self) -> bool {
         use ConcernKind::*;

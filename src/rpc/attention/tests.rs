@@ -56,6 +56,49 @@ fn advice_ends_a_maintenance_at_once_and_a_drain_only_after_a_repair() {
 }
 
 #[test]
+fn advice_gives_the_reason_if_the_agent_knows_it() {
+    const ELSEWHERE: &str = "For the reason, run there: sudo serf status";
+    let long = "é".repeat(300);
+    let cut = format!("Reason: {}... (more in: sudo serf info)", "é".repeat(200));
+    for (values, entries, expected, for_alert) in [
+        ("critical passing", "tags.x=critical checks.x=critical:~no~~disk", "Reason: no disk", ELSEWHERE),
+        ("warning warning", "tags.x=warning checks.x=warning:~slow", "Reason on this host: slow", ELSEWHERE),
+        (
+            "critical passing",
+            "tags.x=critical checks.x=critical:~503 network_checks.x=true",
+            "Reason: 503",
+            "Reason: 503",
+        ),
+        ("critical passing", &format!("tags.x=critical checks.x=critical:~{long}"), &cut, ELSEWHERE),
+        ("critical passing", "tags.x=critical checks.x=(hidden;~see~rpc_users)", ELSEWHERE, ELSEWHERE),
+        ("passing critical", "tags.x=passing checks.x=passing:~fine", ELSEWHERE, ELSEWHERE),
+        (
+            "failed active",
+            "tags.x=failed leader.x=no~link leader_names.x=m1",
+            "Reason: no link",
+            "Reason: no link",
+        ),
+        (
+            "a",
+            "serf.has_seeds=true serf.has_joined=false native.join_error=wrong~key",
+            "wrong key. See: serf help missing",
+            "wrong key. See: serf help missing",
+        ),
+    ] {
+        let members = members(values);
+        let mut agent = AgentInfo::from_entries(entries);
+        let first = |agent: &AgentInfo| {
+            find_concerns(&ClusterSummary::new(&members.as_slice(), agent), agent).remove(0)
+        };
+        let shown = first(&agent);
+        agent.hide_script_output();
+        let sent = first(&agent);
+        assert_eq!((shown.advice.as_str(), sent.advice.as_str()), (expected, for_alert), "{entries}");
+        assert_eq!(shown.keys, sent.keys, "another reason must not cause another alert");
+    }
+}
+
+#[test]
 fn host_that_is_wholly_in_maintenance_has_one_concern() {
     for (check, expected) in [
         ("maintenance", &["m1 is in maintenance: sudo serf maintenance off"][..]),

@@ -8,7 +8,7 @@ use super::startup::Startup;
 use crate::config::SettingsChecksum;
 use crate::election::LapseCause;
 use crate::membership::{Awareness, Contact, FirstJoin};
-use crate::model::{ResultTag, Role, TagKind, Text, parse_duration};
+use crate::model::{CheckState, ResultTag, Role, TagKind, Text, parse_duration};
 use crate::telemetry::counters;
 use std::fmt;
 use std::time::Duration;
@@ -372,6 +372,37 @@ impl AgentInfo {
         self.group("checks")
     }
 
+    /// Returns why a check of the agent has this state, unless the agent hides that from the client.
+    pub(crate) fn reason_of_check(&self, check: &Text, state: CheckState) -> Option<String> {
+        let description = find_entry(&self.stats, "checks", check.as_bytes())?.to_lossy();
+        Some(description.strip_prefix(state.as_str())?.strip_prefix(": ")?.into())
+    }
+
+    /// Drops the output of check scripts, which can contain secrets. Agents up to 1.8.0 do not report which checks have
+    /// no script, so the reasons of all their checks are dropped.
+    pub(crate) fn hide_script_output(&mut self) {
+        let network_checks = self.stats.get("network_checks").cloned().unwrap_or_default();
+        let checks = self.stats.get_mut("checks").into_iter().flatten();
+        checks
+            .filter(|(name, _)| !network_checks.contains_key(*name))
+            .for_each(|(_, text)| *text = Text::default());
+    }
+
+    /// Returns the agent's role in an election and the reason for it, for people.
+    pub(crate) fn describe_role(&self, election: &Text) -> Option<&Text> {
+        find_entry(&self.stats, "leader", election.as_bytes())
+    }
+
+    /// Returns why the last join has failed, until a member has reached the agent. Not reported up to 1.8.0.
+    pub(crate) fn join_error(&self) -> Option<&Text> {
+        find_entry(&self.stats, "native", b"join_error")
+    }
+
+    /// Returns the keys of the changed settings that wait for a restart. Not reported up to 1.8.0.
+    pub(crate) fn settings_that_need_restart(&self) -> impl Iterator<Item = &Text> {
+        self.group("needs_restart").map(|(key, _)| key)
+    }
+
     /// Returns the checks in the agent's settings, even before it has begun to run them. Not reported up to 1.6.0.
     pub(crate) fn configured_checks(&self) -> impl Iterator<Item = &Text> {
         self.group("configured").filter(|(_, kind)| **kind == "check").map(|(name, _)| name)
@@ -432,13 +463,14 @@ impl AgentInfo {
     }
 
     /// Returns the view of a reply with these entries, which are written as `group.key=value` and separated by spaces.
+    /// In a value, `~` stands for a space.
     #[cfg(test)]
     pub(crate) fn from_entries(entries: &str) -> AgentInfo {
         let mut stats = Stats::new();
         for entry in entries.split_whitespace() {
             let (group, pair) = entry.split_once('.').unwrap();
             let (key, value) = pair.split_once('=').unwrap();
-            stats.entry(group.into()).or_default().insert(key.into(), value.into());
+            stats.entry(group.into()).or_default().insert(key.into(), value.replace('~', " ").into());
         }
         stats.into()
     }

@@ -44,6 +44,7 @@ pub enum AgentRequest {
     Retire {
         skip_leave: bool,
     },
+    Reload,
     Tags(TagsCall),
     Event(EventCall),
     Query(QueryParams),

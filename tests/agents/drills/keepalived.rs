@@ -30,7 +30,6 @@ systemctl() {
         'disable --now keepalived')
             read pid < /run/keepalived.pid; kill $pid
             timeout 30 sh -c "while [ -e /proc/$pid/exe ]; do sleep 0.05; done" ;;
-        'reload serf') kill -HUP $(cat /run/serf.pid) ;;
         *) false ;;
     esac
 }"#;

@@ -48,6 +48,15 @@ impl Connection {
         !self.handshaken || self.rights() >= old_rights
     }
 
+    /// Ends the connection of a client that has lost its rights. A client that has asked for the reload still gets its
+    /// reply, after which the RPC thread closes the connection.
+    pub(crate) fn revoke(&mut self) {
+        match self.awaiting_reply {
+            Some((_, Command::Reload)) => self.is_revoked = true,
+            _ => self.abort(),
+        }
+    }
+
     pub(super) fn rights(&self) -> Rights {
         if self.user.as_ref().is_some_and(|user| user.may_command) {
             Rights::Command

@@ -197,6 +197,7 @@ impl Connection {
             Command::ForceLeave => Ok(AgentRequest::ForceLeave(decode(body)?)),
             Command::Join => Ok(AgentRequest::Join(decode(body)?)),
             Command::Leave => Ok(AgentRequest::Leave),
+            Command::Reload => Ok(AgentRequest::Reload),
             Command::Retire => {
                 Ok(AgentRequest::Retire { skip_leave: decode::<RetireCall>(body)?.skip_leave })
             }

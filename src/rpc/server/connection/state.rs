@@ -111,6 +111,8 @@ pub struct Connection {
     pub(crate) ended_streams: u32,
     /// Number of records dropped because the client read too slowly. The RPC thread reads and resets this counter.
     pub(crate) dropped_records: u64,
+    /// Whether the client has lost its rights, and only waits for the reply to its `reload`.
+    pub(crate) is_revoked: bool,
     /// Warning for the RPC thread to log, which explains why the connection is being closed.
     pub(crate) warning: Option<String>,
 }

@@ -1,0 +1,118 @@
+//! Reloads the configuration, after SIGHUP or at the request of an RPC client. This runs on the main thread, because
+//! reading files can be slow.
+
+use super::findings::{Entrance, Ports, RunningConfig, examine};
+use super::main_loop::{Daemon, DaemonPhase};
+use super::start::log_warning;
+use super::stats::ReloadOutcome;
+use super::terminal::print_line;
+use crate::config::{AgentConfig, LoadedConfig};
+use crate::model::{Problem, Text, problem};
+use crate::rpc::record::{ReloadCall, ReloadReply};
+use crate::rpc::server::{CallId, RpcReply};
+use crate::system::privileges::lowest_own_port;
+use crate::system::process::Process;
+use crate::tasks::ScriptInput;
+
+impl Daemon {
+    /// Reloads for an RPC client. An agent that is still joining postpones the reload, and the reply.
+    pub(super) fn handle_reload_request(&mut self, call_id: CallId) {
+        self.reload_calls.push(call_id);
+        match &mut self.phase {
+            DaemonPhase::Joining { reload } => *reload = true,
+            DaemonPhase::Serving | DaemonPhase::Leaving => self.reload_and_report(),
+        }
+    }
+
+    /// Reloads the configuration, and passes the result to the service manager and to the waiting RPC clients.
+    pub(super) fn reload_and_report(&mut self) {
+        self.notifier.notify_reloading();
+        let result = self.reload();
+        if let Err(why) = &result {
+            log::error!(target: "agent", "Failed to reload configuration, nothing has changed: {why}");
+        }
+        let outcome = result.as_ref().map_or(ReloadOutcome::Refused, |(outcome, _)| *outcome);
+        self.services.report_reload(outcome);
+        self.notifier.report_reload(outcome != ReloadOutcome::Refused);
+        self.notifier.notify_ready();
+        let result = result.map(|(_, reply)| reply).map_err(|why| problem!("nothing has changed: {why}"));
+        let reply = RpcReply::from_result::<ReloadCall>(result);
+        for call_id in std::mem::take(&mut self.reload_calls) {
+            self.services.rpc.sender.reply(call_id, reply.clone());
+        }
+    }
+
+    /// Applies the configuration files. If they contain an error, nothing changes.
+    fn reload(&mut self) -> Result<(ReloadOutcome, ReloadReply), Problem> {
+        print_line(&self.logger, "Reloading configuration...");
+        let LoadedConfig { config: new, mut warnings, sources } =
+            AgentConfig::load_with_sources(&self.flags, true)?;
+        let find_member_at = |ip| {
+            let members = self.handle.members();
+            members.rows().find(|row| row.addr.ip() == ip && row.is_active()).map(|row| row.name.clone())
+        };
+        let entrance = Entrance::Reload(RunningConfig {
+            config: &self.config,
+            ignored_texts: &self.ignored_texts,
+            find_member_at: &find_member_at,
+        });
+        // The process shows which address `interface` has resulted in.
+        let held =
+            Process(std::process::id()).listen_addresses().or_else(|| Some(self.config.listen_addresses()));
+        let ports = Ports { held, starting_agent: None, lowest_allowed: lowest_own_port() };
+        let findings = examine(&new, &sources, entrance, &ports);
+        findings.check_is_accepted()?;
+        let tags =
+            self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), |it| warnings.push(it));
+        let tags = tags.map_err(|why| why.to_string())?;
+        warnings.extend(findings.warnings());
+        warnings.iter().cloned().for_each(log_warning);
+        let outcome = if findings.prevent_start() {
+            warnings.push("the agent would not start again with these files".into());
+            ReloadOutcome::AppliedButUnstartable
+        } else {
+            ReloadOutcome::Applied
+        };
+        if tags.effective_tags() != self.tags.effective_tags() {
+            self.handle.set_tags(tags.effective_tags()).map_err(Problem::new)?;
+        }
+        self.tags = tags;
+        self.ignored_texts = sources.ignored_texts().to_vec();
+        self.services.report_ignored_texts(&self.ignored_texts);
+        let changes = self.config.reload(new);
+        self.services.report_need_of_restart(changes.at_restart.clone());
+        if changes.is_applied("log_level") {
+            self.logger.set_level(self.config.log_level);
+        }
+        // This input precedes the new configuration, so that it cannot clear the failure of a new `stop` script.
+        self.services.executor.sender.send_input(ScriptInput::Reloaded);
+        // Reconfigure the scripts first, so that they lose access to `serf as-root` before the new settings can open
+        // RPC to other users.
+        self.configure_scripts();
+        // The members of a group may have changed, even if the settings have not.
+        self.services.set_access(&self.config);
+        if changes.is_applied("event_handlers") {
+            self.handle.set_handler_filters(self.config.handler_filters());
+        }
+        if changes.is_applied("retry_join") {
+            self.handle.set_retry_join(self.config.retry_join.clone());
+        }
+        let checksum = changes.at_restart.is_empty().then_some(sources.checksum);
+        self.services.report_settings(&self.config, checksum);
+        log::info!(target: "agent", "Reloaded configuration; changed: {}", format_setting_names(&changes.applied));
+        if !changes.at_restart.is_empty() {
+            log::warn!(target: "agent", "These settings changed and take effect after a restart: {}", format_setting_names(&changes.at_restart));
+        }
+        let to_texts = |keys: &[&str]| keys.iter().copied().map(Text::from).collect();
+        let reply = ReloadReply {
+            changed: to_texts(&changes.applied),
+            needs_restart: to_texts(&changes.at_restart),
+            warnings: warnings.into_iter().map(Text::from).collect(),
+        };
+        Ok((outcome, reply))
+    }
+}
+
+fn format_setting_names(keys: &[&str]) -> String {
+    if keys.is_empty() { "nothing".to_string() } else { keys.join(", ") }
+}
