@@ -2,7 +2,7 @@
 
 use super::screen::Style;
 use crate::model::{Moment, Status, Text, compact};
-use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, Highlight, find_concerns, is_running};
+use crate::rpc::attention::{ClusterSummary, Concern, Highlight, find_concerns, is_running};
 use crate::rpc::record::{AgentInfo, MemberInfo};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -120,20 +120,14 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Returns what needs attention, and the leaders. Failed members are left out, because they lead the list.
+    /// Returns all concerns, the most urgent first, and then the leaders.
     pub(super) fn notices(&self) -> Vec<(String, Style)> {
         let unknown = AgentInfo::default();
         let agent = self.agent.as_ref().unwrap_or(&unknown);
-        let is_urgent = |concern: &Concern| concern.kind <= ConcernKind::CriticalCheck;
-        let concerns =
-            find_concerns(&self.summary, agent).into_iter().filter(|it| it.kind != ConcernKind::FailedMember);
-        // The long warnings come last, so that they do not push the leaders off the row.
-        let (first, last): (Vec<_>, Vec<_>) = concerns.partition(|it| is_urgent(it) || it.tag.is_some());
-        let notice =
-            |it: &Concern| (it.message.clone(), if is_urgent(it) { Style::Bad } else { Style::Notice });
+        let notice = |it: Concern| (it.message, if it.kind.is_urgent() { Style::Bad } else { Style::Notice });
         let led = self.summary.leaders(agent).into_iter().filter(|(_, leaders)| leaders.count == 1);
         let leaders = led.map(|(election, leader)| (format!("{leader} leads {election}"), Style::Accent));
-        first.iter().map(notice).chain(leaders).chain(last.iter().map(notice)).collect()
+        find_concerns(&self.summary, agent).into_iter().map(notice).chain(leaders).collect()
     }
 
     pub(super) fn handle_update(&mut self, update: AgentUpdate, now: Moment) {

@@ -1,14 +1,16 @@
 //! Draws the pages of `serf top`: the list of members with the latest events, the details of one member, and the help.
 
 use super::cluster::Cluster;
-use super::screen::{Screen, Style, TerminalCaps};
+use super::screen::{Screen, Style, TerminalCaps, display_width};
 use super::table::{Columns, GAP, format_age, format_megabytes, format_rtt, sparkline, status_style};
 use super::view::{Page, View};
 use crate::model::{Moment, Status, Text};
 use crate::rpc::record::AgentInfo;
 
-/// Number of rows above the members: the cluster, the agent, what needs attention, and the headings.
-const HEADER_ROWS: usize = 4;
+/// Number of rows above the notices: one for the cluster, and one for the agent.
+const HEADER_ROWS: usize = 2;
+/// Number of columns between two notices in one row.
+const NOTICE_GAP: usize = 3;
 /// Number of queued messages above which the screen shows a warning. Shorter queues are normal for a busy agent.
 const MANY_QUEUED: u64 = 100;
 /// Width of the column that shows the kind of event. The longest entries are "updated" and "warning".
@@ -63,8 +65,15 @@ impl View {
         self.draw_header(screen, now);
         let cluster = self.displayed_cluster();
         let members = self.filtered_members();
+        let mut notices = cluster.notices();
+        if !self.filter.is_empty() {
+            let text = format!("{} of {} shown: {}", members.len(), cluster.peers.len(), self.filter);
+            notices.insert(0, (text, Style::Notice));
+        }
+        let headings_row = draw_notices(screen, &notices);
+        let first_row = headings_row + 1;
         // Events get a quarter of the screen, plus any rows that the member list does not need.
-        let room = screen.height().saturating_sub(HEADER_ROWS + screen.height() / 4 + 2);
+        let room = screen.height().saturating_sub(first_row + screen.height() / 4 + 2);
         let is_cut = members.len() > room;
         // If the list does not fit on the screen, one row is reserved for a hint about scrolling.
         let hint_rows = if is_cut { 1 } else { 0 };
@@ -76,22 +85,14 @@ impl View {
             above.clamp((selected + 1).saturating_sub(rows), selected)
         });
         let columns = Columns::new(cluster, screen);
-        columns.draw_headings(screen, HEADER_ROWS - 1, self.order, self.reversed);
-        let mut at = 0;
-        if !self.filter.is_empty() {
-            let text = format!("{} of {} shown: {}", members.len(), cluster.peers.len(), self.filter);
-            at = screen.draw_text(HEADER_ROWS - 2, at, usize::MAX, &text, Style::Notice) + 3;
-        }
-        for (text, style) in &cluster.notices() {
-            at = screen.draw_text(HEADER_ROWS - 2, at, usize::MAX, text, *style) + 3;
-        }
+        columns.draw_headings(screen, headings_row, self.order, self.reversed);
         if members.is_empty() {
             let why =
                 if self.filter.is_empty() { "Loading the members." } else { "No member matches the filter." };
-            screen.draw_text(HEADER_ROWS, 0, usize::MAX, why, Style::Quiet);
+            screen.draw_text(first_row, 0, usize::MAX, why, Style::Quiet);
         }
         for (i, peer) in members.iter().enumerate().skip(above).take(rows) {
-            let row = HEADER_ROWS + i - above;
+            let row = first_row + i - above;
             columns.draw_member(screen, row, peer, Some(&peer.info.name) == cluster.agent_name(), now);
             if Some(i) == selected {
                 screen.highlight_row(row);
@@ -102,10 +103,10 @@ impl View {
             let last = above + rows;
             let all = members.len();
             let text = format!("Members {first} to {last} of {all}. PageDown and PageUp scroll.");
-            screen.draw_text(HEADER_ROWS + rows, 0, usize::MAX, &text, Style::Notice);
+            screen.draw_text(first_row + rows, 0, usize::MAX, &text, Style::Notice);
         }
         // Events are drawn from oldest to newest, and old events that do not fit are skipped.
-        let top = HEADER_ROWS + rows + hint_rows + 1;
+        let top = first_row + rows + hint_rows + 1;
         let fitting = screen.height().saturating_sub(top + 2);
         let skipped = cluster.events.len().saturating_sub(fitting);
         for (row, event) in (top..).zip(cluster.events.iter().skip(skipped)) {
@@ -210,6 +211,27 @@ impl View {
             at = screen.draw_text(row, at + 1, usize::MAX, what, Style::Quiet) + 3;
         }
     }
+}
+
+/// Draws the notices side by side, in as many rows as they need, but in at most the upper half of the screen. Returns the
+/// row below them.
+fn draw_notices(screen: &mut Screen, notices: &[(String, Style)]) -> usize {
+    let last_row = (screen.height() / 2).max(HEADER_ROWS + 1);
+    let mut row = HEADER_ROWS;
+    let mut at = 0;
+    for (num_drawn, (text, style)) in notices.iter().enumerate() {
+        if at > 0 && at + display_width(text, screen.terminal_caps) > screen.width {
+            row += 1;
+            at = 0;
+        }
+        if row == last_row {
+            let text = format!("And {} more: serf status", notices.len() - num_drawn);
+            screen.draw_text(row, 0, usize::MAX, &text, Style::Notice);
+            break;
+        }
+        at = screen.draw_text(row, at, usize::MAX, text, *style) + NOTICE_GAP;
+    }
+    row + 1
 }
 
 /// Draws the row with the agent's statistics. Its health, queue lengths and dropped messages are shown only if they

@@ -111,7 +111,7 @@ fn members_agent_and_events_are_shown() {
     let expected = "\
 web-1   3 members   1 failed   1 alive   1 left
 encrypted   7.1 MB of memory   Serf 1.0.0
-
+db-1 has failed
 MEMBER  STATUS     FOR      RTT           TAGS
 db-1    failed     12s                    role=db
 web-1   alive              here           role=web
@@ -255,13 +255,23 @@ fn failing_checks_and_leaders_come_first_in_a_long_list() {
     assert_eq!(session.names()[..4], ["m299", "m200", "m100", "m000"]);
     let lines = session.screen().lines();
     assert_eq!(lines[2], "web is critical on m299   web has a warning on m200   m100 leads primary");
-    session.receive_stats("leader_warnings.primary=wrong");
-    assert!(session.screen().lines()[2].starts_with(&lines[2]), "a warning does not displace the leader");
     assert!(lines[4].ends_with("web=critical,primary=standby,role=web"), "{}", lines[4]);
     assert!(session.screen().diff(None).contains(";1;31mweb=critical"), "the tag is red");
     session.receive_member(MemberInfo { status: "failed".into(), ..tagged(1) });
     let lines = session.screen().lines();
-    assert!(lines[4].starts_with("m001") && lines[4].ends_with("  primary=standby,role=web"), "{}", lines[4]);
+    assert!(lines[5].starts_with("m001") && lines[5].ends_with("  primary=standby,role=web"), "{lines:#?}");
+}
+
+#[test]
+fn concerns_get_as_many_rows_as_they_need_up_to_half_of_the_screen() {
+    let mut session = Session::new();
+    let failed_stops = |count| (0..count).map(|i| format!("failed_stops.e{i}=true ")).collect::<String>();
+    session.receive_stats(&(failed_stops(5) + "unwritten.tags=true"));
+    for text in ["of e0 has failed", "of e4 has failed", "cannot store the tags", "db-1"] {
+        assert!(session.shows(text), "{text}");
+    }
+    session.receive_stats(&failed_stops(30));
+    assert!(session.shows("And 20 more: serf status") && session.shows("db-1"));
 }
 
 #[test]
