@@ -4,19 +4,26 @@
 
 use miniz_oxide::deflate::{CompressionLevel, compress_to_vec};
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 use unicode_general_category::get_general_category;
 
 const MANUAL: &str = "src/manual";
-const STATUS_PAGE: &str = "src/daemon/http/status.html";
+const STATUS_PAGE: &str = "src/daemon/http/page";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={MANUAL}");
     println!("cargo::rerun-if-changed={STATUS_PAGE}");
     compress("manual", &join_topics()?)?;
-    compress("status", &fs::read_to_string(STATUS_PAGE)?)?;
+    compress("status", &assemble_page()?)?;
     compress("categories", &list_categories())
+}
+
+/// Returns the status page as one file, in which each line `INCLUDE NAME` is replaced by the file of that name.
+fn assemble_page() -> io::Result<String> {
+    let read = |name: &str| fs::read_to_string(Path::new(STATUS_PAGE).join(name));
+    let expand = |line: &str| line.strip_prefix("INCLUDE ").map_or_else(|| Ok(format!("{line}\n")), read);
+    read("page.html")?.lines().map(expand).collect()
 }
 
 /// Returns all topics of the manual, separated by NUL characters. They have many phrases in common, so they compress

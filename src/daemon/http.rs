@@ -9,7 +9,7 @@
 //! | `router` | the paths, and the access rules |
 //! | `lists` | lists of members as JSON |
 //! | `state` | state that other threads publish for HTTP clients |
-//! | `status.html` | the status page |
+//! | `page/` | the status page, whose parts the build script joins into one file |
 
 mod actor;
 mod lists;

@@ -1,4 +1,4 @@
-//! The HTTP interface of an agent, tested with plain sockets, a browser and Prometheus's `promtool`.
+//! The HTTP interface of an agent, tested with plain sockets and Prometheus's `promtool`. `status_page` has a browser.
 
 use crate::harness::netns::Hosts;
 use crate::harness::notes::skip;
@@ -6,7 +6,7 @@ use crate::harness::virtual_host::boot;
 use crate::harness::{Agent, Network, Scratch, Signal, check_throughout, run, soon, wait_until, within};
 use serde_json::Value;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -274,46 +274,25 @@ fn status_page_shows_a_client_without_the_auth_key_only_what_other_users_can_rea
         });
     }
     assert_eq!(json(addr, "/status")["checks"]["db"], "(hidden; see rpc_users)");
-
-    let Some(chromium) = chromium() else { return };
-    wait_until(within(60), "the page shows the result of the check", || {
-        let page = rendered_page(&chromium, addr).replace("<bdi>", "").replace("</bdi>", "");
-        if page.contains("<dt>db</dt><dd>passing (the setting rpc_users hides the output)") {
-            Ok(())
-        } else {
-            Err(page)
-        }
-    });
 }
 
 /// Returns the first of these programs that is installed, or skips the test.
-fn installed(programs: &[&str]) -> Option<String> {
+pub(crate) fn installed(programs: &[&str]) -> Option<String> {
     let runs = |program: &&&str| Command::new(program).arg("--version").output().is_ok();
     let found = programs.iter().find(runs).map(|program| program.to_string());
     found.or_else(|| skip(&format!("none of {programs:?} is installed")))
 }
 
 #[test]
-fn status_page_escapes_member_names() {
+fn status_page_runs_only_its_own_script() {
     let net = Network::claim();
-    let hostile = "<img src=x onerror=document.title='owned'>";
-    let (_n1, addr) = start_with_http(&net, hostile, 1);
+    let (_n1, addr) = start_with_http(&net, "n1", 1);
     let (_, headers, page) = get(addr, "/");
     let nonce = page.split("<script type=\"module\" nonce=\"").nth(1).unwrap().split('"').next().unwrap();
     assert!(headers.contains(&format!("script-src 'nonce-{nonce}'")), "{headers}");
     assert!(headers.contains("default-src 'none'"), "{headers}");
     assert_ne!(get(addr, "/").2, page, "each page has a new nonce");
     assert!(!page.contains("innerHTML") && !page.contains("NONCE"));
-
-    let Some(chromium) = chromium() else { return };
-    wait_until(within(60), "the page shows the name as text", || {
-        let rendered_page = rendered_page(&chromium, addr);
-        assert!(
-            !rendered_page.contains("<img") && !rendered_page.contains("<title>owned"),
-            "{rendered_page}"
-        );
-        if rendered_page.contains("&lt;img src=x onerror=") { Ok(()) } else { Err(rendered_page) }
-    });
 }
 
 #[test]
@@ -329,126 +308,13 @@ fn data_of_the_status_page_names_failing_checks_and_leaders() {
     let data = json(addr, "/status");
     assert_eq!(data["attention"][0]["kind"], "failed-member");
     assert_eq!(data["attention"][1]["message"], "web is critical on n1");
-    assert_eq!(data["elections"], serde_json::json!(["primary"]));
+    assert_eq!(data["leadership"][0]["name"], "primary");
     assert_eq!(
         data["members"][0]["highlights"],
         serde_json::json!({ "primary": "leader", "web": "critical" })
     );
     assert_eq!(data["members"][1]["outdated"], serde_json::json!(["web"]));
     assert_eq!(data["members"][1]["tags"]["web"], "passing", "the list of tags stays complete");
-}
-
-#[test]
-fn status_page_highlights_failing_checks_and_leaders() {
-    let Some(chromium) = chromium() else { return };
-    let net = Network::claim();
-    let (n1, addr) = start_with_http(&net, "n1", 1);
-    n1.ctl(&["tags", "-set=web=passing", "-set=primary=active", "-set=state=active", "-set=y=1", "-set=z=2"])
-        .expect_success();
-    // If this update were combined with one of n2, the page would show only the names of the tags.
-    n1.wait_logged(1, "Received event: member-update");
-    let n2 = net.agent("n2", 2).flag("-check=web=exit 2").tag("primary", "witness").tag("state", "active");
-    let _n2 = n2.join(net.gossip(1)).start();
-    wait_until(within(60), "the headline shows the check", || {
-        let page = rendered_page(&chromium, addr);
-        if page.contains("<title>1 member has a failing check") { Ok(()) } else { Err(page) }
-    });
-    net.agent("n3", 3).tag("web", "passing").tag("tier", "critical").join(net.gossip(1)).start().kill();
-    // A member whose tags are nearly full publishes its maintenance in this form.
-    let _n4 = net.agent("n4", 4).tag("primary", "excluded").join(net.gossip(1)).start();
-    n1.ctl(&["tags", "-delete=role"]).expect_success();
-    wait_until(within(60), "the page shows the check and the leader", || {
-        let page = rendered_page(&chromium, addr).replace("<bdi>", "").replace("</bdi>", "");
-        assert!(!page.contains("tag badge leader\">state"), "an ordinary tag is no election: {page}");
-        if page.matches("web=<b>passing").count() != 1 {
-            return Err("n3 shows the result of its check".into());
-        }
-        let expected = [
-            "tier=<b>critical",
-            "class=\"mark alive critical\"",
-            "changed</span> primary=active, state=active, web=passing, y=1, …<",
-            "changed</span> role (deleted)<",
-            "serf info\">web is critical on n2<",
-            "\"badge leader\">n1 leads primary<",
-            "\"tag badge critical\">web=",
-            "\"tag badge leader\">primary=",
-        ];
-        expected.iter().find(|text| !page.contains(**text)).map_or(Ok(()), |text| Err(format!("no {text}")))
-    });
-    n1.ctl(&["tags", "-set=primary=standby"]).expect_success();
-    wait_until(within(60), "the headline shows the missing leader", || {
-        let page = rendered_page(&chromium, addr);
-        if page.contains("<title>primary has no leader; ") { Ok(()) } else { Err(page) }
-    });
-}
-
-fn chromium() -> Option<String> {
-    installed(&["chromium", "chromium-browser", "google-chrome"])
-}
-
-/// Opens the status page in a browser and returns the document after a few seconds.
-fn rendered_page(chromium: &str, addr: SocketAddr) -> String {
-    let profile = Scratch::new("browser");
-    let mut browser = Command::new(chromium);
-    browser.args(["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking"]);
-    browser.args(["--disable-component-update", "--disable-sync"]);
-    browser.args(["--virtual-time-budget=5000", "--dump-dom"]);
-    if rustix::process::geteuid().is_root() {
-        // Chromium refuses to start as root without this flag.
-        browser.arg("--no-sandbox");
-    }
-    browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{addr}/"));
-    let dumped = browser.stderr(Stdio::null()).output().unwrap();
-    String::from_utf8_lossy(&dumped.stdout).into_owned()
-}
-
-/// Serves the status page from a fake agent, which responds only to a limited number of requests.
-#[test]
-fn page_shows_the_number_of_failed_members_and_the_last_response_of_its_agent() {
-    let Some(chromium) = chromium() else { return };
-    let net = Network::claim();
-    let (_n1, addr) = start_with_http(&net, "n1", 1);
-    let member = |name: &str, status: &str| serde_json::json!({ "name": name, "addr": "10.0.0.1:7946", "status": status, "since": 5, "tags": {} });
-    let members = [member("n1", "alive"), member("db-1", "failed"), member("db-2", "failed")];
-    let event = serde_json::json!({ "kind": "member-join", "name": "db-1", "names": ["db-1", "db-2"], "more": 1, "at": 1_795_362_094 });
-    let status = serde_json::json!({ "me": "n1", "version": "1", "events": [event], "members": members });
-    for (max_responses, title, icon) in [
-        (usize::MAX, "<title>2 of 3 members have failed – Serf", "path"),
-        (1, "<title>No response from this agent since ", "stroke"),
-        (0, "<title>This agent does not respond – Serf", "stroke"),
-    ] {
-        let listener = TcpListener::bind((net.ip(2), 0)).unwrap();
-        let page = send(addr, "GET / HTTP/1.0\r\n\r\n");
-        let status = status.to_string();
-        let fake_agent = listener.local_addr().unwrap();
-        std::thread::spawn(move || {
-            let mut responses = 0;
-            for mut stream in listener.incoming().flatten() {
-                let mut request = [0; 4096];
-                let len = stream.read(&mut request).unwrap_or(0);
-                if request[..len].starts_with(b"GET / ") {
-                    let _ = stream.write_all(page.as_bytes());
-                } else if responses < max_responses {
-                    responses += 1;
-                    let _ = write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{status}");
-                }
-            }
-        });
-        wait_until(within(60), "the page says so", || {
-            let rendered_page = rendered_page(&chromium, fake_agent);
-            let (head, body) = rendered_page.split_once("<style").expect("there is a style");
-            if max_responses > 0 {
-                assert!(!body.contains("and 1 more"), "{body}");
-                // The list of members comes before everything else that the page shows.
-                let first = |text: &str| body.find(text).unwrap_or(usize::MAX);
-                assert!(
-                    first("id=\"rows\"") < first("id=\"events\"")
-                        && first("id=\"events\"") < first("id=\"canvas\"")
-                );
-            }
-            if head.contains(title) && head.contains(icon) { Ok(()) } else { Err(head.to_string()) }
-        });
-    }
 }
 
 #[test]

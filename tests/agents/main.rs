@@ -20,6 +20,7 @@ mod recovery;
 mod seeds_by_dns;
 mod snapshot;
 mod status;
+mod status_page;
 mod tags;
 
 // Messages

@@ -5,10 +5,11 @@ use super::state::RecentEvent;
 use crate::agent::Handle;
 use crate::model::compact::CollectMap;
 use crate::model::{Member, Moment, Problem, Status, TagKind, Text, problem};
-use crate::rpc::attention::{ClusterSummary, Highlight, TableCopy, find_concerns, shorten};
+use crate::rpc::attention::{ClusterSummary, Concern, Highlight, TableCopy, find_concerns, shorten};
 use crate::rpc::record::AgentInfo;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use crate::rpc::server::MemberList;
+use crate::tasks::ElectionConfig;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -113,6 +114,62 @@ pub(super) struct Overview {
     pub(super) events: Vec<RecentEvent>,
 }
 
+/// Data for the status page that is derived from the list of members.
+#[derive(Serialize)]
+struct Services<'a> {
+    attention: Vec<Concern>,
+    /// Number of urgent concerns, which are the first ones.
+    num_urgent: usize,
+    check_names: Vec<&'a Text>,
+    leadership: Vec<ElectionRow>,
+}
+
+#[derive(Serialize)]
+struct ElectionRow {
+    name: Text,
+    /// Names of the first few leaders.
+    leaders: Vec<Text>,
+    num_leaders: usize,
+    /// Floating addresses, which only a candidate knows.
+    addresses: Vec<String>,
+    /// Latest change of the leader, which only a voter knows.
+    change: Option<LeaderChange>,
+}
+
+#[derive(Serialize)]
+struct LeaderChange {
+    /// Seconds since the change.
+    age: u64,
+    message: String,
+}
+
+fn list_elections(
+    summary: &ClusterSummary,
+    agent: &AgentInfo,
+    configs: &[ElectionConfig],
+    handle: &Handle,
+) -> Vec<ElectionRow> {
+    let now = handle.now();
+    let mut rows = Vec::new();
+    for (name, leaders) in summary.leaders(agent) {
+        let floating =
+            configs.iter().find(|config| config.name == name).and_then(|config| config.address.as_ref());
+        let addresses = floating.iter().flat_map(|it| &it.addresses).map(|it| it.ip.to_string()).collect();
+        let change =
+            handle.elections().lock().history(&name, now).and_then(|mut history| history.changes.pop());
+        let change =
+            change.map(|it| LeaderChange { age: now.since(it.at).as_secs(), message: it.kind.to_string() });
+        rows.push(ElectionRow {
+            name,
+            num_leaders: leaders.count,
+            leaders: leaders.names,
+            addresses,
+            change,
+        });
+    }
+    rows
+}
+
 #[derive(Serialize)]
 struct StatusRow<'a> {
     name: &'a str,
@@ -139,6 +196,7 @@ struct StatusRow<'a> {
 pub(super) fn status_page_json(
     overview: Overview,
     agent: &AgentInfo,
+    elections: &[ElectionConfig],
     list: MemberList,
     handle: Handle,
     now: Moment,
@@ -146,14 +204,20 @@ pub(super) fn status_page_json(
     // Reading from a clone leaves `list` at its first member.
     let summary =
         ClusterSummary::new(&TableCopy { members: list.clone().next_members(usize::MAX), now }, agent);
-    let concerns = shorten(&find_concerns(&summary, agent));
-    let classified = summary.tags;
+    let attention = shorten(&find_concerns(&summary, agent));
+    let services = Services {
+        num_urgent: attention.iter().filter(|concern| concern.kind.is_urgent()).count(),
+        attention,
+        check_names: summary.tags.names(TagKind::Check).collect(),
+        leadership: list_elections(&summary, agent, elections, &handle),
+    };
+    // The fields of both objects are followed by the members.
     let before = format!(
-        "{},\"attention\":{},\"elections\":{},\"members\":[",
+        "{},{},\"members\":[",
         to_json(&overview).strip_suffix('}').unwrap_or_default(),
-        to_json(&concerns),
-        to_json(&classified.names(TagKind::Election).collect::<Vec<_>>())
+        to_json(&services).strip_prefix('{').and_then(|it| it.strip_suffix('}')).unwrap_or_default(),
     );
+    let classified = summary.tags;
     let row = move |member: &Member, since| {
         let (here, there) = {
             let members = handle.members();

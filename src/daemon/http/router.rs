@@ -149,7 +149,7 @@ impl Router {
     }
 
     fn serve_metrics(&self) -> Response {
-        let agent = self.agent_info();
+        let agent = self.agent_info(&Access::Restricted);
         // The concerns are found in a copy of the list, so that the table is not locked meanwhile.
         let members = self.handle.matching_members(|_| true);
         let cluster = ClusterSummary::new(&TableCopy { members: &members, now: self.handle.now() }, &agent);
@@ -158,9 +158,10 @@ impl Router {
         Response::with_body("text/plain; version=0.0.4", report::format_prometheus())
     }
 
-    /// Returns what `serf status` would learn about this agent, with the rights of a user who may only read.
-    fn agent_info(&self) -> AgentInfo {
-        let stats = self.stats.clone().collect_stats(&self.handle, Some(false)).finish();
+    /// Returns what `serf status` would learn about this agent, with the rights of this client.
+    fn agent_info(&self, access: &Access) -> AgentInfo {
+        let may_command = !matches!(access, Access::Restricted);
+        let stats = self.stats.clone().collect_stats(&self.handle, Some(may_command)).finish();
         AgentInfo::from(decode::<Stats>(&stats).unwrap_or_default())
     }
 
@@ -189,19 +190,18 @@ impl Router {
         let score = self.handle.members().awareness().score();
         let version = env!("CARGO_PKG_VERSION");
         let trouble = self.health_problem();
-        let agent = self.agent_info();
+        let agent = self.agent_info(access);
         let mut events = self.http_state.recent_events();
         let is_restricted = matches!(access, Access::Restricted);
-        let checks = if is_restricted {
+        if is_restricted {
             events.retain(RecentEvent::is_member_event);
-            agent.checks().map(|(name, hidden)| (name.clone(), hidden.clone())).collect_map()
-        } else {
-            self.stats.checks.diagnosis().checks
-        };
+        }
+        let checks = agent.checks().map(|(name, text)| (name.clone(), text.clone())).collect_map();
         let overview = Overview { me, version, trouble, score, is_restricted, checks, events };
+        let config = self.stats.checks.config();
         let handle = self.handle.clone();
         self.serve_member_list(&MembersFilteredCall::default(), |list| {
-            lists::status_page_json(overview, &agent, list, handle, now)
+            lists::status_page_json(overview, &agent, &config.elections, list, handle, now)
         })
     }
 
