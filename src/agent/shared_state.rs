@@ -161,8 +161,6 @@ pub(crate) struct SharedGauges {
     /// Whether another process claims the name of this member, and the vote on the conflict is pending. Updated by
     /// `serf-events`.
     pub is_name_contested: AtomicBool,
-    /// Error of the last join that the member has started by itself, if that has failed. Updated by `serf-lifecycle`.
-    pub join_error: Lock<Option<String>>,
     /// Lamport time of queries. Updated by `serf-events`.
     query_time: AtomicU64,
 }

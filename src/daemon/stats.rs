@@ -275,7 +275,7 @@ fn write_native_stats(members: &Members, handle: &Handle, out: &mut StatsWriter)
     out.add_formatted("incarnation", members.local_row().incarnation);
     // Once another member has reached this one, an old error would not explain a later isolation.
     if !handle.gauges().has_been_reached.load(Relaxed)
-        && let Some(why) = &*handle.gauges().join_error.lock()
+        && let Some(why) = &members.join_error
     {
         out.add_text("join_error", why);
     }

@@ -30,6 +30,8 @@ pub enum Reason {
     CheckNotPassing,
     WaitsForCheck,
     StartFailed,
+    /// This member has failed as the leader, and may lead again if no other member does.
+    FailedEarlier,
     /// A shortage has kept the repeated `start` script from running.
     StartNotLaunched,
     /// This member has handed over without its `stop` script, which still has to run.
@@ -63,6 +65,7 @@ impl Display for Reason {
             Reason::CheckNotPassing => "the check is not passing",
             Reason::WaitsForCheck => "waits for the check",
             Reason::StartFailed => "the script 'start' has failed",
+            Reason::FailedEarlier => "its last term as the leader has failed",
             Reason::StartNotLaunched => "the script 'start' could not be launched",
             Reason::StopNotLaunched => "the script 'stop' could not be launched, and has yet to run",
             Reason::Stalled => "the agent's thread for scripts and addresses stands still",

@@ -87,6 +87,8 @@ pub struct Members {
     silence: Option<Silence>,
     /// Whether the table has ever contained another active member.
     pub has_joined: bool,
+    /// Errors of the last join, if this agent was still alone after it. Only `serf status` reads them.
+    pub join_error: Option<String>,
     /// Number of members that could confirm a suspicion, as all suspicions have stored it.
     pub(super) witnesses: u32,
     /// State of this agent's network coordinate. `None` if coordinates are disabled.
@@ -137,6 +139,7 @@ impl Members {
             last_stall_end: None,
             silence: None,
             has_joined: false,
+            join_error: None,
             witnesses: 0,
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
             change_log: None,

@@ -157,8 +157,8 @@ impl Concerns {
         for (name, leaders) in cluster.leaders(agent) {
             let pair_hosts = agent.pair_hosts(&name);
             if leaders.count == 0 {
-                let advice = match agent.describe_role(&name) {
-                    Some(role) => format!("This host is {role}. On the other voters, run: serf status"),
+                let advice = match agent.reason_of_role(&name) {
+                    Some(why) => format!("Reason on this host: {why}. On the other voters, run: serf status"),
                     None => "For the reason, run on each voter: serf status".into(),
                 };
                 self.add(ConcernKind::Leader, format!("{name} has no leader"), advice);
@@ -358,7 +358,7 @@ impl Concerns {
 fn find_own_reason(agent: &AgentInfo, tag: &Text, value: ResultTag) -> Option<String> {
     let reason = match agent.result_in_tag(tag).filter(|own| *own == value)? {
         ResultTag::Check(state) => agent.reason_of_check(tag, state)?,
-        _ => agent.describe_role(tag)?.to_string(),
+        _ => agent.reason_of_role(tag)?,
     };
     let line = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(MAX_REASON_CHARS) {

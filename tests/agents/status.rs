@@ -419,8 +419,15 @@ fn status_shows_the_output_of_an_own_check_but_an_alert_does_not() {
 fn status_gives_the_reason_of_the_last_failed_join() {
     let net = Network::claim();
     let seed = net.agent("n1", 1).flag("-label=prod").start();
-    for (host, seed, reason) in [(2, seed.gossip(), "label"), (3, net.gossip(9), "refused")] {
-        let agent = net.agent(&format!("n{host}"), host).flag(format!("-retry-join={seed}")).start();
+    // If all hosts have the same list of seeds, a seed joins itself, which counts as a success.
+    for (host, seeds, reason) in [
+        (2, vec![seed.gossip()], "label"),
+        (3, vec![net.gossip(9)], "refused"),
+        (4, vec![seed.gossip(), net.gossip(4)], "label"),
+    ] {
+        let spec = net.agent(&format!("n{host}"), host);
+        let agent = seeds.iter().fold(spec, |spec, seed| spec.flag(format!("-retry-join={seed}"))).start();
+        let seed = seeds[0];
         let (_, status) =
             wait_for_status(&agent, &format!("has not found its cluster. Failed to join {seed}: "));
         assert!(status.contains(reason), "{status}");

@@ -6,7 +6,6 @@ use crate::agent::hooks::EndReason;
 use crate::membership::{RetryJoin, SeedOrigin};
 use crate::model::format_duration;
 use crate::node::rejoin::NextAttempt;
-use crate::node::stream_protocol::JoinError;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -48,7 +47,6 @@ impl LifecycleActor {
     pub(super) fn handle_retry_join_result(&mut self, addrs: &[String], result: JoinResult) {
         // A reload may have replaced the addresses during the attempt.
         let Some(mut join) = self.retry_join.take_if(|_| addrs == self.config.retry_join) else { return };
-        self.record_join_result(&result);
         let why = match result {
             Ok(n) => return log::info!(target: "agent", "Join completed. Synced with {n} initial agents"),
             Err(why) => why,
@@ -71,13 +69,7 @@ impl LifecycleActor {
         }
     }
 
-    /// Keeps the error of a join for `serf status`.
-    fn record_join_result(&self, result: &JoinResult) {
-        *self.shared.gauges.join_error.lock() = result.as_ref().err().map(JoinError::summarise);
-    }
-
     pub(super) fn handle_rejoin_result(&mut self, result: JoinResult) {
-        self.record_join_result(&result);
         match self.rejoin.take().map(|rejoin| rejoin.handle_join_result(result.map(|_| ()))) {
             None | Some(NextAttempt::Rejoined) => {}
             Some(NextAttempt::Join(rejoin)) => {

@@ -38,6 +38,7 @@ impl Election {
             (_, Role::Standby | Role::Witness) if self.reach.result == Reach::Untested => {
                 (Role::Starting, Reason::WaitsForVotes)
             }
+            (_, Role::Failed) => (Role::Failed, own_reason.unwrap_or(Reason::FailedEarlier)),
             (_, role) => (role, own_reason.unwrap_or(self.reason)),
         };
         (role, Some(reason))

@@ -28,20 +28,6 @@ pub enum JoinError {
 }
 
 impl JoinError {
-    /// Returns the first different causes, because a cluster can have many seeds, most of which fail in the same way.
-    pub(crate) fn summarise(&self) -> String {
-        const MAX_CAUSES: usize = 3;
-        let JoinError::All(errors) = self else { return self.to_string() };
-        let mut shown: Vec<&str> = Vec::new();
-        for error in errors {
-            let cause = error.split_once(": ").map_or(error.as_str(), |(_, cause)| cause);
-            if shown.len() < MAX_CAUSES && !shown.iter().any(|known| known.ends_with(cause)) {
-                shown.push(error);
-            }
-        }
-        shown.join("; ")
-    }
-
     /// Returns the errors as a list in HashiCorp's format, for RPC clients.
     pub fn format_as_list(&self) -> String {
         let JoinError::All(errors) = self else { return self.to_string() };
@@ -105,6 +91,19 @@ impl Join {
     /// Returns the error messages if some addresses were joined and others have failed.
     pub(super) fn errors_despite_success(&self) -> Option<String> {
         (self.joined > 0 && !self.errors.is_empty()).then(|| self.errors.join("; "))
+    }
+
+    /// Returns the first different errors, because a cluster can have many seeds, most of which fail in the same way.
+    pub(super) fn summarise_errors(&self) -> Option<String> {
+        const MAX_CAUSES: usize = 3;
+        let mut shown: Vec<&str> = Vec::new();
+        for error in &self.errors {
+            let cause = error.split_once(": ").map_or(error.as_str(), |(_, cause)| cause);
+            if shown.len() < MAX_CAUSES && !shown.iter().any(|known| known.ends_with(cause)) {
+                shown.push(error);
+            }
+        }
+        (!shown.is_empty()).then(|| shown.join("; "))
     }
 
     pub(crate) fn into_result(self) -> Result<usize, JoinError> {

@@ -73,10 +73,10 @@ impl StreamProtocol {
         if self.joins.get(&id).is_some_and(Join::is_complete)
             && let Some(join) = self.joins.remove(&id)
         {
+            let is_alone = ctx.table.members.num_active() <= 1;
+            ctx.table.members.join_error = join.summarise_errors().filter(|_| is_alone);
             // The result counts this agent's own address as a success, and then contains no errors.
-            if let Some(errors) =
-                join.errors_despite_success().filter(|_| ctx.table.members.num_active() <= 1)
-            {
+            if let Some(errors) = join.errors_despite_success().filter(|_| is_alone) {
                 log::warn!(target: "serf", "This agent is still alone after its join: {errors}");
             }
             ctx.effects.push(StreamEffect::Joined(id, join.into_result()));

@@ -74,9 +74,9 @@ fn advice_gives_the_reason_if_the_agent_knows_it() {
         ("passing critical", "tags.x=passing checks.x=passing:~fine", ELSEWHERE, ELSEWHERE),
         (
             "failed active",
-            "tags.x=failed leader.x=no~link leader_names.x=m1",
-            "Reason: no link",
-            "Reason: no link",
+            "tags.x=failed leader.x=failed:~all~respond:~no~link leader_names.x=m1",
+            "Reason: no link (all respond)",
+            "Reason: no link (all respond)",
         ),
         (
             "a",

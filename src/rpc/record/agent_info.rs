@@ -388,9 +388,12 @@ impl AgentInfo {
             .for_each(|(_, text)| *text = Text::default());
     }
 
-    /// Returns the agent's role in an election and the reason for it, for people.
-    pub(crate) fn describe_role(&self, election: &Text) -> Option<&Text> {
-        find_entry(&self.stats, "leader", election.as_bytes())
+    /// Returns why the agent is not the leader of an election, for people.
+    pub(crate) fn reason_of_role(&self, election: &Text) -> Option<String> {
+        let state = find_entry(&self.stats, "leader", election.as_bytes())?.to_string();
+        let (_role, details) = state.split_once(": ")?;
+        let (voters, reason) = details.split_once(": ")?;
+        Some(format!("{reason} ({voters})"))
     }
 
     /// Returns why the last join has failed, until a member has reached the agent. Not reported up to 1.8.0.
