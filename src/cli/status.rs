@@ -10,6 +10,7 @@ use super::connection::{agent_query_error, connect};
 use super::console::{Console, Failure};
 use super::run::parse_tag_filters;
 use crate::config::Flags;
+use crate::daemon::EVENT_VARIABLE;
 use crate::model::TagSelector;
 use crate::rpc::attention::Expectation;
 pub(super) use flags::COMMAND;
@@ -34,8 +35,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if let Some(flag) = [&FOR.spec, &LEADERS.spec, &RUN.spec].into_iter().find(|flag| flags.is_given(flag)) {
         return Err(Failure::Misuse(format!("-{} needs -watch.", flag.name())));
     }
-    let report =
-        Report::fetch(&mut connect(flags)?, &expectation, Purpose::Inquiry).map_err(agent_query_error)?;
+    // The output of an event handler goes to whoever has sent the query.
+    let purpose = if std::env::var_os(EVENT_VARIABLE).is_some() { Purpose::Alert } else { Purpose::Inquiry };
+    let report = Report::fetch(&mut connect(flags)?, &expectation, purpose).map_err(agent_query_error)?;
     match report.print(console) {
         // A reader such as `head` must not turn the result into a success.
         Ok(()) | Err(Failure::ReaderGone) if !report.attention.is_empty() => Err(Failure::Printed),

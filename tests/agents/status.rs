@@ -391,12 +391,14 @@ fn watch_runs_its_command_only_for_changes_and_repeats_it_after_a_failure() {
 }
 
 #[test]
-fn status_shows_the_output_of_an_own_check_but_an_alert_does_not() {
+fn status_shows_the_output_of_an_own_check_but_not_in_an_alert_or_a_handler() {
     let net = Network::claim();
     let scratch = Scratch::new("status-reason");
     let config = format!(
-        r#"{{"checks": {{"db": {{"script": "echo hunter2; exit 2"}}, "web": {{"tcp": "{}:81"}}}}}}"#,
-        net.ip(1)
+        r#"{{"checks": {{"db": {{"script": "echo hunter2; exit 2"}}, "web": {{"tcp": "{}:81"}}}},
+            "event_handlers": ["query:status={} status"]}}"#,
+        net.ip(1),
+        serf().display()
     );
     let agent = net.agent("n1", 1).settings(&scratch, &config).start();
     wait_for_status(&agent, "hunter2");
@@ -413,6 +415,8 @@ fn status_shows_the_output_of_an_own_check_but_an_alert_does_not() {
             && !alert.contains("hunter2"),
         "{alert}"
     );
+    let response = agent.ctl(&["run", "status"]).to_string();
+    assert!(response.contains("connection refused") && !response.contains("hunter2"), "{response}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 const NGINX_CONF: &str = "pid /run/nginx.pid; error_log /run/nginx.log info; events {}
     http { access_log off; server {
         listen 80; root /run;
-        location /moved { return 301 https://example.com/; }
+        location /moved { return 301 https://example.com/?token=1; }
         location /proxy { proxy_pass http://127.0.0.1:9; error_log /dev/null; }
     } }";
 const HAPROXY_CONF: &str = "listen web\n mode http\n bind :81\n monitor-uri /health\n";

@@ -94,10 +94,15 @@ fn judge(code: u16, response: &Response<'_, '_>) -> Verdict {
         (200..=299, _) => Ok(status.into()),
         (300..=399, Some(target)) => Err(problem!(
             "{status}, a redirect to {}; check a URL that does not redirect, such as the application's own port",
-            printable(target)
+            printable(without_query(target))
         )),
         _ => Err(Problem::new(status)),
     }
+}
+
+/// Drops the query of a URL. A redirect often repeats that of the check, with its token, and the reason goes into alerts.
+fn without_query(url: &[u8]) -> &[u8] {
+    url.split(|byte| *byte == b'?').next().unwrap_or_default()
 }
 
 /// Shortens text from the server, and replaces all that could control a terminal or begin a line of the log.
