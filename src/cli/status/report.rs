@@ -27,9 +27,18 @@ pub(super) enum Purpose {
     Alert,
 }
 
+/// Change that has caused a report of `-watch`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    Concerns,
+    Leader,
+}
+
 #[derive(Serialize)]
 pub(super) struct Report {
     pub(super) name: Text,
+    #[serde(skip)]
+    pub(super) occasion: Occasion,
     /// Time of the report, only with `-watch`. A host that is cut off can deliver its report much later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) time: Option<String>,
@@ -112,6 +121,7 @@ impl Report {
         let cluster = ClusterSummary::with_expectation(&members, agent, expectation);
         Report {
             name: agent.name.clone().unwrap_or_default(),
+            occasion: Occasion::Concerns,
             time: None,
             overview: Some(Overview::new(members, &cluster, agent)),
             attention: find_concerns(&cluster, agent),
@@ -126,7 +136,13 @@ impl Report {
             ("The agent gives no report", "Correct -rpc-addr or the auth key, and restart this command")
         };
         let concern = Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), advice);
-        Report { name, time: None, overview: None, attention: vec![concern.with_key(summary)] }
+        Report {
+            name,
+            occasion: Occasion::Concerns,
+            time: None,
+            overview: None,
+            attention: vec![concern.with_key(summary)],
+        }
     }
 
     /// Returns the length of the agent's list of members.
@@ -159,6 +175,9 @@ impl Report {
     /// Returns the first line of an alert, which is all that the preview on a phone shows.
     fn headline(&self) -> String {
         match &self.attention[..] {
+            [] if self.occasion == Occasion::Leader => {
+                format!("{}: A leader has changed, and nothing needs attention", self.name)
+            }
             [] => format!("{}: Nothing needs attention", self.name),
             [only] => format!("{}: {}", self.name, only.message),
             [first, others @ ..] => format!("{}: {} (and {} more)", self.name, first.message, others.len()),
@@ -313,11 +332,13 @@ mod tests {
 
     #[test]
     fn alert_begins_with_the_host_and_its_first_concern() {
-        for (entries, expected) in [
-            ("", "m1: Nothing needs attention"),
-            ("unwritten.tags=true", "m1: This agent cannot store the tags"),
+        for (entries, occasion, expected) in [
+            ("", Occasion::Concerns, "m1: Nothing needs attention"),
+            ("", Occasion::Leader, "m1: A leader has changed, and nothing needs attention"),
+            ("unwritten.tags=true", Occasion::Leader, "m1: This agent cannot store the tags"),
             (
                 "unwritten.tags=true serf.contact=isolated",
+                Occasion::Concerns,
                 "m1: This agent reaches no other member (and 1 more)",
             ),
         ] {
@@ -325,6 +346,7 @@ mod tests {
             let mut report = Report::new(&[], &agent, &Expectation::default());
             let usual_first_line = report.lines().remove(0);
             report.time = Some("now".into());
+            report.occasion = occasion;
             assert_eq!(report.lines()[..2], [expected, &usual_first_line]);
         }
     }

@@ -5,7 +5,7 @@
 use super::changes::ChangeFilter;
 use super::flags::{DEFAULT_FOR, FOR, LEADERS, RUN};
 use super::leaders::LeaderFilter;
-use super::report::{Purpose, Report};
+use super::report::{Occasion, Purpose, Report};
 use crate::cli::connection::client_config;
 use crate::cli::console::{Console, Failure, LastWarning};
 use crate::cli::format::{OutputReader, to_json_line};
@@ -58,6 +58,7 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
         }
         if leaders.as_mut().is_some_and(|leaders| leaders.update(report.leaders(), clock.now())) {
             filter.record_report(&report.attention);
+            report.occasion = Occasion::Leader;
             is_new = true;
         }
         if let Some(command) = &mut command {

@@ -78,7 +78,7 @@ function checkRow(check, group, data) {
   const state = count('critical') || count(DOWN) || !passing ? 'critical' : passing < all ? 'warning' : 'passing'
   const lines = linesByValue(group, RESULTS)
   const row = make('tr', '')
-  const output = !data.is_restricted && Object.hasOwn(data.checks, check)
+  const output = !data.is_restricted && Object.hasOwn(data.checks, check) && !data.checks[check].startsWith('passing')
     ? [make('div', 'soft small', 'This host reports ', name(data.checks[check]))] : []
   row.append(firstCell(row, state, check), cell('Passes on', `${number(passing)} of ${plural(all, 'member')}`), cell('', ...lines, ...output))
   return row
