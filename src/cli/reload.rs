@@ -7,7 +7,6 @@ use crate::config::Flags;
 use crate::config::options::{CommandSpec, Operands};
 use crate::model::Text;
 use crate::rpc::record::{ReloadCall, ReloadReply};
-use crate::rpc::{ClientError, Refusal};
 use serde_json::json;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -21,9 +20,12 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
+/// Advice for an agent that lacks the command, wants another auth key, or does not listen yet.
+const SIGNAL_ADVICE: &str = "To reload an agent that does not take this command, send SIGHUP to its process, for \
+                             example with 'sudo systemctl reload serf', and read the result in its log.";
+
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    let reply = connect_to_own_member(flags)?.call(&ReloadCall).map_err(explain_error)?;
-    let ReloadReply { changed, needs_restart, warnings } = reply;
+    let ReloadReply { changed, needs_restart, warnings } = request_reload(flags, console)?;
     if console.format.is_json() {
         return console.print_json(
             &json!({ "changed": changed, "needs_restart": needs_restart, "warnings": warnings }),
@@ -39,15 +41,20 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         console.print_line(
             console.reader.escape(format!("Restart the agent to apply: {}", join(&needs_restart))),
         )?;
+    } else if changed.is_empty() {
+        console.print_line(
+            "The agent reads the files that its flags name. In a folder, they have to end in .json.",
+        )?;
     }
     Ok(())
 }
 
-fn explain_error(error: ClientError) -> Failure {
-    if error.refusal() == Some(Refusal::UnsupportedCommand) {
-        let why = "This agent has no command to reload. Send SIGHUP to its process, for example with 'sudo systemctl \
-                   reload serf', and read the result in its log";
-        return Failure::Message(why.into());
-    }
-    Failure::from_request("Error reloading", error)
+fn request_reload(flags: &Flags, console: &mut Console<'_>) -> Result<ReloadReply, Failure> {
+    let mut client = connect_to_own_member(flags).inspect_err(|_| console.advise(SIGNAL_ADVICE))?;
+    client.call(&ReloadCall).map_err(|error| {
+        if error.refusal().is_some() {
+            console.advise(SIGNAL_ADVICE);
+        }
+        Failure::from_request("Error reloading", error)
+    })
 }

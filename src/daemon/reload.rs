@@ -107,7 +107,7 @@ impl Daemon {
         let reply = ReloadReply {
             changed: to_texts(&changes.applied),
             needs_restart: to_texts(&changes.at_restart),
-            warnings: warnings.into_iter().map(Text::from).collect(),
+            warnings: warnings.iter().map(|line| line.trim_start_matches("Warning: ").into()).collect(),
         };
         Ok((outcome, reply))
     }

@@ -199,7 +199,7 @@ fn command_returns_when_the_files_are_in_effect_and_prints_the_result() {
         (
             r#"{"tags": {"role": "a"}, "tags": {"role": "b"}}"#,
             0,
-            "Warning: ",
+            "is set again",
             Some("b"),
             "Nothing needs attention",
         ),
@@ -210,11 +210,15 @@ fn command_returns_when_the_files_are_in_effect_and_prints_the_result() {
             None,
             "Restart:   needed to apply dns_addr\nNothing needs attention",
         ),
-        ("{}", 0, "Applied: nothing", None, "encrypted.\nNothing needs attention"),
+        ("{}", 0, "Applied: nothing\nThe agent reads the files", None, "encrypted.\nNothing needs attention"),
     ] {
         scratch.file("serf.json", settings);
         let output = agent.ctl_with(&serf_ctl(), &["reload"]);
         assert!(output.code() == Some(code) && output.to_string().contains(printed), "{settings}: {output}");
+        assert!(
+            output.stderr.matches("Warning").count() <= 1 && !output.stderr.contains("SIGHUP"),
+            "{output}"
+        );
         assert_eq!(tag(&agent, "n1", "role").unwrap().as_deref(), role, "{settings}");
         let output = agent.ctl(&["status"]);
         assert!(output.stdout.contains(status), "{settings}: {output}");
@@ -231,6 +235,19 @@ fn reply_arrives_although_the_reload_changes_the_auth_key() {
         scratch.file("serf.json", settings);
         let output = agent.ctl(&["reload", &format!("-rpc-auth={key}")]);
         assert!(output.expect_success().contains("Applied: rpc_auth"), "{output}");
+    }
+}
+
+#[test]
+fn command_without_the_right_auth_key_advises_a_signal() {
+    let net = Network::claim();
+    let scratch = Scratch::new("reload-key");
+    let agent = net.agent("n1", 1).settings(&scratch, "{}").start();
+    scratch.file("serf.json", r#"{"rpc_auth": "one"}"#);
+    agent.ctl(&["reload"]).expect_success();
+    for flag in ["-rpc-auth=", "-rpc-auth=two"] {
+        let output = agent.ctl(&["reload", flag]);
+        assert!(output.code() == Some(1) && output.stderr.contains("send SIGHUP"), "{output}");
     }
 }
 
@@ -261,5 +278,5 @@ fn agent_without_the_command_gets_the_advice_to_send_a_signal() {
     let net = Network::claim();
     let agent = net.agent("n1", 1).program(&program).start();
     let output = agent.ctl_with(&serf_ctl(), &["reload"]);
-    assert!(output.code() == Some(1) && output.stderr.contains("Send SIGHUP"), "{output}");
+    assert!(output.code() == Some(1) && output.stderr.contains("send SIGHUP"), "{output}");
 }
