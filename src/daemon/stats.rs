@@ -149,19 +149,7 @@ impl StatsSource {
         out.add_formatted("keyring_size", keyring.map_or(0, |keyring| keyring.len()));
         write_native_stats(members, handle, &mut out);
         write_counters(&mut out);
-        for row in members.rows().filter(|row| row.probes.has_failures()) {
-            let ProbeRecord { udp_ok, udp_failed, tcp_ok, tcp_failed, .. } = row.probes;
-            out.add_formatted(
-                row.name.as_bytes(),
-                format_args!("udp {udp_ok} ok, {udp_failed} failed; tcp {tcp_ok} ok, {tcp_failed} failed"),
-            );
-        }
-        out.end_group("probe_trouble");
-        for row in members.rows().filter(|row| row.is_unreached()) {
-            let transport = if row.probes.lacks_udp() { Transport::Udp } else { Transport::Tcp };
-            out.add_text(row.name.as_bytes(), transport.as_str());
-        }
-        out.end_group_unless_empty("unreached");
+        write_probe_stats(members, &mut out);
         unwritten::list().into_iter().for_each(|content| out.add_formatted(content, true));
         out.end_group_unless_empty("unwritten");
         let broken = self.checks.broken_handlers();
@@ -286,6 +274,22 @@ fn write_native_stats(members: &Members, handle: &Handle, out: &mut StatsWriter)
     out.add_formatted("speaking_native", members.num_active() - hashicorp);
     out.add_formatted("threads", metrics::THREADS.value());
     out.end_group("native");
+}
+
+fn write_probe_stats(members: &Members, out: &mut StatsWriter) {
+    for row in members.rows().filter(|row| row.probes.has_failures()) {
+        let ProbeRecord { udp_ok, udp_failed, tcp_ok, tcp_failed, .. } = row.probes;
+        out.add_formatted(
+            row.name.as_bytes(),
+            format_args!("udp {udp_ok} ok, {udp_failed} failed; tcp {tcp_ok} ok, {tcp_failed} failed"),
+        );
+    }
+    out.end_group("probe_trouble");
+    for row in members.rows().filter(|row| row.is_unreached()) {
+        let transport = if row.probes.lacks_udp() { Transport::Udp } else { Transport::Tcp };
+        out.add_text(row.name.as_bytes(), transport.as_str());
+    }
+    out.end_group_unless_empty("unreached");
 }
 
 fn write_counters(out: &mut StatsWriter) {
