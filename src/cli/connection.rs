@@ -71,10 +71,13 @@ pub(super) fn connect_to_cluster(
     Ok(client)
 }
 
-/// Connects for a command that changes only the agent's own member. Such a command ignores its arguments, so a call
-/// that names another member would change the wrong host.
+/// Connects for a command that changes only the agent's own member.
 pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
-    let mut client = connect(flags)?;
+    refuse_other_member(connect(flags)?, flags)
+}
+
+/// Fails if an argument names another member. The command ignores its arguments, so it would change the wrong host.
+pub(super) fn refuse_other_member(mut client: Client, flags: &Flags) -> Result<Client, Failure> {
     if !flags.rest.is_empty() {
         let info = client.agent_info().map_err(agent_query_error)?;
         let members = client.members().map_err(agent_query_error)?;
@@ -132,7 +135,7 @@ pub(super) fn connect_to_starting_agent(flags: &Flags) -> Result<Client, Failure
     }
 }
 
-fn explain_connect_error(agent: &ClientConfig, error: &ClientError) -> Failure {
+pub(super) fn explain_connect_error(agent: &ClientConfig, error: &ClientError) -> Failure {
     let advice = if has_no_listener(error) { NO_LISTENER } else { "" };
     let rejected = match error {
         ClientError::Resolve { .. } | ClientError::Connect { .. } | ClientError::NoAgent { .. } => {

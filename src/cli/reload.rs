@@ -1,12 +1,13 @@
 //! `serf reload`: makes a running agent read its configuration files again, and prints the result.
 
-use super::connection::{RPC_ADDR, RPC_AUTH, connect_to_own_member};
+use super::connection::{RPC_ADDR, RPC_AUTH, client_config, explain_connect_error, refuse_other_member};
 use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Operands};
 use crate::model::Text;
 use crate::rpc::record::{ReloadCall, ReloadReply};
+use crate::rpc::{Client, ClientError};
 use serde_json::json;
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -20,7 +21,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
-/// Advice for an agent that lacks the command, wants another auth key, or does not listen yet.
+/// Advice for an agent that lacks the command, or refuses the auth key.
 const SIGNAL_ADVICE: &str = "To reload an agent that does not take this command, send SIGHUP to its process, for \
                              example with 'sudo systemctl reload serf', and read the result in its log.";
 
@@ -43,15 +44,21 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         )?;
     } else if changed.is_empty() {
         console.print_line(
-            "The agent reads the files that its flags name. In a folder, they have to end in .json.",
+            "If you expected a change: flags override files, and files in a folder have to end in .json.",
         )?;
     }
     Ok(())
 }
 
 fn request_reload(flags: &Flags, console: &mut Console<'_>) -> Result<ReloadReply, Failure> {
-    let mut client = connect_to_own_member(flags).inspect_err(|_| console.advise(SIGNAL_ADVICE))?;
-    client.call(&ReloadCall).map_err(|error| {
+    let agent = client_config(flags);
+    let client = Client::connect(&agent).map_err(|error| {
+        if matches!(error, ClientError::Server(_)) {
+            console.advise(SIGNAL_ADVICE);
+        }
+        explain_connect_error(&agent, &error)
+    })?;
+    refuse_other_member(client, flags)?.call(&ReloadCall).map_err(|error| {
         if error.refusal().is_some() {
             console.advise(SIGNAL_ADVICE);
         }

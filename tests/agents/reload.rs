@@ -210,7 +210,7 @@ fn command_returns_when_the_files_are_in_effect_and_prints_the_result() {
             None,
             "Restart:   needed to apply dns_addr\nNothing needs attention",
         ),
-        ("{}", 0, "Applied: nothing\nThe agent reads the files", None, "encrypted.\nNothing needs attention"),
+        ("{}", 0, "Applied: nothing\nIf you expected a change", None, "encrypted.\nNothing needs attention"),
     ] {
         scratch.file("serf.json", settings);
         let output = agent.ctl_with(&serf_ctl(), &["reload"]);
@@ -245,9 +245,10 @@ fn command_without_the_right_auth_key_advises_a_signal() {
     let agent = net.agent("n1", 1).settings(&scratch, "{}").start();
     scratch.file("serf.json", r#"{"rpc_auth": "one"}"#);
     agent.ctl(&["reload"]).expect_success();
-    for flag in ["-rpc-auth=", "-rpc-auth=two"] {
+    let no_agent = format!("-rpc-addr={}", net.rpc(2));
+    for (flag, is_advised) in [("-rpc-auth=", true), ("-rpc-auth=two", true), (&no_agent, false)] {
         let output = agent.ctl(&["reload", flag]);
-        assert!(output.code() == Some(1) && output.stderr.contains("send SIGHUP"), "{output}");
+        assert!(output.code() == Some(1) && output.stderr.contains("send SIGHUP") == is_advised, "{output}");
     }
 }
 
