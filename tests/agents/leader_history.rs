@@ -52,6 +52,7 @@ fn failed_check_shows_in_the_history_the_logs_the_status_and_the_watch() {
         machine.run(&format!("serf status | grep \"^Changed:   vip at .* UTC, {change}$\""));
     }
     await_success(&n2, &format!("grep \"{change}\" /run/reports"));
+    n2.run("grep '^n2: A leader has changed. web is critical on n1' /run/reports");
     n1.run("rm /run/broken");
     await_success(&n2, "grep 'INFO.*n1 took over from n2: it had a lower priority' /run/log");
 

@@ -174,14 +174,13 @@ impl Report {
 
     /// Returns the first line of an alert, which is all that the preview on a phone shows.
     fn headline(&self) -> String {
-        match &self.attention[..] {
-            [] if self.occasion == Occasion::Leader => {
-                format!("{}: A leader has changed, and nothing needs attention", self.name)
-            }
-            [] => format!("{}: Nothing needs attention", self.name),
-            [only] => format!("{}: {}", self.name, only.message),
-            [first, others @ ..] => format!("{}: {} (and {} more)", self.name, first.message, others.len()),
-        }
+        let news = if self.occasion == Occasion::Leader { "A leader has changed. " } else { "" };
+        let state = match &self.attention[..] {
+            [] => "Nothing needs attention".into(),
+            [only] => only.message.clone(),
+            [first, others @ ..] => format!("{} (and {} more)", first.message, others.len()),
+        };
+        format!("{}: {news}{state}", self.name)
     }
 
     fn lines(&self) -> Vec<String> {
@@ -334,8 +333,8 @@ mod tests {
     fn alert_begins_with_the_host_and_its_first_concern() {
         for (entries, occasion, expected) in [
             ("", Occasion::Concerns, "m1: Nothing needs attention"),
-            ("", Occasion::Leader, "m1: A leader has changed, and nothing needs attention"),
-            ("unwritten.tags=true", Occasion::Leader, "m1: This agent cannot store the tags"),
+            ("", Occasion::Leader, "m1: A leader has changed. Nothing needs attention"),
+            ("unwritten.tags=true", Occasion::Concerns, "m1: This agent cannot store the tags"),
             (
                 "unwritten.tags=true serf.contact=isolated",
                 Occasion::Concerns,
