@@ -22,7 +22,7 @@
 mod caller;
 mod input;
 mod listener;
-mod processes;
+pub(super) mod processes;
 mod program;
 mod protocol;
 mod runner;

@@ -6,6 +6,7 @@ mod leaders;
 mod report;
 mod watch;
 
+use super::as_root::processes::read_ancestor_environments;
 use super::connection::{agent_query_error, connect};
 use super::console::{Console, Failure};
 use super::run::parse_tag_filters;
@@ -36,11 +37,18 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         return Err(Failure::Misuse(format!("-{} needs -watch.", flag.name())));
     }
     // The output of an event handler goes to whoever has sent the query.
-    let purpose = if std::env::var_os(EVENT_VARIABLE).is_some() { Purpose::Alert } else { Purpose::Inquiry };
+    let purpose = if is_in_handler() { Purpose::Alert } else { Purpose::Inquiry };
     let report = Report::fetch(&mut connect(flags)?, &expectation, purpose).map_err(agent_query_error)?;
     match report.print(console) {
         // A reader such as `head` must not turn the result into a success.
         Ok(()) | Err(Failure::ReaderGone) if !report.attention.is_empty() => Err(Failure::Printed),
         printed => printed,
     }
+}
+
+/// Returns whether an event handler has started this process, also through a wrapper that clears the environment, such
+/// as sudo.
+fn is_in_handler() -> bool {
+    std::env::var_os(EVENT_VARIABLE).is_some()
+        || read_ancestor_environments().flatten().any(|(name, _)| name == EVENT_VARIABLE)
 }

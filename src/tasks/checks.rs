@@ -91,6 +91,10 @@ impl CheckSchedule {
 
     /// Applies a new configuration. A changed check runs at once, and keeps its state until enough new results agree.
     pub(super) fn configure(&mut self, config: Option<&Check>) {
+        // The method decides who may see the output.
+        if self.config.as_ref().map(|it| &it.method) != config.map(|it| &it.method) {
+            self.output.clear();
+        }
         if self.config.as_ref() != config {
             self.state = self.state.filter(|_| config.is_some());
             self.config = config.cloned();

@@ -394,11 +394,11 @@ fn watch_runs_its_command_only_for_changes_and_repeats_it_after_a_failure() {
 fn status_shows_the_output_of_an_own_check_but_not_in_an_alert_or_a_handler() {
     let net = Network::claim();
     let scratch = Scratch::new("status-reason");
+    let status = format!("{} status -rpc-addr={}", serf().display(), net.rpc(1));
     let config = format!(
         r#"{{"checks": {{"db": {{"script": "echo hunter2; exit 2"}}, "web": {{"tcp": "{}:81"}}}},
-            "event_handlers": ["query:status={} status"]}}"#,
-        net.ip(1),
-        serf().display()
+            "event_handlers": ["query:status={status}", "query:wrapped=env -i {status}; exit"]}}"#,
+        net.ip(1)
     );
     let agent = net.agent("n1", 1).settings(&scratch, &config).start();
     wait_for_status(&agent, "hunter2");
@@ -415,8 +415,19 @@ fn status_shows_the_output_of_an_own_check_but_not_in_an_alert_or_a_handler() {
             && !alert.contains("hunter2"),
         "{alert}"
     );
-    let response = agent.ctl(&["run", "status"]).to_string();
-    assert!(response.contains("connection refused") && !response.contains("hunter2"), "{response}");
+    let expect_no_output = |handler| {
+        let response = agent.ctl(&["run", handler]).to_string();
+        assert!(response.contains("db is critical") && !response.contains("hunter2"), "{response}");
+    };
+    expect_no_output("status");
+    expect_no_output("wrapped");
+
+    // The first result of the new method takes until its timeout.
+    let silent = std::net::TcpListener::bind(net.gossip(2)).unwrap();
+    let http = format!(r#""http": "http://{}/""#, silent.local_addr().unwrap());
+    scratch.file("serf.json", &config.replace(r#""script": "echo hunter2; exit 2""#, &http));
+    agent.ctl(&["reload"]).expect_success();
+    expect_no_output("status");
 }
 
 #[test]

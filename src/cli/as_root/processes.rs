@@ -30,7 +30,7 @@ pub(super) fn has_writer(pipes: &[u64]) -> bool {
 
 /// Returns the environment variables with which the ancestors of this process have started, beginning with its parent.
 /// The environment of another user's process cannot be read, and is returned as empty.
-pub(super) fn read_ancestor_environments() -> impl Iterator<Item = Vec<(Text, Text)>> {
+pub(in crate::cli) fn read_ancestor_environments() -> impl Iterator<Item = Vec<(Text, Text)>> {
     let ancestors = iter::successors(Some(std::os::unix::process::parent_id()), |pid| read_parent(*pid));
     ancestors.take(MAX_ANCESTORS).map(|pid| {
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();

@@ -54,7 +54,10 @@ fn real_servers_give_plain_reasons_and_log_no_errors() {
     );
     let table = [
         ("http://localhost/health", "passing: 200 OK"),
-        ("http://localhost/moved", "critical: 301 Moved Permanently, a redirect to https://example.com/;"),
+        (
+            "http://localhost/moved",
+            "critical: 301 Moved Permanently, a redirect to https://example.com/?...;",
+        ),
         ("http://localhost/proxy", "critical: 502 Bad Gateway"),
         ("http://10.99.0.1:81/health", "passing: 200 OK"),
         ("http://localhost:81", "critical: 503 Service Unavailable"),

@@ -94,15 +94,18 @@ fn judge(code: u16, response: &Response<'_, '_>) -> Verdict {
         (200..=299, _) => Ok(status.into()),
         (300..=399, Some(target)) => Err(problem!(
             "{status}, a redirect to {}; check a URL that does not redirect, such as the application's own port",
-            printable(without_query(target))
+            hide_parameters(target)
         )),
         _ => Err(Problem::new(status)),
     }
 }
 
-/// Drops the query of a URL. A redirect often repeats that of the check, with its token, and the reason goes into alerts.
-fn without_query(url: &[u8]) -> &[u8] {
-    url.split(|byte| *byte == b'?').next().unwrap_or_default()
+/// Returns a printable URL without its parameters. They often contain a token, and the URL goes into alerts.
+fn hide_parameters(url: &[u8]) -> String {
+    match url.iter().position(|byte| b"?;#".contains(byte)) {
+        Some(start) => printable(&url[..=start]) + "...",
+        None => printable(url),
+    }
 }
 
 /// Shortens text from the server, and replaces all that could control a terminal or begin a line of the log.
