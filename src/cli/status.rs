@@ -36,7 +36,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if let Some(flag) = [&FOR.spec, &LEADERS.spec, &RUN.spec].into_iter().find(|flag| flags.is_given(flag)) {
         return Err(Failure::Misuse(format!("-{} needs -watch.", flag.name())));
     }
-    // The output of an event handler goes to whoever has sent the query.
+    // The output of a query handler goes to the sender of the query.
     let purpose = if is_in_handler() { Purpose::Alert } else { Purpose::Inquiry };
     let report = Report::fetch(&mut connect(flags)?, &expectation, purpose).map_err(agent_query_error)?;
     match report.print(console) {
