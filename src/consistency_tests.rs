@@ -28,3 +28,12 @@ fn read_production_sources() -> Vec<String> {
     }
     texts
 }
+
+/// The lint cannot check this, because the layers that do I/O turn it off.
+#[test]
+fn only_one_file_reads_the_wall_clock() {
+    for text in read_production_sources() {
+        let line = text.lines().find(|line| line.contains("SystemTime::now") || line.contains(".modified()"));
+        assert_eq!(line, None, "this has 32 bits on some processors; see telemetry/wall_clock.rs");
+    }
+}

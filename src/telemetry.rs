@@ -18,6 +18,7 @@ mod syslog;
 mod tests;
 mod timestamps;
 pub(crate) mod unwritten;
+pub(crate) mod wall_clock;
 mod writer;
 
 pub use lines::{LogLine, parse_level};

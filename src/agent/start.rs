@@ -38,6 +38,7 @@ use crate::node::{EventProtocol, Rejoin};
 use crate::system::clock::Clock;
 use crate::system::thread::{Actor, StopFlag, Thread};
 use crate::system::with_context;
+use crate::telemetry::wall_clock;
 use crate::wire::Dialect;
 use crate::wire::envelope::Envelope;
 use fastrand::Rng;
@@ -45,7 +46,6 @@ use mio::{Interest, Poll, Waker};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Member whose threads have not started yet.
 pub(crate) struct PreparedMember<'a> {
@@ -326,7 +326,7 @@ fn protocol_config(config: &AgentConfig, envelope: &Envelope) -> Config {
         coordinates: !config.disable_coordinates,
         compression: config.enable_compression,
         native_only: config.native_only,
-        ceilings: Ceilings::new(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
+        ceilings: Ceilings::new(wall_clock::unix_time()),
         // The envelope is added when a datagram is sent, so its size has to be subtracted here.
         datagram_budget: defaults.datagram_budget - envelope.datagram_overhead(),
         ..defaults

@@ -1,6 +1,6 @@
 //! Times of past events in the output of commands.
 
-use crate::telemetry::format_rfc3339;
+use crate::telemetry::{format_rfc3339, wall_clock};
 use serde::Serialize;
 use std::fmt::{self, Display};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,7 +16,7 @@ impl Date {
 
     /// Returns the time that lies `age` in the past. It is right even if the host's date has been corrected since.
     pub(super) fn from_age(age: Duration) -> Date {
-        Date::new(SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH))
+        Date::new(wall_clock::now().checked_sub(age).unwrap_or(UNIX_EPOCH))
     }
 }
 

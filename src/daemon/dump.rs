@@ -3,10 +3,9 @@
 use crate::agent::Handle;
 use crate::daemon::gauges;
 use crate::system::thread;
-use crate::telemetry::report;
+use crate::telemetry::{report, wall_clock};
 use std::io::{self, Write};
 use std::thread::JoinHandle;
-use std::time::SystemTime;
 
 /// Writes one dump of the metrics at a time. Standard error may be a pipe that nobody reads, so each dump is written
 /// by a thread of its own, `serf-dump`, and no other thread waits for it.
@@ -22,7 +21,7 @@ impl MetricsDump {
             return log::warn!(target: "agent", "Nobody reads standard error: the last dump of metrics is still being written");
         }
         gauges::update_gauges(handle);
-        let text = report::format_dump(SystemTime::now());
+        let text = report::format_dump(wall_clock::now());
         let write = move || {
             // Errors are ignored, because standard error may be closed.
             let _ = io::stderr().write_all(text.as_bytes());

@@ -23,9 +23,9 @@ use crate::system::with_context;
 use crate::tasks::ScriptConfig;
 use crate::telemetry::Logger;
 use crate::telemetry::metrics::PROCESS_START;
+use crate::telemetry::wall_clock;
 use std::io;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(super) struct Services {
     /// The threads `serf-metrics`, `serf-http` and `serf-dns`, as far as they are configured.
@@ -58,7 +58,7 @@ impl Services {
         // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
         // servers are ready.
         let http = config.http_addr.map(|_| HttpState::default());
-        let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let started = wall_clock::unix_time();
         PROCESS_START.set(started.as_secs() as usize);
         let metrics =
             metrics::spawn(config, handle.clone()).map_err(with_context("Failed to start metrics"))?;

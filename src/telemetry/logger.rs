@@ -10,6 +10,7 @@
 
 use super::lines::{LogBuffer, LogLine, build_filter};
 use super::syslog::{Facility, SYSLOG_SOCKET, Syslog};
+use super::wall_clock;
 use super::writer::{Command, Format, Writer};
 use crate::channel::{Mailbox, bounded_with_byte_limit};
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
@@ -17,7 +18,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::thread::Builder;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// Maximum number of lines that wait for the log thread. Further lines are dropped and counted.
 pub(super) const QUEUE_LINES: usize = 1024;
@@ -158,7 +159,7 @@ impl Log for Logger {
     }
 
     fn log(&self, record: &Record<'_>) {
-        let at = SystemTime::now();
+        let at = wall_clock::now();
         let Some(line) = self.lines.store_line(record, at) else { return };
         let has_room = record.level() < Level::Debug || self.queue.len() < QUEUE_LINES_FOR_DEBUG;
         if !has_room || !self.queue.send_timeout(Command::Line(at, line), Duration::ZERO) {

@@ -5,6 +5,7 @@
 
 use super::counters;
 use super::timestamps::TimeFormatter;
+use super::wall_clock;
 use crate::model::{Problem, problem};
 use log::Level;
 use mio::net::UnixStream;
@@ -12,7 +13,6 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::SystemTime;
 
 /// Path of the syslog socket on Linux.
 pub(super) const SYSLOG_SOCKET: &str = "/dev/log";
@@ -27,7 +27,7 @@ pub(crate) fn check_syslog() -> io::Result<()> {
 #[cfg(feature = "programs")]
 pub(crate) fn send_error_to_syslog(facility: Facility, message: &str) {
     if let Ok(mut syslog) = Syslog::connect(SYSLOG_SOCKET.as_ref(), facility) {
-        let timestamp = TimeFormatter::from_environment().syslog_timestamp(SystemTime::now());
+        let timestamp = TimeFormatter::from_environment().syslog_timestamp(wall_clock::now());
         syslog.write(&timestamp, Level::Error, &message.replace(char::is_control, " "));
     }
 }

@@ -9,6 +9,7 @@ use super::counters;
 use super::lines::{LogBuffer, LogLine, level_name};
 use super::syslog::Syslog;
 use super::timestamps::format_rfc3339;
+use super::wall_clock;
 use crate::channel::ParkedReceiver;
 use crate::model::Moment;
 use log::{Level, Record};
@@ -129,7 +130,7 @@ impl Writer {
             Format::Serf => self.buffer_output(prefix, text),
             Format::Json if trimmed.is_empty() => {}
             Format::Json => {
-                self.buffer_output("", &format_json_line(SystemTime::now(), Level::Info, "agent", trimmed));
+                self.buffer_output("", &format_json_line(wall_clock::now(), Level::Info, "agent", trimmed));
             }
         }
     }
@@ -159,7 +160,7 @@ impl Writer {
         }
         let dropped = self.lines.dropped.swap(0, Ordering::Relaxed);
         if dropped > 0 {
-            let at = SystemTime::now();
+            let at = wall_clock::now();
             let mut record = Record::builder();
             record.level(Level::Warn).target("agent");
             match self

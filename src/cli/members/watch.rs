@@ -11,9 +11,9 @@ use crate::config::Flags;
 use crate::model::{MemberEventKind, compact};
 use crate::rpc::Client;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
-use crate::telemetry::format_rfc3339;
+use crate::telemetry::{format_rfc3339, wall_clock};
 use serde::Serialize;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// Time during which changes are collected and shown together. In a large cluster with many changes, this avoids
 /// requesting the member list for each change.
@@ -40,7 +40,7 @@ pub(super) fn run(
     let mut before = Vec::new();
     loop {
         let now = fetch_members(&mut client, filter)?;
-        print_changes(&diff_members(&before, &now, &format_rfc3339(SystemTime::now())), console)?;
+        print_changes(&diff_members(&before, &now, &format_rfc3339(wall_clock::now())), console)?;
         before = now;
         next_record(&mut client)?;
         discard_events_for(&mut client, CHANGE_WINDOW);

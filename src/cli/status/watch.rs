@@ -16,9 +16,9 @@ use crate::model::Text;
 use crate::rpc::attention::Expectation;
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::clock::Clock;
-use crate::telemetry::format_rfc3339;
+use crate::telemetry::{format_rfc3339, wall_clock};
 use std::thread::sleep;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// Time between two requests. It is multiplied by `1 + members / 1000`, because a long list is costly for the agent.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
 }
 
 fn add_time(report: &mut Report) {
-    report.time = Some(format_rfc3339(SystemTime::now()));
+    report.time = Some(format_rfc3339(wall_clock::now()));
 }
 
 /// Returns the report for the command of `-run`. The text is escaped, because a person will read the message.

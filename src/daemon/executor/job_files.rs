@@ -17,7 +17,7 @@ use crate::runs::payload::JobState;
 use crate::system::shell::{OWN_PROGRAM, own_program};
 use crate::system::{atomic_file, links, with_context};
 use crate::tasks::{DrainMap, EndedJob, IfUnstored, Launch, ScriptId};
-use rustix::fs::{FlockOperation, OFlags, flock};
+use rustix::fs::{FlockOperation, OFlags, flock, lstat};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
@@ -214,10 +214,10 @@ fn create_folder(folder: &Path) -> io::Result<()> {
 fn list_job_files(folder: &Path) -> Vec<PathBuf> {
     let entries = links::resolve(folder).and_then(fs::read_dir).into_iter().flatten().flatten();
     let is_job = |entry: &fs::DirEntry| entry.file_name().as_encoded_bytes().get(8) == Some(&b'-');
-    let mut files: Vec<_> = entries
-        .filter(is_job)
-        .map(|entry| (entry.metadata().and_then(|data| data.modified()).ok(), entry.path()))
-        .collect();
+    // On 32-bit processors, the standard library would take a date after 2038 for one before 1970.
+    let modified = |path: &Path| lstat(path).ok().map(|file| (file.st_mtime, file.st_mtime_nsec));
+    let paths = entries.filter(is_job).map(|entry| entry.path());
+    let mut files: Vec<_> = paths.map(|path| (modified(&path), path)).collect();
     compact::sort_by(&mut files, |a, b| b.cmp(a));
     files.into_iter().map(|(_, path)| path).collect()
 }

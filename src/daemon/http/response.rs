@@ -1,8 +1,7 @@
 //! HTTP responses. The body can be created in pieces while the client reads it.
 
-use crate::telemetry::http_date;
+use crate::telemetry::{http_date, wall_clock};
 use std::borrow::Cow;
-use std::time::SystemTime;
 
 /// Response body that is produced piece by piece.
 pub(super) type BodyStream = Box<dyn Iterator<Item = Cow<'static, str>> + Send>;
@@ -52,7 +51,7 @@ impl Response {
         let head = format!(
             "HTTP/1.1 {status}\r\nDate: {}\r\nContent-Type: {content_type}\r\n{length}{headers}Cache-Control: no-store\r\n\
              X-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n",
-            http_date(SystemTime::now())
+            http_date(wall_clock::now())
         );
         Box::new(std::iter::once(head.into()).chain(body))
     }

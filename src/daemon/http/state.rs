@@ -3,11 +3,11 @@
 
 use crate::config::AgentConfig;
 use crate::model::{Event, Lock, MemberEventKind, MemberEvents, Meta, NodeName, decode_utf8_lossy};
+use crate::telemetry::wall_clock;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of events on the status page.
 const MAX_EVENTS: usize = 64;
@@ -109,7 +109,7 @@ impl HttpState {
         };
         let name = names.first().cloned().unwrap_or_default();
         let more = total.saturating_sub(1);
-        let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let at = wall_clock::unix_time().as_secs();
         let mut recent = self.0.recent.lock();
         if recent.len() >= MAX_EVENTS {
             recent.pop_front();
