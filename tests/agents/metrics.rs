@@ -2,6 +2,8 @@
 
 use crate::harness::{Network, Scratch, Signal, soon, wait_until, within};
 use crate::http::send;
+use serf::telemetry::metric_types::{Metric, Value};
+use serf::telemetry::metrics;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 /// Returns the names in one column of the table of metrics in `man serf-agent`.
 fn documented(column: usize) -> BTreeSet<String> {
-    let table = serf::telemetry::metrics::markdown_table();
+    let table = metrics::markdown_table();
     let rows = table.iter().filter(|line| line.starts_with("| `"));
     let names = rows.filter_map(|row| row.split('`').nth(2 * column + 1));
     let names: BTreeSet<String> = names.map(str::to_string).collect();
@@ -173,16 +175,12 @@ fn prometheus_can_scrape_all_documented_metrics() {
         assert!(reference.contains(name) || reference.contains(plain), "the reference has no '{name}'");
         seen.insert(plain.to_string());
     }
-    // Metrics with user-defined names only exist after they have been used.
-    let missing: Vec<_> = reference
-        .iter()
-        .filter(|n| {
-            !seen.contains(*n)
-                && !n.contains("by_name")
-                && !n.contains("_election_")
-                && *n != "serf_check_state"
-        })
-        .collect();
+    // A family has no values until it has a member, such as an election or a check.
+    let is_family = |metric: &&Metric| {
+        matches!(metric.value, Value::CounterFamily(_) | Value::GaugeFamily(_) | Value::ScrapedFamily(_))
+    };
+    let names = metrics::all().filter(|metric| !is_family(metric)).flat_map(Metric::prometheus_names);
+    let missing: Vec<_> = names.map(|(name, _)| name).filter(|name| !seen.contains(name)).collect();
     assert!(missing.is_empty(), "not served: {missing:?}");
     assert!(body.contains("\nserf_user_events_total 1\n"), "{body}");
     assert!(body.contains("\nserf_user_events_by_name_total{name=\"deploy\"} 1\n"), "{body}");
