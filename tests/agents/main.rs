@@ -38,7 +38,6 @@ mod rpc_users;
 mod run;
 
 // The agent and its host
-mod addresses;
 mod as_root;
 mod check_config;
 mod child_processes;
@@ -56,6 +55,7 @@ mod leader_history;
 mod maintenance;
 mod members_output;
 mod metrics;
+mod own_address;
 mod reach_warnings;
 mod readiness;
 mod recipes;
