@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "these tests read files")]
 
 mod options;
-pub(crate) mod promise;
+mod promise;
 mod reference;
 
 use std::path::Path;

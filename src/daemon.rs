@@ -60,6 +60,8 @@ pub(crate) use assistants::run_assistant;
 pub(crate) use executor::{
     EVENT_VARIABLE, is_script_variable, is_unprotected_handler, remove_untrusted_tags,
 };
+#[cfg(test)]
+pub(crate) use http::PATHS as HTTP_PATHS;
 pub(crate) use process::run;
 pub(crate) use signals::EarlyReload;
 pub(crate) use terminal::{copy_to_syslog, message_start};

@@ -16,7 +16,7 @@ fn promise_file_path(name: &str) -> PathBuf {
 /// Asserts that `offered` equals the lines of `surface/NAME.txt`, the list of names that users rely on. `SERF_UPDATE=1`
 /// only adds lines. Remove a line by hand, and explain in the commit message why users do not need it.
 #[track_caller]
-pub(crate) fn assert_surface_unchanged(name: &str, offered: impl IntoIterator<Item = String>) {
+fn assert_surface_unchanged(name: &str, offered: impl IntoIterator<Item = String>) {
     let path = promise_file_path(&format!("surface/{name}.txt"));
     let text = std::fs::read_to_string(&path).unwrap_or_default();
     let mut promised: BTreeSet<String> = text.lines().map(str::to_string).collect();

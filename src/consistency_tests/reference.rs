@@ -8,6 +8,7 @@ mod searches;
 
 use crate::cli::tests::{CommandOutput, serf};
 use crate::config::options::{AGENT, settings};
+use crate::config::{CHECK_KEYS, ELECTION_KEYS};
 use crate::membership::{Config, Profile};
 use crate::rpc;
 use std::path::{Path, PathBuf};
@@ -144,6 +145,19 @@ fn the_table_has_every_flag_and_every_key() {
         assert!(cell(format!("`{key}`")), "{key}\n{}", table.join("\n"));
     }
     assert!(!cell("`-bogus`".to_string()));
+}
+
+#[test]
+fn the_manual_has_every_key_of_a_check_and_of_an_election() {
+    for (topic, keys) in [("checks", CHECK_KEYS), ("settings", ELECTION_KEYS)] {
+        let text = std::fs::read_to_string(topic_path(topic)).unwrap();
+        // The table for users of Consul lists the keys of that program.
+        let text = text.split("\n## Switch from Consul").next().unwrap();
+        for key in keys {
+            let has_row = text.lines().any(|line| line.starts_with(&format!("| `{key}` |")));
+            assert!(has_row, "the table in src/manual/{topic}.md has no row for `{key}`");
+        }
+    }
 }
 
 #[test]

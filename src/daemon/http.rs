@@ -21,5 +21,7 @@ mod state;
 
 pub(crate) use actor::spawn;
 #[cfg(test)]
+pub(crate) use router::PATHS;
+#[cfg(test)]
 pub(super) use server::MAX_BUFFERED_BYTES;
 pub(crate) use state::HttpState;

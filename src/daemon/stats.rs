@@ -1,5 +1,8 @@
 //! Collects the statistics for the reply to the RPC command `stats`. The commands read the reply through
 //! [`AgentInfo`](crate::rpc::record::AgentInfo).
+//!
+//! `consistency_tests/promise/surface.rs` reads the names from the text of this file, because an agent sends most groups
+//! only in certain troubles. So write each name as a literal, and each key above the line that ends its group.
 
 use super::executor::ScriptStatus;
 use super::gauges;
@@ -143,11 +146,8 @@ impl StatsSource {
             self.startup.iter().for_each(|(key, value)| out.add_text(key, value));
             out.end_group("startup");
         }
-        if let Some(at) = self.checks.last_drop() {
-            out.add_formatted("last_drop", format_duration(Duration::from_secs(now.since(at).as_secs())));
-        }
-        out.add_formatted("keyring_size", keyring.map_or(0, |keyring| keyring.len()));
-        write_native_stats(members, handle, &mut out);
+        let keyring_size = keyring.map_or(0, |keyring| keyring.len());
+        write_native_stats(members, handle, self.checks.last_drop(), keyring_size, &mut out);
         write_counters(&mut out);
         write_probe_stats(members, &mut out);
         unwritten::list().into_iter().for_each(|content| out.add_formatted(content, true));
@@ -258,8 +258,21 @@ impl StatsSource {
 
 /// Writes the statistics that HashiCorp's Serf does not have. None of their names ends with the name of one of
 /// HashiCorp's statistics, so that commands such as `serf info | grep 'members = '` still match a single line.
-fn write_native_stats(members: &Members, handle: &Handle, out: &mut StatsWriter) {
+fn write_native_stats(
+    members: &Members,
+    handle: &Handle,
+    last_drop: Option<Moment>,
+    keyring_size: usize,
+    out: &mut StatsWriter,
+) {
     let hashicorp = members.rings().num_hashicorp_members();
+    if let Some(at) = last_drop {
+        out.add_formatted(
+            "last_drop",
+            format_duration(Duration::from_secs(handle.now().since(at).as_secs())),
+        );
+    }
+    out.add_formatted("keyring_size", keyring_size);
     out.add_formatted("incarnation", members.local_row().incarnation);
     // Once another member has reached this one, an old error would not explain a later isolation.
     if !handle.gauges().has_been_reached.load(Relaxed)
@@ -443,25 +456,5 @@ mod tests {
         assert_eq!(election.leader, ReportedLeader::Nobody);
         assert_eq!(election.confirmation, Confirmation::Never);
         assert_eq!(info.voters(&vip).map(|it| (it.responding, it.all)), Some((1, 3)));
-    }
-
-    #[test]
-    fn published_statistics_are_unchanged() {
-        let config = AgentConfig::from_settings([("bind", "bind", vec!["127.0.0.1:0".into()])]).unwrap();
-        let member =
-            PreparedMember::new(&config, config.tags.clone(), None, Sockets::open(&config).unwrap()).unwrap();
-        let encoded = StatsSource::new(&config, &Flags::default(), false, ScriptStatus::default())
-            .collect_stats(member.handle(), None)
-            .finish();
-        let mut stats: Stats = decode(&encoded).unwrap();
-        // The names of counters are checked together with the metrics.
-        stats.remove("counters");
-        // This group belongs to the whole process, so it depends on the tests that have run before.
-        stats.remove("unwritten");
-        let keys = |(group, facts): (String, BTreeMap<_, _>)| {
-            let keys = facts.into_keys().map(|key| format!("{group}.{key}")).collect::<Vec<_>>();
-            if keys.is_empty() { vec![group] } else { keys }
-        };
-        crate::consistency_tests::promise::assert_surface_unchanged("info", stats.into_iter().flat_map(keys));
     }
 }

@@ -129,6 +129,12 @@ fn examples_of_the_manual_match_the_output() {
     });
 }
 
+/// Asserts that the output of a command matches its example in the manual, for commands that need a special setup.
+pub(crate) fn assert_matches_example(command: &str, printed: &str) {
+    let example = examples().into_iter().find(|example| example.words.join(" ") == command);
+    compare(&example.expect("the manual has this example"), printed).unwrap();
+}
+
 #[test]
 fn comparison_detects_differences() {
     let value = |text: &str| serde_json::from_str::<Value>(text).unwrap();

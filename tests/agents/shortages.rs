@@ -211,6 +211,7 @@ fn lapses_are_reported_with_their_cause_and_are_no_changes() {
         }
     }
     let history = n1.run("serf leader -history -format=json vip");
+    crate::json_output::assert_matches_example("leader -history -format=json vip", &history);
     let history: serde_json::Value = serde_json::from_str(&history).unwrap();
     assert_eq!(["changes", "lapses"].map(|list| history[list].as_array().unwrap().len()), [1, 16]);
     assert_eq!(history["lapses"][0]["cause"], "other-program");

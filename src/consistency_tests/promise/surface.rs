@@ -1,15 +1,16 @@
-//! Checks that the code still defines all names that users rely on: settings, commands, RPC fields and metrics. Names
-//! that are defined privately in a module are checked by that module's tests.
+//! Checks that the code still defines all names that users rely on: settings, commands, RPC fields and metrics.
 
 use super::assert_surface_unchanged;
 use crate::cli::tests::{UNREACHABLE_AGENT, serf};
 use crate::config::options::{DefaultValue, Limits, OptionSpec, SettingKind, settings};
-use crate::config::{CHECK_KEYS, ELECTION_KEYS};
+use crate::config::{AgentConfig, CHECK_KEYS, ELECTION_KEYS, Flags};
 use crate::consistency_tests::read_production_sources;
 use crate::manual::TOPICS;
 use crate::rpc::Command;
 use crate::rpc::attention::ConcernKind;
+use crate::rpc::record::Startup;
 use crate::telemetry::{metrics, older_names};
+use regex_lite::Regex;
 use serde_json::{Deserializer, Value};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -99,6 +100,33 @@ fn metrics_are_compatible() {
         "metrics",
         names.map(|name| name.replace(['|', '`', ' '], "")).filter(|name| name.contains('_')),
     );
+}
+
+#[test]
+fn http_routes_are_compatible() {
+    assert_surface_unchanged("routes", crate::daemon::HTTP_PATHS.map(str::to_string));
+}
+
+/// Lists each fixed key of `serf info` as `GROUP.KEY`, and each group without fixed keys by its name.
+#[test]
+fn groups_and_keys_of_info_are_compatible() {
+    let source = include_str!("../../daemon/stats.rs");
+    let calls = Regex::new(r#"\b(add_text|add_formatted|end_group\w*|write)\(\s*"(\w+)""#).unwrap();
+    let mut lines = Vec::new();
+    let mut keys = Vec::new();
+    for (_, [function, name]) in calls.captures_iter(source).map(|call| call.extract()) {
+        if function.starts_with("add_") {
+            keys.push(name);
+        } else if !keys.is_empty() {
+            lines.extend(keys.drain(..).map(|key| format!("{name}.{key}")));
+        } else {
+            lines.push(name.to_string());
+        }
+    }
+    let files = ["keyring_file", "snapshot_path", "tags_file"].map(|key| (key, key, vec![key.into()]));
+    let startup = Startup::describe(&AgentConfig::from_settings(files).unwrap(), &Flags::default());
+    lines.extend(startup.iter().map(|(key, _)| format!("startup.{key}")));
+    assert_surface_unchanged("info", lines);
 }
 
 /// Checks that `serf info -format=json` still prints renamed fields under their old names too.

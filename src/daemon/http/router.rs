@@ -42,7 +42,8 @@ pub(crate) enum Scope {
 }
 
 /// All paths that exist.
-const PATHS: [&str; 7] = ["/", "/healthz", "/members", "/metrics", "/prometheus/sd", "/readyz", "/status"];
+pub(crate) const PATHS: [&str; 7] =
+    ["/", "/healthz", "/members", "/metrics", "/prometheus/sd", "/readyz", "/status"];
 
 pub(crate) struct Router {
     pub(crate) handle: Handle,
@@ -247,14 +248,4 @@ fn status_page() -> Response {
     );
     let parts = STATUS_PAGE.split("NONCE").flat_map(move |part| [nonce.clone().into(), part.into()]).skip(1);
     Response::with_stream("text/html; charset=utf-8", Box::new(parts)).with_headers(policy)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn published_paths_are_unchanged() {
-        crate::consistency_tests::promise::assert_surface_unchanged("routes", PATHS.map(str::to_string));
-    }
 }
