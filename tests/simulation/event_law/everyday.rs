@@ -363,6 +363,7 @@ fn judge_finds_each_kind_of_breach() {
             damage(&mut everyday.fleet);
             everyday.run_schedule().is_err_and(|found| found.starts_with(breach))
         };
-        assert!((0..100).any(has_breach), "{breach}");
+        // Only one or two schedules in a hundred show a breach, and each change of the protocol selects other ones.
+        assert!((0..2000).any(has_breach), "{breach}");
     }
 }
