@@ -58,7 +58,7 @@ impl Alerts {
     fn check(&self, expected: [&str; 3]) -> Result<(), String> {
         let text = self.receiver.text();
         let summary = SERVERS.map(|host| {
-            let own = text.lines().filter(|line| line.starts_with(&format!("n{host} ")));
+            let own = text.lines().filter(|line| line.starts_with(&format!("n{host}: ")));
             own.map(|line| if line.contains("Nothing needs") { '.' } else { '!' }).collect::<String>()
         });
         if summary == expected { Ok(()) } else { Err(format!("{summary:?}:\n{text}")) }
