@@ -92,11 +92,9 @@ fn events_reach_all_members_within_milliseconds_with_few_datagrams() {
     }
 }
 
-/// The delay between two retries doubles. If 40 % of the datagrams are lost, a member can miss all of them for two
-/// seconds, so one event in a hundred may need a later retry.
 #[test]
 fn repair_delivers_events_lost_by_tree_broadcast() {
-    for (loss, usual, bound) in [(0.05, S(1), S(1)), (0.2, S(1), S(1)), (0.4, S(2), S(4))] {
+    for (loss, bound) in [(0.05, S(1)), (0.2, S(1)), (0.4, S(2))] {
         let mut took = Vec::new();
         for seed in 0..by_effort(1, 10) {
             let mut world = start_recorded_cluster(50, seed, lan());
@@ -105,8 +103,7 @@ fn repair_delivers_events_lost_by_tree_broadcast() {
             took.extend(send_events_and_wait(&mut world, 10, MS(200), bound, &who));
         }
         println!("loss {loss}: delivered to all after (ms) {}", percentiles(took.clone()));
-        let slower_than = |limit: Duration| took.iter().filter(|ms| **ms > limit.as_millis()).count();
-        assert!(slower_than(usual) <= took.len() / 100 && slower_than(bound) == 0, "loss {loss}: {took:?}");
+        assert!(took.iter().all(|ms| *ms <= bound.as_millis()), "loss {loss}: {took:?}");
     }
 }
 
