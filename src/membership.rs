@@ -87,7 +87,7 @@ pub use restoration::RESTORATION_TIMEOUT;
 pub use restoration::SnapshotEntry;
 pub use retry_join::RetryJoin;
 pub use rings::{Direction, REPAIR_RING, TREE_RING, members_between, neighbours, ring_position};
-pub use row::{ProbeRecord, Row, State};
+pub use row::{AliveCause, ProbeRecord, Row, State};
 pub use seeds::{SeedOrigin, Seeds};
 #[cfg(any(test, feature = "internals"))]
 pub use table::MAX_TOMBSTONES;

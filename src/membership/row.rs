@@ -29,6 +29,15 @@ pub enum State {
     Left,
 }
 
+/// Why a member has sent its latest alive message, as far as this agent can tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AliveCause {
+    /// The member is new, or has changed its tags.
+    Change,
+    /// The member contradicts an accusation. A member that misses this message may report a false failure.
+    Refutation,
+}
+
 /// All information about one member.
 #[derive(Clone, Debug)]
 pub struct Row {
@@ -44,6 +53,7 @@ pub struct Row {
     /// Highest incarnation that was accepted, in any state.
     pub incarnation: Incarnation,
     pub state: State,
+    pub alive_cause: AliveCause,
     /// Time at which the member last became active, failed or left. Becoming a suspect does not change this time. In a
     /// secondhand row, the time can precede the start of this process.
     pub state_since: Moment,
@@ -156,6 +166,7 @@ impl Row {
             versions,
             incarnation: Incarnation::default(),
             state: State::Alive,
+            alive_cause: AliveCause::Change,
             state_since: now,
             known_since: now,
             leaving: false,

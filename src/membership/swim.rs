@@ -2,7 +2,7 @@
 
 use super::config::MAX_ACTIVE;
 use super::effects::{Effects, Rebroadcast, Transmit};
-use super::row::{ProbeRecord, Row, State};
+use super::row::{AliveCause, ProbeRecord, Row, State};
 use super::suspicion::Suspicion;
 use super::table::{LocalStatus, Members};
 use crate::model::{
@@ -191,9 +191,13 @@ impl Members {
                 row.meta = msg.meta.as_slice().into();
                 warn_malformed_tags(&msg.node, &msg.meta);
             }
-            if matches!(row.state, State::Suspect(_)) {
+            let is_suspect = matches!(row.state, State::Suspect(_));
+            if is_suspect {
                 row.probes.refutations = row.probes.refutations.saturating_add(1);
             }
+            // This agent may have missed the accusation, so a message without new tags counts as a refutation too.
+            row.alive_cause =
+                if is_suspect || !differs { AliveCause::Refutation } else { AliveCause::Change };
             row.state = State::Alive;
             row.is_secondhand = false;
             if returns {
@@ -506,6 +510,7 @@ impl Members {
         // An accusation shows that other members could not reach this agent in time, so the local health score rises.
         self.awareness.apply_delta(1);
         counters::REFUTATIONS.inc();
+        self.change_local_row(|row| row.alive_cause = AliveCause::Refutation);
         self.raise_incarnation(accused, now, effects);
     }
 
@@ -548,6 +553,7 @@ impl Members {
         let has_changed = self.local_row().meta.as_bytes() != meta;
         self.change_local_row(|row| row.meta = meta.into());
         if has_changed && self.local_status != LocalStatus::Left {
+            self.change_local_row(|row| row.alive_cause = AliveCause::Change);
             self.raise_incarnation(Incarnation::default(), now, effects);
             let member = self.local_row().to_member();
             self.emit_event(MemberEvent { kind: MemberEventKind::Update, member }, effects);

@@ -146,14 +146,36 @@ fn packet_loss_causes_no_failure() {
     }
 }
 
-/// Six members receive only 5 % of all packets, and the others lose 60 % as well. The six members must rarely cause
-/// failures of others, because of Lifeguard's local health and dynamic suspicion timeouts. False failures happened in
-/// 34 of 400 runs, and in 75 with fixed timeouts and without local health. Every change of the rules also changes
-/// which seeds are affected. If there are too many among the first runs, all 400 are counted.
-#[test]
-fn badly_connected_members_rarely_cause_failures_of_others() {
+/// Six of twenty members receive only 5 % of all packets, and the others lose 60 % as well. Returns how often one of
+/// the others has reported another one of them as failed.
+fn false_failures_beside_badly_connected_members(seed: u64, duration: Duration) -> usize {
     const N: usize = 20;
     const SICK: std::ops::Range<usize> = 3..9;
+    let mut world = cluster(N, seed, lan());
+    let address = |pid: usize| world.processes[pid].addr;
+    let everyone: BTreeSet<SocketAddr> = (0..N).map(address).collect();
+    let to = SICK.map(address).collect();
+    world.inject_faults(NetworkFaults { loss: 0.6, ..NetworkFaults::default() }, duration);
+    world.cut(LinkFault { from: everyone, to, loss: 0.95 }, duration);
+    world.run_for(duration);
+    let sick: BTreeSet<NodeName> = SICK.map(|pid| world.processes[pid].name.clone()).collect();
+    let failed = logged_events(&world, Failed);
+    failed.iter().filter(|(_, pid, _, who)| !SICK.contains(pid) && !sick.contains(who)).count()
+}
+
+/// If refutations get as few retries as other membership messages, there are about three false failures a minute.
+#[test]
+fn refutations_arrive_despite_heavy_loss() {
+    let failures = false_failures_beside_badly_connected_members(80, S(180));
+    assert!(failures <= 1, "{failures}");
+}
+
+/// Badly connected members must rarely cause failures of others, because of Lifeguard's local health and dynamic
+/// suspicion timeouts. False failures happened in 34 of 400 runs, and in 75 with fixed timeouts and without local
+/// health. Every change of the rules also changes which seeds are affected. If there are too many among the first runs,
+/// all 400 are counted.
+#[test]
+fn badly_connected_members_rarely_cause_failures_of_others() {
     /// The first seeds contain so many false failures that all runs would be needed every time.
     const FIRST_SEED: u64 = 80;
     const FIRST: u64 = 20;
@@ -166,24 +188,13 @@ fn badly_connected_members_rarely_cause_failures_of_others() {
         _ => ALL,
     };
     while runs < needed_runs(falsely) {
-        let seed = FIRST_SEED + runs;
-        let mut world = cluster(N, seed, lan());
-        let address = |pid: usize| world.processes[pid].addr;
-        let everyone: BTreeSet<SocketAddr> = (0..N).map(address).collect();
-        let to = SICK.map(address).collect();
-        world.inject_faults(NetworkFaults { loss: 0.6, ..NetworkFaults::default() }, S(180));
-        world.cut(LinkFault { from: everyone, to, loss: 0.95 }, S(180));
-        world.run_for(S(180));
-        let sick: BTreeSet<NodeName> = SICK.map(|pid| world.processes[pid].name.clone()).collect();
-        let failed = logged_events(&world, Failed);
-        let among_others = |pid: usize, who: &NodeName| !SICK.contains(&pid) && !sick.contains(who);
-        falsely += usize::from(failed.iter().any(|(_, pid, _, who)| among_others(*pid, who)));
+        falsely += usize::from(false_failures_beside_badly_connected_members(FIRST_SEED + runs, S(180)) > 0);
         runs += 1;
+        assert!(falsely <= 55, "{falsely} of {runs} runs");
     }
     println!(
         "6 of 20 hardly hear, 60 % loss, {runs} × 3 min: runs with a false failure among the others: {falsely}"
     );
-    assert!(runs < ALL || falsely <= 55, "{falsely}");
 }
 
 /// Returns the milliseconds until all survivors have reported the last `gone` of `n` members, for each seed.

@@ -1,6 +1,6 @@
 //! Storage of recent broadcasts, and of the ids of older ones.
 
-use crate::membership::{REPAIR_RING, ring_position};
+use crate::membership::{AliveCause, Members, REPAIR_RING, ring_position};
 use crate::messaging::NotifyId;
 use crate::messaging::events::user_events::{self, EVENT_SIZE_CEILING};
 use crate::model::{Footprint, LamportTime, Moment, NodeName};
@@ -151,6 +151,14 @@ impl StoredBroadcast {
             Message::Membership(MembershipMessage::Dead(dead)) => dead.node == dead.from,
             _ => false,
         }
+    }
+
+    /// Asks the row, which describes the latest alive message. A newer message replaces an older one in the store too.
+    pub(super) fn is_refutation(&self, members: &Members) -> bool {
+        let Message::Membership(MembershipMessage::Alive(alive)) = self.message.message() else {
+            return false;
+        };
+        members.row(&alive.node).is_some_and(|row| row.alive_cause == AliveCause::Refutation)
     }
 
     pub(super) fn record_confirmation(&mut self, confirmer: Confirmer) {

@@ -1,6 +1,7 @@
 //! Tests of the repair: confirmations, retries and the comparison of digests.
 
 use super::*;
+use crate::model::Tags;
 
 #[test]
 fn unconfirmed_broadcast_is_resent_to_more_and_more_neighbours() {
@@ -37,6 +38,40 @@ fn membership_message_gets_few_retries_unless_it_is_a_leave() {
     assert!(count_resends(leave("me", 2).into(), Some(1)) > 30);
     assert!(count_resends(leave("x", 2).into(), None) > 30);
     assert!(count_resends(event(1, "x"), None) > 30);
+}
+
+#[test]
+fn refutation_keeps_its_retries_in_a_small_cluster() {
+    type Step = fn(&mut TestMember);
+    fn tagged(incarnation: u32) -> Alive {
+        Alive { meta: new_tags().encode().unwrap(), ..alive("m9", incarnation) }
+    }
+    fn new_tags() -> Tags {
+        Tags::from_pairs(["role=new"]).unwrap()
+    }
+    let accuse_me: Step = |m| m.suspect("me", 5, "m1");
+    let accuse_other: Step = |m| m.suspect("m9", 5, "m1");
+    let tag_me: Step =
+        |m| m.apply_rule(|members, now, effects| members.set_tags(new_tags(), now, effects).unwrap());
+    let tag_other: Step = |m| m.receive_message(tagged(6).into());
+    let raise_other: Step = |m| m.alive("m9", 6);
+    for (case, members, sender, steps, keeps_retries) in [
+        ("own refutation", 50, "me", vec![accuse_me], true),
+        ("own tags after a refutation", 50, "me", vec![accuse_me, tag_me], false),
+        ("refutation", 50, "m9", vec![accuse_other, raise_other], true),
+        ("refutation of an unknown accusation", 50, "m9", vec![raise_other], true),
+        ("tags", 50, "m9", vec![tag_other], false),
+        ("tags of a suspect", 50, "m9", vec![accuse_other, tag_other], true),
+        ("refutation in a large cluster", 150, "m9", vec![accuse_other, raise_other], false),
+    ] {
+        let mut w = TestDisseminator::with_many(members);
+        steps.iter().for_each(|step| step(&mut w.member));
+        let message = Message::from(w.member.members.row(&name(sender)).unwrap().alive_message());
+        w.broadcast(message.clone(), None);
+        let resends =
+            w.run(MS(20_000)).iter().filter(|(_, (_, messages))| messages.contains(&message)).count();
+        assert!(if keeps_retries { resends > 30 } else { resends == 6 }, "{case}: {resends}");
+    }
 }
 
 #[test]
