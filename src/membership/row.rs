@@ -29,12 +29,13 @@ pub enum State {
     Left,
 }
 
-/// Why a member has sent its latest alive message, as far as this agent can tell.
+/// Presumed reason for the latest alive message of a member. The message itself does not state one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AliveCause {
-    /// The member is new, or has changed its tags.
+    /// The member is new, or has other tags than before.
     Change,
-    /// The member contradicts an accusation. A member that misses this message may report a false failure.
+    /// The member contradicts an accusation. A member that misses this message may report a false failure. A restart
+    /// or a shutdown with unchanged tags looks the same to other members, which costs only retries.
     Refutation,
 }
 

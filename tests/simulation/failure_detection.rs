@@ -163,7 +163,8 @@ fn false_failures_beside_badly_connected_members(seed: u64, duration: Duration) 
     failed.iter().filter(|(_, pid, _, who)| !SICK.contains(pid) && !sick.contains(who)).count()
 }
 
-/// If refutations get as few retries as other membership messages, there are about three false failures a minute.
+/// Repair delivers refutations in time, so that at most one member reports a running one. The limits on retries that
+/// apply to other membership messages would cause about eight such reports.
 #[test]
 fn refutations_arrive_despite_heavy_loss() {
     let failures = false_failures_beside_badly_connected_members(80, S(180));

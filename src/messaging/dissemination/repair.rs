@@ -8,9 +8,9 @@
 //!
 //! A neighbour that is overloaded looks like one that has lost the broadcast, and overload causes membership messages.
 //! A membership message therefore gets at most [`MAX_MEMBERSHIP_RETRIES`] under a shared rate limit (`pacing`). Two
-//! kinds are exempt from both limits: a leave, which overload does not cause, and a refutation in a cluster of up to
-//! [`SMALL_CLUSTER`] members, because its loss causes a false failure. Under a heavy load, only a message whose caller
-//! waits for it is retried. Gossip and the digests of the table also deliver membership messages.
+//! kinds are exempt from both limits: a leave, which overload does not cause, and a refutation in a small cluster,
+//! because its loss causes a false failure. Under a heavy load, only a message whose caller waits for it is retried.
+//! Gossip and the digests of the table also deliver membership messages.
 //!
 //! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
 //! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
@@ -38,9 +38,10 @@ const MAX_FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of retries on each side for a membership message that is not exempt from the limits.
 /// With fewer retries, a lossy network would delay some of these messages by many seconds.
 const MAX_MEMBERSHIP_RETRIES: u8 = 2;
-/// Maximum number of members with which refutations keep all their retries. In a larger cluster, these retries would
-/// feed an overload. They would also gain little, because a loss that needs them causes a heavy load there.
-const SMALL_CLUSTER: usize = 100;
+/// Maximum number of members on the ring with which refutations keep all their retries. A small cluster accepts more
+/// traffic under overload to prevent false failures. With more members, packet loss soon causes a heavy load, which ends
+/// the retries anyway.
+const MAX_MEMBERS_FOR_REFUTATION_RETRIES: usize = 100;
 /// Maximum number of neighbours on each side to which a broadcast is resent.
 const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
 /// Maximum number of broadcasts that one repair tick announces or retries. The rest wait for the next tick, so that the
@@ -203,7 +204,7 @@ impl Disseminator {
             }
             let members = ctx.members.rings().len();
             item.is_leave()
-                || members <= SMALL_CLUSTER && item.is_refutation(ctx.members)
+                || members <= MAX_MEMBERS_FOR_REFUTATION_RETRIES && item.is_refutation(ctx.members)
                 || earlier_attempts <= MAX_MEMBERSHIP_RETRIES && self.load.try_retry(members, ctx.now)
         };
         let Some(delay) = delay.filter(|_| is_needed).filter(is_allowed) else {

@@ -153,7 +153,8 @@ impl StoredBroadcast {
         }
     }
 
-    /// Asks the row, which describes the latest alive message. A newer message replaces an older one in the store too.
+    /// Returns whether the broadcast is an alive message that counts as a refutation. The member's row describes this
+    /// message, because a newer one would have replaced it in the store.
     pub(super) fn is_refutation(&self, members: &Members) -> bool {
         let Message::Membership(MembershipMessage::Alive(alive)) = self.message.message() else {
             return false;
