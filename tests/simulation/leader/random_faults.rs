@@ -41,6 +41,15 @@ const FAULTS_PER_RUN: usize = 24;
 /// Duration of faults that last until they are repaired.
 const LONG: Duration = Duration::from_secs(1000);
 
+/// A leader has stepped down for a member with a higher priority.
+#[derive(Clone)]
+struct Handover {
+    old: usize,
+    since: Moment,
+    /// Hosts that the leader did not list at that time. They get no release, and therefore do not wait for the successor.
+    unlisted: Vec<usize>,
+}
+
 struct Run {
     contest: Contest,
     rng: Rng,
@@ -52,8 +61,7 @@ struct Run {
     vacancy: Duration,
     longest_vacancy: Duration,
     last_fault: Moment,
-    /// Leader that has stepped down for a member with a higher priority, and the time at which it did.
-    handover: Option<(usize, Moment)>,
+    handover: Option<Handover>,
     was_handing_over: bool,
 }
 
@@ -312,17 +320,19 @@ impl Run {
                     && host.stop_takes != LONG
                     && !world.processes[host.pid].paused
             });
-        let Some((old, since)) = self.handover.filter(|_| is_calm) else {
+        let Some(Handover { old, since, unlisted }) = self.handover.clone().filter(|_| is_calm) else {
             let old = find(|_, reason| reason == Some(Reason::HigherPriority))
                 .filter(|_| is_calm && !self.was_handing_over);
             self.was_handing_over = find(|_, reason| reason == Some(Reason::HigherPriority)).is_some();
-            self.handover = old.map(|old| (old, world.now));
+            self.handover = old.map(|old| {
+                let unlisted = (0..world.hosts.len()).filter(|at| !self.lists_as_voter(old, *at)).collect();
+                Handover { old, since: world.now, unlisted }
+            });
             return;
         };
         let new = find(|role, _| role == Role::Active);
-        // A leader whose `start` has failed earlier counts its own priority as 0. A member that the leader does not list
-        // yet gets no release, and therefore does not wait for the successor.
-        let may_follow = |new| new != old && (priority(new) > Some(0) || !self.lists_as_voter(old, new));
+        // A leader whose `start` has failed earlier counts its own priority as 0.
+        let may_follow = |new| new != old && (priority(new) > Some(0) || unlisted.contains(&new));
         let deadline = since + S(4) + world.longest_round_trip() * 2;
         let is_in_order = new.map_or(world.now < deadline, may_follow);
         assert!(is_in_order, "at {}, m{old} has stepped down in vain: {}", world.now, contest.describe());
