@@ -74,6 +74,10 @@ impl Members {
     /// A member that was active may have failed or left at any time of the absence. If the cluster could have reaped
     /// such a member by now, this agent drops it too, and relies on the lists of the other members.
     pub(crate) fn age_restored_members(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
+        // The absence does not count towards completeness: this agent has not seen which members stopped meanwhile.
+        if let Completeness::KeptSince(date) = self.completeness(now) {
+            self.set_completeness(Completeness::KeptSince(date.saturating_add(absence)), effects);
+        }
         self.restoration.start_date = self.restoration.start_date.saturating_add(absence);
         let may_have_missed_reaps = self.config.may_reap_within(absence);
         if may_have_missed_reaps {

@@ -20,7 +20,7 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("reachable_members_stay_alive_during_random_partitions", &[10, 110]),
     (
         "removed_members_stay_removed_and_no_rotation_overlooks_a_member",
-        &[23, 111, 466, 793, 1115, 1410, 1746, 100_179],
+        &[23, 111, 466, 793, 1115, 1330, 1410, 1746, 100_179],
     ),
     ("runs::every_result", &[206]),
 ];

@@ -204,6 +204,15 @@ fn restored_members_age_by_the_absence_and_expire_without_a_removal() {
 }
 
 #[test]
+fn absence_does_not_complete_an_incomplete_list() {
+    let mut me = restored(ClusterAttachment::Resumed, |today| today);
+    me.members.mark_incomplete(me.now, &mut Effects::default());
+    me.members.age_restored_members(DAY - S(60), me.now, &mut Effects::default());
+    assert_ne!(me.members.completeness(me.now + (DAY - S(1))), Completeness::Complete);
+    assert_eq!(me.members.completeness(me.now + DAY), Completeness::Complete);
+}
+
+#[test]
 fn assumed_failure_does_not_age_by_the_absence() {
     let mut me = restored(ClusterAttachment::Resumed, |today| today);
     me.advance_table(RESTORATION_TIMEOUT);
