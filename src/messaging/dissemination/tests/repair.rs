@@ -66,7 +66,7 @@ fn refutation_keeps_its_retries_in_a_small_cluster() {
     ] {
         let mut w = TestDisseminator::with_many(members);
         steps.iter().for_each(|step| step(&mut w.member));
-        let message = Message::from(w.member.members.row(&name(sender)).unwrap().alive_message());
+        let message = Message::from(w.member.members.row(name(sender)).unwrap().alive_message());
         w.broadcast(message.clone(), None);
         let resends =
             w.run(MS(20_000)).iter().filter(|(_, (_, messages))| messages.contains(&message)).count();
