@@ -12,7 +12,7 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("cluster_recovers_after_attack_by_insiders", &[50_001, 50_005]),
     ("event_law::everyday::members_run", &[146, 1177]),
     ("event_law::lies", &[155, 314, 333, 372]),
-    ("event_law::members_run", &[29, 31, 50, 281, 294, 318, 1835]),
+    ("event_law::members_run", &[29, 31, 50, 281, 294, 318, 1005, 1835]),
     ("leader::pair", &[100_117]),
     ("leader::pair::shortages", &[131, 483, 200_050, 700_082]),
     ("leader::random_faults", &[43, 45, 59, 77, 1763, 500_243]),

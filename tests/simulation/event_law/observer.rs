@@ -100,6 +100,8 @@ struct Stay {
     join_began: Moment,
     /// Whether the member has taken a clock from a member that had only an estimate of it.
     has_late_contact: bool,
+    /// Clocks from such contacts that no member has reported as running since.
+    borrowed: BTreeSet<Pid>,
     has_restarted: bool,
     /// Latest time that the member may take for that of a merge which happened earlier.
     misdated_merge: Moment,
@@ -228,6 +230,7 @@ impl Observer {
             joined: readings.clone(),
             join_began: self.now,
             has_late_contact: false,
+            borrowed: BTreeSet::new(),
             has_restarted: false,
             misdated_merge: Moment::ZERO,
             readings,
@@ -374,6 +377,7 @@ impl Observer {
         let Some(state) = self.streams.get(&stream) else { return };
         self.begin_join(state.sender, receiver);
         self.excuse_unclear_dates(receiver, stream);
+        self.excuse_late_confirmation(receiver, stream);
         self.note_misdated_merge(receiver, stream);
         let state = &self.streams[&stream];
         let sender = state.sender;
@@ -475,8 +479,10 @@ impl Stay {
         for clock in sender.readings.clocks() {
             if !sender.estimates.contains(&clock) {
                 self.estimates.remove(&clock);
+                self.borrowed.remove(&clock);
             } else if self.readings.clocks().chain(self.former_readings.clocks()).all(|own| own != clock) {
                 self.estimates.insert(clock);
+                self.borrowed.insert(clock);
                 self.has_late_contact = true;
             }
         }

@@ -79,6 +79,21 @@ impl Observer {
         }
     }
 
+    /// Finds the events that the receiver of a state cannot date correctly with a clock that it has taken from a
+    /// restarted member. The first member that has the clock running determines the receiver's time of the merge.
+    pub(super) fn excuse_late_confirmation(&mut self, receiver: StayId, stream: u64) {
+        let state = &self.streams[&stream];
+        let stay = &self.stays[receiver];
+        let running = state.readings.except(&state.estimates);
+        let confirmed = running.without(&running.except(&stay.borrowed));
+        let sender = self.stays[state.sender].member;
+        for event in self.events.iter_mut().filter(|event| event.readings.shares_clock_with(&confirmed)) {
+            if matches!(event.duty(sender), Duty::Skip(_)) {
+                event.excuse_loss(stay.member, Exception::MissedMerge);
+            }
+        }
+    }
+
     /// Records whether the receiver of a state gets too late a time for a merge, which it will then pass on.
     pub(super) fn note_misdated_merge(&mut self, receiver: StayId, stream: u64) {
         let state = &self.streams[&stream];
