@@ -178,7 +178,7 @@ fn repair_delivers_events_that_members_do_not_forward() {
     }
 }
 
-/// One third of the members crash after they have received the event, but before they could forward it. For several
+/// A third of the members crash after they have received the event, but before they could forward it. For several
 /// seconds, the other tables still list them as alive.
 #[test]
 fn events_reach_all_members_although_forwarding_members_crash() {

@@ -1,12 +1,12 @@
 //! Repair of lost broadcasts between neighbours on the repair ring.
 //!
 //! Shortly after a member has received a broadcast, it sends the broadcast's id to its neighbours on the repair ring
-//! (IHAVE). A neighbour that lacks the broadcast requests it (IWANT). A neighbour that has it confirms with an IHAVE of
-//! its own. If a neighbour does not respond, the member sends the whole broadcast, and each retry also reaches one
-//! more member on the ring. The origin of a broadcast takes part in repair too: if all its datagrams were lost, no
-//! other member could resend the broadcast.
+//! (IHAVE). A neighbour that lacks the broadcast requests it (IWANT). A neighbour that has the broadcast confirms by
+//! sending an IHAVE too. If a neighbour does not respond, the member sends the whole broadcast, and each retry also
+//! reaches one more member on the ring. The origin of a broadcast takes part in repair too: if all its datagrams were
+//! lost, no other member could resend the broadcast.
 //!
-//! A neighbour that is overloaded looks like one that has lost the broadcast, and overload causes membership messages.
+//! Under overload, confirmations arrive late and look like lost datagrams. Overload also causes membership messages.
 //! A membership message therefore gets at most [`MAX_MEMBERSHIP_RETRIES`] under a shared rate limit (`pacing`). Two
 //! kinds are exempt from both limits: a leave, which overload does not cause, and a refutation in a small cluster,
 //! because its loss causes a false failure. Under a heavy load, only a message whose caller waits for it is retried.

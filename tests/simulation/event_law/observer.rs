@@ -100,7 +100,7 @@ struct Stay {
     join_began: Moment,
     /// Whether the member has taken a clock from a member that had only an estimate of it.
     has_late_contact: bool,
-    /// Clocks from such contacts that no member has reported as running since.
+    /// Clocks that the member has received only as estimates. A clock is removed when a sender has it running.
     borrowed: BTreeSet<Pid>,
     has_restarted: bool,
     /// Latest time that the member may take for that of a merge which happened earlier.

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 /// Maximum time without a leader at one site. Several sites get [`VACANCY_ROUND_TRIPS`] in addition.
 const MAX_VACANCY: Duration = Duration::from_secs(6);
-/// Number of round trips that a takeover can need: the last request of the former leader, a test of the connectivity, a
-/// split vote, and the vote that succeeds.
+/// Number of round trips that a takeover can need: the former leader's last request, a test of the connectivity, a
+/// split vote, and the successful vote.
 const VACANCY_ROUND_TRIPS: u32 = 4;
 /// Time after the last fault within which the final leader has taken over. A member makes no offer for 30 s after a
 /// failure of its scripts, and each of two handovers then needs an offer that has been steady for 5 s.
@@ -41,7 +41,7 @@ const FAULTS_PER_RUN: usize = 24;
 /// Duration of faults that last until they are repaired.
 const LONG: Duration = Duration::from_secs(1000);
 
-/// A leader has stepped down for a member with a higher priority.
+/// Change of leader that began when the old leader stepped down for a member with a higher priority.
 #[derive(Clone)]
 struct Handover {
     old: usize,
