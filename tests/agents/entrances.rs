@@ -140,6 +140,42 @@ fn reload_directly_after_a_restart_succeeds() {
     }
 }
 
+/// Makes the process in the pid file look like one whose program the kernel is still loading.
+const HIDE_COMMAND_LINE: &str = "mount --bind /dev/null /proc/$(cat /run/serf.pid)/cmdline";
+
+#[test]
+fn each_action_finds_an_agent_whose_program_is_being_loaded() {
+    for (action, result) in [
+        ("status", "cmp /run/old /run/serf.pid"),
+        ("start", "cmp /run/old /run/serf.pid"),
+        ("reload", "grep -x applied /run/serf.reload"),
+        ("restart", "[ ! -e /proc/$(cat /run/old)/exe ]; serf ready -wait=1m"),
+        ("stop", "[ ! -e /proc/$(cat /run/old)/exe ]"),
+    ] {
+        let Some((_hosts, machine)) = install_service() else { return };
+        machine.run("/etc/init.d/serf start; serf ready -wait=1m; cp /run/serf.pid /run/old");
+        machine.run(&format!("{HIDE_COMMAND_LINE}; /etc/init.d/serf {action}; {result}"));
+    }
+}
+
+#[test]
+fn other_processes_without_a_command_line_are_not_the_agent() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    let expect_no_agent = || {
+        for (action, code) in [("status", 3), ("reload", 1)] {
+            let output = machine.run(&format!("/etc/init.d/serf {action} 2>&1 || echo $?"));
+            assert_eq!(output, format!("serf does not run\n{code}\n"), "{action}");
+        }
+    };
+    // Process 1 of this host reaps no orphans, so the killed agent remains as a zombie.
+    machine.run("/etc/init.d/serf start; serf ready -wait=1m; kill -KILL $(cat /run/serf.pid)");
+    wait_until(soon(), "the zombie", || machine.try_run("grep zombie /proc/$(cat /run/serf.pid)/status"));
+    expect_no_agent();
+
+    machine.run(&format!("sleep 600 > /dev/null 2>&1 & echo $! > /run/serf.pid; {HIDE_COMMAND_LINE}"));
+    expect_no_agent();
+}
+
 #[test]
 fn reload_during_the_wait_for_an_address_is_applied_after_the_start() {
     let Some((_hosts, machine)) = install_service() else { return };
