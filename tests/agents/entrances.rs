@@ -159,6 +159,15 @@ fn each_action_finds_an_agent_whose_program_is_being_loaded() {
 }
 
 #[test]
+fn process_that_still_has_the_name_of_its_launcher_is_the_agent() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    machine.run("ln -s /bin/sh /run/start-stop-daemon");
+    machine.run("/run/start-stop-daemon -c 'echo $$ > /run/serf.pid; kill -STOP $$' > /dev/null 2>&1 &");
+    wait_until(soon(), "the launcher", || machine.try_run("[ -s /run/serf.pid ]"));
+    machine.run(&format!("{HIDE_COMMAND_LINE}; /etc/init.d/serf status"));
+}
+
+#[test]
 fn other_processes_without_a_command_line_are_not_the_agent() {
     let Some((_hosts, machine)) = install_service() else { return };
     let expect_no_agent = || {
