@@ -181,6 +181,11 @@ fn other_processes_without_a_command_line_are_not_the_agent() {
     wait_until(soon(), "the zombie", || machine.try_run("grep zombie /proc/$(cat /run/serf.pid)/status"));
     expect_no_agent();
 
+    // In gVisor's containers, a zombie has a line for the size of its memory.
+    machine.run("printf 'Name:\\tserf\\nVmSize:\\t0 kB\\n' > /run/status");
+    machine.run("mount --bind /run/status /proc/$(cat /run/serf.pid)/status");
+    expect_no_agent();
+
     machine.run(&format!("sleep 600 > /dev/null 2>&1 & echo $! > /run/serf.pid; {HIDE_COMMAND_LINE}"));
     expect_no_agent();
 }
