@@ -3,7 +3,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `handlers` | an [`EventScript`] runs for each matching event, in the order of the events |
+//! | `handlers`, `event_script` | an [`EventScript`] runs for each matching event, in the order of the events; handlers take turns |
 //! | `launches` | a slow launch is abandoned, or extends the time limit of its script |
 //! | `progress` | reports tell the snapshot which handlers a user event still waits for |
 //! | `event_names`, `drop_log` | the log names the user events that are dropped, kept or restored |
@@ -28,6 +28,7 @@ mod drop_log;
 mod elections;
 mod endpoint;
 mod event_names;
+mod event_script;
 mod execution;
 pub mod floating;
 mod handlers;
@@ -54,6 +55,7 @@ use elections::{ElectionSchedule, HostState, RequiredCheck};
 pub use endpoint::Endpoint;
 pub(crate) use endpoint::Protocol;
 pub use event_names::EventSummary;
+pub use event_script::EventScript;
 pub use execution::{
     Action, ElectionScript, EndedJob, ExecutionEnd, IfUnstored, Lack, Launch, NetworkAttempt, ScriptId,
     StartError, StartErrorKind,
@@ -65,7 +67,7 @@ use floating::{AddressResult, AddressTask, ArpBudget, ArpResult, ArpTask, next_a
 use handlers::HandlerQueues;
 #[cfg(any(test, feature = "internals"))]
 pub use handlers::MAX_QUEUED_BYTES;
-pub use handlers::{EventScript, MAX_QUEUED_EVENTS};
+pub use handlers::MAX_QUEUED_EVENTS;
 use jobs::ScriptJobs;
 pub use launches::{LaunchOutcome, LaunchReport, Launches};
 #[cfg(test)]
@@ -193,6 +195,17 @@ impl Scripts {
                 election.mark_stuck();
             }
         }
+    }
+
+    /// Records that the agent has begun its last wait for the event handlers. Soon afterwards, handlers no longer wait
+    /// for each other.
+    pub fn begin_exit(&mut self, now: Moment) {
+        self.handlers.turns.begin_exit(now);
+    }
+
+    /// Returns whether a handler waits for another one, and will start at the latest when that wait expires.
+    pub fn has_handler_waiting_for_turn(&self) -> bool {
+        self.handlers.turns.next_release() < Moment::NEVER
     }
 
     /// Removes all checks and elections when the agent shuts down. Event handlers keep running, but no job starts.

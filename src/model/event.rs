@@ -81,11 +81,7 @@ impl MemberEvent {
     /// Returns whether a rollout has taken the member out of service. Such an event must not be delayed, because the
     /// member stops its service after a fixed time.
     pub fn is_drain(&self) -> bool {
-        let drained = ResultTag::Drained.as_str();
-        // The search in the encoded tags spares decoding them for nearly all events.
-        self.kind == MemberEventKind::Update
-            && self.member.meta.as_bytes().windows(drained.len()).any(|bytes| bytes == drained.as_bytes())
-            && self.member.meta.tags().0.values().any(|value| *value == drained)
+        self.kind == MemberEventKind::Update && is_drained(&self.member)
     }
 }
 
@@ -94,6 +90,20 @@ impl MemberEvent {
 pub struct MemberEvents {
     pub kind: MemberEventKind,
     pub members: Vec<Member>,
+}
+
+impl MemberEvents {
+    /// Returns whether [`MemberEvent::is_drain`] holds for any of the members.
+    pub fn has_drain(&self) -> bool {
+        self.kind == MemberEventKind::Update && self.members.iter().any(is_drained)
+    }
+}
+
+fn is_drained(member: &Member) -> bool {
+    let drained = ResultTag::Drained.as_str();
+    // The search in the encoded tags spares decoding them for nearly all events.
+    member.meta.as_bytes().windows(drained.len()).any(|bytes| bytes == drained.as_bytes())
+        && member.meta.tags().0.values().any(|value| *value == drained)
 }
 
 /// A user event, which is broadcast to all members. Gossip and push/pull use the same representation.

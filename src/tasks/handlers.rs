@@ -1,27 +1,25 @@
-//! Event handlers. Each has a queue of its own, so that a slow script delays only its own events.
+//! Event handlers. Each has a queue of its own (`queue`), and `turns` decides when a handler waits for another one.
+
+mod queue;
+mod turns;
 
 use super::drop_log::{DropLog, DropReason};
 use super::event_names::EventNames;
-use super::execution::{Action, Launch, ScriptId, StartError, StartErrorKind};
+use super::event_script::{EventScript, handler_key};
+use super::execution::{Action, ScriptId, StartError, StartErrorKind};
 use super::progress::UnreportedEvents;
 use super::responses::Responses;
-use crate::messaging::event_filter::{EventFilter, any_matches};
-use crate::model::{
-    Event, EventProgress, FNV_START, Footprint, HandlerKey, JobOutcome, JobResult, Moment, Protection, Text,
-    WaitingEvent, fnv1a,
-};
+use crate::messaging::event_filter::any_matches;
+use crate::model::{Event, EventProgress, JobOutcome, JobResult, Moment, Protection, Text, WaitingEvent};
 use crate::telemetry::{RateLimit, counters};
 use log::Level;
-use std::collections::VecDeque;
+#[cfg(any(test, feature = "internals"))]
+pub use queue::MAX_QUEUED_BYTES;
+pub use queue::MAX_QUEUED_EVENTS;
+use queue::{Activity, Queue, QueuedEvent};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Maximum number of events in the queue of a script.
-pub const MAX_QUEUED_EVENTS: usize = 1024;
-
-/// Maximum total memory size of the events in the queue of a script, in bytes. A larger event is accepted if the
-/// queue is empty.
-pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
+use turns::{MAX_HOLD, Turn, Turns};
 
 /// Minimum interval between two warnings of the same type about a script.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -29,191 +27,15 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between two attempts to start a handler while the system lacks the resources for its process.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum time for which the first report about a user event waits for the launches of its handlers. Without the
-/// wait, the snapshot would get a copy of each event, only to mark it as started a millisecond later.
-const MAX_REPORT_DELAY: Duration = Duration::from_millis(100);
-
-/// Script that handles events.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EventScript {
-    /// Filters for the events that the script handles.
-    pub filters: Vec<EventFilter>,
-    /// Command that is passed to `/bin/sh -c`.
-    pub script: Text,
-}
-
-impl EventScript {
-    /// Returns whether the script runs for the jobs of `serf run` with this name.
-    pub(super) fn has_job(&self, name: &Text) -> bool {
-        self.filters.iter().any(|filter| filter.matches_job(name))
-    }
-}
-
-/// Returns the hash that identifies a handler in the snapshot. `num_equal` is the number of identical handlers that
-/// precede it in the configuration.
-///
-/// The hash must not change between releases, because a release reads the snapshots of earlier ones.
-pub(super) fn handler_key(script: &EventScript, num_equal: usize) -> HandlerKey {
-    let mut hash = fnv1a(FNV_START, &(num_equal as u64).to_le_bytes());
-    let mut add_field = |field: &[u8]| {
-        hash = fnv1a(hash, &(field.len() as u64).to_le_bytes());
-        hash = fnv1a(hash, field);
-    };
-    for filter in &script.filters {
-        let (kind, name) = match filter {
-            EventFilter::All => ("*", None),
-            EventFilter::Member(kind) => (kind.as_str(), None),
-            EventFilter::User(name) => ("user", name.as_ref()),
-            EventFilter::Query(name) => ("query", name.as_ref()),
-        };
-        add_field(kind.as_bytes());
-        add_field(name.map_or(&[], Text::as_bytes));
-    }
-    add_field(script.script.as_bytes());
-    HandlerKey(hash)
-}
-
-/// State of the event handler that a queue feeds.
-#[derive(Debug)]
-enum Activity {
-    Idle,
-    /// The script is being launched. The event still counts as waiting, and returns to the queue if the launch fails.
-    Launching {
-        position: u64,
-        event: Arc<Event>,
-        since: Moment,
-    },
-    Running {
-        position: u64,
-    },
-    /// The launch is being abandoned.
-    Interrupted,
-    /// The script could not start, and the next attempt is due at this time.
-    AwaitingRetry(Moment),
-}
-
-#[derive(Debug)]
-struct Queue {
-    id: usize,
-    key: HandlerKey,
-    script: EventScript,
-    /// Queued events, the oldest first, each with its position among all events and jobs.
-    waiting: VecDeque<(u64, Arc<Event>)>,
-    /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
-    bytes: usize,
-    activity: Activity,
-    /// Position of the latest event for which the script could not start. Further attempts for this event do not count
-    /// as failures.
-    last_failed: Option<u64>,
-    /// Whether the script was removed from the configuration. The queue is kept until the current run has ended.
-    is_removed: bool,
-}
-
-impl Queue {
-    /// Adds an event to the queue. Returns the positions of the events that were dropped to make room.
-    ///
-    /// If the queue is full, the oldest events are dropped, because the newest ones matter most. Most event handlers
-    /// keep a configuration file in sync with the member list, and need only the latest event for each member. If they
-    /// missed that event, they would keep using members that have left. Likewise, the oldest query is the least likely
-    /// to get a response before its deadline.
-    fn push(
-        &mut self,
-        position: u64,
-        event: Arc<Event>,
-        unreported: &mut UnreportedEvents,
-        drop_log: &mut DropLog,
-    ) -> Vec<u64> {
-        let size = event.memory_size();
-        let mut dropped = Vec::new();
-        while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
-            && let Some((oldest, oldest_event)) = self.pop_before(u64::MAX)
-        {
-            unreported.record_dequeued(oldest, &oldest_event);
-            drop_log.add(DropReason::QueueFull(self.script.script.clone()), &oldest_event);
-            dropped.push(oldest);
-        }
-        self.bytes += size;
-        self.waiting.push_back((position, event));
-        dropped
-    }
-
-    fn is_running(&self) -> bool {
-        !matches!(self.activity, Activity::Idle | Activity::AwaitingRetry(_))
-    }
-
-    /// Returns the event whose script is being launched, and the queued events.
-    fn unstarted_events(&self) -> impl Iterator<Item = &Arc<Event>> {
-        let launching =
-            if let Activity::Launching { event, .. } = &self.activity { Some(event) } else { None };
-        launching.into_iter().chain(self.waiting.iter().map(|(_, event)| event))
-    }
-
-    fn put_back(&mut self, position: u64, event: Arc<Event>) {
-        self.bytes += event.memory_size();
-        self.waiting.push_front((position, event));
-    }
-
-    /// Abandons the launch of the script, if there is one, and returns its event to the queue.
-    fn abandon_launch(&mut self, actions: &mut Vec<Action>) {
-        if let Activity::Launching { position, event, .. } = &self.activity {
-            self.put_back(*position, Arc::clone(event));
-            self.activity = Activity::Interrupted;
-            actions.push(Action::Interrupt(ScriptId::Handler(self.id)));
-        }
-    }
-
-    /// Returns the time until which the first report about the event at this position waits for this handler.
-    fn report_time(&self, wanted: u64) -> Moment {
-        match self.activity {
-            Activity::Launching { position, since, .. } if position == wanted => since + MAX_REPORT_DELAY,
-            _ => Moment::ZERO,
-        }
-    }
-
-    /// Returns the time of the next attempt to start the script, or the earlier deadline of a query that waits for it.
-    fn next_deadline(&self) -> Moment {
-        let Activity::AwaitingRetry(retry_at) = self.activity else { return Moment::NEVER };
-        self.waiting.iter().map(|(_, event)| event_deadline(event)).fold(retry_at, Moment::min)
-    }
-
-    /// Removes a query whose deadline has passed from any place in the queue, and returns its position.
-    fn remove_late_query(&mut self, now: Moment) -> Option<u64> {
-        let at = self.waiting.iter().position(|(_, event)| event_deadline(event) <= now)?;
-        let (position, event) = self.waiting.remove(at)?;
-        self.bytes -= event.memory_size();
-        Some(position)
-    }
-
-    /// Returns whether the event at this position waits for the script.
-    fn contains(&self, wanted: u64) -> bool {
-        matches!(self.activity, Activity::Launching { position, .. } if position == wanted)
-            || self.waiting.binary_search_by_key(&wanted, |(position, _)| *position).is_ok()
-    }
-
-    fn has_event_before(&self, limit: u64) -> bool {
-        self.waiting.front().is_some_and(|(position, _)| *position < limit)
-    }
-
-    /// Removes the oldest event from the queue if its position is less than `limit`.
-    fn pop_before(&mut self, limit: u64) -> Option<(u64, Arc<Event>)> {
-        let (position, event) = self.has_event_before(limit).then(|| self.waiting.pop_front())??;
-        self.bytes -= event.memory_size();
-        Some((position, event))
-    }
-}
-
-/// Returns the deadline after which no handler is started for the event. Only queries have a deadline.
-fn event_deadline(event: &Event) -> Moment {
-    if let Event::Query(query) = event { query.deadline } else { Moment::NEVER }
-}
-
 fn protection_at(position: u64, last_unprotected: u64) -> Protection {
     if position > last_unprotected { Protection::Protected } else { Protection::Unprotected }
 }
 
 #[derive(Debug)]
 pub(super) struct HandlerQueues {
+    /// Queues in the order of the configuration, followed by those of removed handlers whose scripts still run.
     queues: Vec<Queue>,
+    pub(super) turns: Turns,
     responses: Responses,
     unreported: UnreportedEvents,
     /// Progress reports that `postpone_user_events` has collected before it removed the user events from the queues.
@@ -237,6 +59,7 @@ impl HandlerQueues {
     pub(super) fn new(timeout: Option<Duration>) -> HandlerQueues {
         HandlerQueues {
             queues: Vec::new(),
+            turns: Turns::default(),
             responses: Responses::default(),
             unreported: UnreportedEvents::default(),
             early_reports: Vec::new(),
@@ -257,28 +80,20 @@ impl HandlerQueues {
         for script in scripts {
             let key = handler_key(script, self.queues.iter().filter(|queue| queue.script == *script).count());
             let known = before.iter().position(|queue| queue.script == *script).map(|at| before.remove(at));
-            let queue = known.unwrap_or_else(|| {
+            let mut queue = known.unwrap_or_else(|| {
                 self.last_id = self.last_id.wrapping_add(1);
-                let id = self.last_id;
-                let script = script.clone();
-                Queue {
-                    id,
-                    key,
-                    script,
-                    waiting: VecDeque::new(),
-                    bytes: 0,
-                    activity: Activity::Idle,
-                    last_failed: None,
-                    is_removed: false,
-                }
+                Queue::new(self.last_id, key, script.clone())
             });
-            self.queues.push(Queue { key, is_removed: false, ..queue });
+            queue.key = key;
+            queue.is_removed = false;
+            self.queues.push(queue);
         }
         let mut names = EventNames::default();
         for mut queue in before {
             self.clear_queue(&mut queue, &mut names, actions);
             if queue.is_running() {
-                self.queues.push(Queue { is_removed: true, ..queue });
+                queue.is_removed = true;
+                self.queues.push(queue);
             }
         }
         names.log(Level::Warn, "Dropped", &DropReason::HandlerRemoved.to_string());
@@ -287,7 +102,7 @@ impl HandlerQueues {
     /// Drops all events of a queue, and records that its script does not respond to them.
     fn clear_queue(&mut self, queue: &mut Queue, names: &mut EventNames, actions: &mut Vec<Action>) {
         queue.abandon_launch(actions);
-        while let Some((position, event)) = queue.pop_before(u64::MAX) {
+        while let Some(QueuedEvent { position, event, .. }) = queue.remove(0) {
             self.unreported.record_dequeued(position, &event);
             self.dropped += 1;
             names.add(position, &event);
@@ -320,13 +135,13 @@ impl HandlerQueues {
                 self.last_unprotected = self.last_unprotected.max(position);
             }
             let event = Arc::new(Event::User(event));
+            let queued = QueuedEvent::new(position, &event);
             for key in handlers {
                 if let Some(queue) =
                     self.queues.iter_mut().find(|queue| queue.key == key && !queue.is_removed)
                 {
-                    self.dropped += queue
-                        .push(position, Arc::clone(&event), &mut self.unreported, &mut self.drop_log)
-                        .len();
+                    self.dropped +=
+                        queue.push(queued.clone(), &mut self.unreported, &mut self.drop_log).len();
                     restored.add(position, &event);
                 } else {
                     self.dropped += 1;
@@ -340,7 +155,7 @@ impl HandlerQueues {
     }
 
     pub(super) fn has_queued_user_events(&self) -> bool {
-        self.queues.iter().flat_map(Queue::unstarted_events).any(|event| matches!(**event, Event::User(_)))
+        self.queues.iter().flat_map(Queue::unstarted_events).any(QueuedEvent::is_user_event)
     }
 
     /// Removes the user events from the queues without reporting this, so that the snapshot keeps them.
@@ -348,13 +163,11 @@ impl HandlerQueues {
         self.early_reports = self.take_progress(Moment::NEVER);
         let mut names = EventNames::default();
         for queue in &mut self.queues {
-            if matches!(&queue.activity, Activity::Launching { event, .. } if matches!(**event, Event::User(_)))
-            {
+            if matches!(&queue.activity, Activity::Launching { queued, .. } if queued.is_user_event()) {
                 queue.abandon_launch(actions);
             }
-            queue.waiting.iter().for_each(|(position, event)| names.add(*position, event));
-            queue.waiting.retain(|(_, event)| !matches!(**event, Event::User(_)));
-            queue.bytes = queue.waiting.iter().map(|(_, event)| event.memory_size()).sum();
+            queue.waiting().iter().for_each(|queued| names.add(queued.position, &queued.event));
+            queue.remove_user_events();
         }
         names.log(Level::Info, "Keeping", "in the snapshot until the next start");
     }
@@ -388,7 +201,7 @@ impl HandlerQueues {
     pub(super) fn protection(&self, id: &ScriptId) -> Protection {
         let queue = self.queues.iter().find(|queue| ScriptId::Handler(queue.id) == *id);
         match queue.map(|queue| &queue.activity) {
-            Some(Activity::Launching { position, .. }) => protection_at(*position, self.last_unprotected),
+            Some(Activity::Launching { queued, .. }) => protection_at(queued.position, self.last_unprotected),
             _ => protection_at(u64::MAX, self.last_unprotected),
         }
     }
@@ -415,8 +228,9 @@ impl HandlerQueues {
                 self.queues.iter().filter(|queue| matches(queue)).map(|queue| queue.id).collect();
             self.responses.begin_collecting(position, query, &queues, now, actions);
         }
+        let queued = QueuedEvent::new(position, event);
         for queue in self.queues.iter_mut().filter(|queue| matches(queue)) {
-            let dropped = queue.push(position, Arc::clone(event), &mut self.unreported, &mut self.drop_log);
+            let dropped = queue.push(queued.clone(), &mut self.unreported, &mut self.drop_log);
             self.dropped += dropped.len();
             dropped.iter().for_each(|position| self.responses.record(*position, queue.id, None, actions));
             if !dropped.is_empty()
@@ -472,49 +286,73 @@ impl HandlerQueues {
         })
     }
 
-    /// Starts each handler that has a queued event and no running script. `first_job` returns the position of the first
-    /// job of a handler, for which later events have to wait.
+    /// Starts each idle handler that has a queued event and whose turn has come. `first_job` returns the position of the
+    /// first job of a handler, for which later events have to wait.
     pub(super) fn tick(
         &mut self,
         first_job: impl Fn(&EventScript) -> u64,
         now: Moment,
         actions: &mut Vec<Action>,
     ) {
-        for queue in &mut self.queues {
-            let mut late_queries = Vec::new();
-            if let Activity::AwaitingRetry(retry_at) = queue.activity {
+        for index in 0..self.queues.len() {
+            let first_job = first_job(&self.queues[index].script);
+            if let Activity::AwaitingRetry(retry_at) = self.queues[index].activity {
                 // The first event can block the queue indefinitely, so also remove the expired queries behind it.
-                late_queries.extend(std::iter::from_fn(|| queue.remove_late_query(now)));
+                while let Some(query) = self.queues[index].remove_late_query(now) {
+                    self.drop_late_query(index, &query, now, actions);
+                }
                 if now >= retry_at {
-                    queue.activity = Activity::Idle;
+                    self.queues[index].activity = Activity::Idle;
                 }
             }
-            while matches!(queue.activity, Activity::Idle)
-                && let Some((position, event)) = queue.pop_before(first_job(&queue.script))
-            {
-                let query_ends = event_deadline(&event);
-                if query_ends <= now {
-                    late_queries.push(position);
-                    continue;
+            while let Some(queued) = self.take_due_event(index, first_job, now) {
+                if queued.deadline() <= now {
+                    self.drop_late_query(index, &queued, now, actions);
+                } else {
+                    self.queues[index].launch(queued, self.timeout, now, actions);
                 }
-                let deadline = self.timeout.map_or(query_ends, |timeout| now + timeout);
-                let launch = Launch::new(ScriptId::Handler(queue.id), queue.script.script.clone(), deadline);
-                actions.push(Action::Start(Launch { event: Some(Arc::clone(&event)), ..launch }));
-                queue.activity = Activity::Launching { position, event, since: now };
             }
-            for position in late_queries {
-                self.dropped += 1;
-                self.responses.record(position, queue.id, None, actions);
-                if let Some(passed) = self.warning_limit.allow(queue.id, "late", now) {
+            self.queues[index].update_busy_time(first_job, now);
+        }
+        self.turns.plan_release(&self.queues, now);
+        self.responses.tick(now, actions);
+    }
+
+    /// Removes and returns the event for which the handler at `index` may start now.
+    fn take_due_event(&mut self, index: usize, first_job: u64, now: Moment) -> Option<QueuedEvent> {
+        let queue = &self.queues[index];
+        if !matches!(queue.activity, Activity::Idle) || !queue.has_event_before(first_job) {
+            return None;
+        }
+        match self.turns.judge(&self.queues, index, now) {
+            Turn::NotYet => return self.queues[index].remove_first_query(),
+            Turn::Now => {}
+            Turn::Overtakes(slow) => {
+                if let Some(passed) = self.warning_limit.allow(slow.id, "overtaken", now) {
                     log::warn!(
                         target: "agent",
-                        "Script '{}' does not get a query: it waited until after the deadline{passed}",
-                        queue.script.script
+                        "Script '{}' has been busy for more than {} s: other handlers no longer wait for it, so \
+                         events can take effect out of order{passed}",
+                        slow.script.script,
+                        MAX_HOLD.as_secs()
                     );
                 }
             }
         }
-        self.responses.tick(now, actions);
+        self.queues[index].remove(0)
+    }
+
+    fn drop_late_query(&mut self, index: usize, query: &QueuedEvent, now: Moment, actions: &mut Vec<Action>) {
+        let queue = &self.queues[index];
+        self.dropped += 1;
+        self.responses.record(query.position, queue.id, None, actions);
+        if let Some(passed) = self.warning_limit.allow(queue.id, "late", now) {
+            log::warn!(
+                target: "agent",
+                "Script '{}' does not get a query: it waited until after the deadline{passed}",
+                queue.script.script
+            );
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
@@ -523,16 +361,19 @@ impl HandlerQueues {
         }
         let earliest =
             self.responses.next_deadline().min(self.drop_log.next_deadline()).min(self.next_report_time());
-        self.queues.iter().map(Queue::next_deadline).fold(earliest, Moment::min)
+        self.queues
+            .iter()
+            .map(Queue::next_deadline)
+            .fold(earliest.min(self.turns.next_release()), Moment::min)
     }
 
     /// Records that the process of a handler has started, so that its event no longer waits.
     pub(super) fn confirm_launch(&mut self, id: usize) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
-            && let Activity::Launching { position, event, .. } = &queue.activity
+            && let Activity::Launching { queued, since } = &queue.activity
         {
-            self.unreported.record_dequeued(*position, event);
-            queue.activity = Activity::Running { position: *position };
+            self.unreported.record_dequeued(queued.position, &queued.event);
+            queue.activity = Activity::Running { queued: queued.clone(), since: *since };
         }
     }
 
@@ -547,32 +388,29 @@ impl HandlerQueues {
         actions: &mut Vec<Action>,
     ) {
         let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id) else { return };
-        let Activity::Launching { position, event, .. } =
-            std::mem::replace(&mut queue.activity, Activity::Idle)
-        else {
-            return;
-        };
+        let Activity::Launching { queued, .. } = queue.end_activity() else { return };
+        let position = queued.position;
         if queue.last_failed != Some(position) {
             queue.last_failed = Some(position);
             counters::HANDLERS_FAILED.inc();
         }
         let script = &queue.script.script;
         let why = &error.message;
-        if error.kind == StartErrorKind::Temporary && !matches!(*event, Event::Query(_)) {
+        if error.kind == StartErrorKind::Temporary && !queued.is_query() {
             if let Some(passed) = self.warning_limit.allow(id, "retry", now) {
                 log::error!(
                     target: "agent",
                     "Error invoking script '{script}': {why}; its events wait until it can start{passed}"
                 );
             }
-            queue.put_back(position, event);
+            queue.put_back(queued);
             queue.activity = Activity::AwaitingRetry(now + RETRY_INTERVAL);
         } else {
             if let Some(passed) = self.warning_limit.allow(id, "start", now) {
                 log::error!(target: "agent", "Error invoking script '{script}': {why}{passed}");
             }
-            self.unreported.record_dequeued(position, &event);
-            self.drop_log.add(DropReason::CannotStart(script.clone()), &event);
+            self.unreported.record_dequeued(position, &queued.event);
+            self.drop_log.add(DropReason::CannotStart(script.clone()), &queued.event);
             self.responses.record(position, id, None, actions);
         }
     }
@@ -581,11 +419,11 @@ impl HandlerQueues {
     /// response, unless the output is empty.
     pub(super) fn finish_execution(&mut self, id: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
-            && let Activity::Running { position } = std::mem::replace(&mut queue.activity, Activity::Idle)
+            && let Activity::Running { queued, .. } = queue.end_activity()
         {
             let response =
                 Some(outcome.output).filter(|output| outcome.result == JobResult::Ok && !output.is_empty());
-            self.responses.record(position, id, response, actions);
+            self.responses.record(queued.position, id, response, actions);
         }
         self.queues.retain(|queue| queue.is_running() || !queue.is_removed);
     }

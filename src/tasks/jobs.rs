@@ -3,8 +3,9 @@
 
 use super::checks::{Check, CheckSchedule, RecentResult};
 use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains, ReplacedDrains};
+use super::event_script::EventScript;
 use super::execution::{Action, EndedJob, ExecutionEnd, IfUnstored, JobStorage, Launch, ScriptId};
-use super::handlers::{EventScript, HandlerQueues};
+use super::handlers::HandlerQueues;
 use super::storage::DrainWrite;
 use crate::model::{
     Event, HostFacts, Job, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, MAX_JOB_OUTPUT, Moment,

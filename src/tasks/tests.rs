@@ -7,6 +7,7 @@ mod launches;
 mod progress;
 mod retries;
 mod stops;
+mod turns;
 
 use super::*;
 use crate::election::VotingRules;

@@ -60,8 +60,9 @@ impl ExecutorActor {
     /// Waits for the running event handlers, and starts the handlers of queued events. Returns when `has_work` returns
     /// false, or at the time `give_up`.
     fn wait_for_handlers(&mut self, polled: &mut Events, give_up: Moment, has_work: fn(&Scripts) -> bool) {
+        self.scripts.begin_exit(self.clock.now());
         let mut busy = self.advance_scripts();
-        while (busy || self.running.delays_exit())
+        while (busy || self.running.delays_exit() || self.scripts.has_handler_waiting_for_turn())
             && has_work(&self.scripts)
             && self.clock.now() < give_up
             && self.wait_for_work(polled, busy, give_up)

@@ -149,10 +149,11 @@ fn script_handles_events_in_order_and_one_at_a_time() {
 }
 
 #[test]
-fn scripts_do_not_wait_for_each_other() {
-    let first = "user=while [ ! -e $DIR/second ]; do sleep 0.01; done; echo > $DIR/first";
-    let bench = Bench::start(&[first, "user=echo > $DIR/second"]);
+fn scripts_of_different_user_events_do_not_wait_for_each_other() {
+    let first = "user:x=while [ ! -e $DIR/second ]; do sleep 0.01; done; echo > $DIR/first";
+    let bench = Bench::start(&[first, "user:y=echo > $DIR/second"]);
     bench.send(user("x", ""));
+    bench.send(user("y", ""));
     wait("the first has seen the second", || bench.file("first").exists());
 }
 
@@ -421,7 +422,7 @@ fn burst_fits_into_channel_while_thread_is_busy() {
 
 #[test]
 fn flood_of_events_for_hanging_script_does_not_affect_other_scripts() {
-    let mut bench = Bench::start(&["user=echo > $DIR/stuck; sleep 20", "user:last=cat > $DIR/other"]);
+    let mut bench = Bench::start(&["user:last=cat > $DIR/other", "user=echo > $DIR/stuck; sleep 20"]);
     bench.send(user("first", ""));
     wait("the script is stuck", || bench.file("stuck").exists());
     let before = counters::HANDLER_EVENTS_DROPPED.value();
@@ -459,12 +460,15 @@ fn flood_of_events_for_hanging_script_does_not_affect_other_scripts() {
 
 #[test]
 fn unchanged_handlers_keep_their_queues_after_reload() {
-    let stays = "user=[ -e $DIR/began ] || { echo > $DIR/began; while [ ! -e $DIR/go ]; do sleep 0.01; done; }; cat >> $DIR/stays";
-    let goes = "user=echo > $DIR/going; while [ ! -e $DIR/go ]; do sleep 0.01; done; cat >> $DIR/goes";
-    let bench = Bench::start(&[stays, goes, "user=cat >> $DIR/seen"]);
-    (1..=3).for_each(|n| bench.send(user("x", &n.to_string())));
+    let stays = "user:x=[ -e $DIR/began ] || { echo > $DIR/began; while [ ! -e $DIR/go ]; do sleep 0.01; done; }; cat >> $DIR/stays";
+    let goes = "user:y=echo > $DIR/going; while [ ! -e $DIR/go ]; do sleep 0.01; done; cat >> $DIR/goes";
+    let bench = Bench::start(&["user=cat >> $DIR/seen", stays, goes]);
+    for n in 1..=3 {
+        bench.send(user("x", &n.to_string()));
+        bench.send(user("y", &n.to_string()));
+    }
     // A reload can overtake events that the thread has not read yet.
-    wait("all events are in the queues", || bench.text("seen") == "1\n2\n3\n");
+    wait("all events are in the queues", || bench.text("seen") == "1\n1\n2\n2\n3\n3\n");
     wait("both run", || bench.file("began").exists() && bench.file("going").exists());
     bench.reconfigure(&["user=cat >> $DIR/comes", stays]);
     wait("the queue of the removed handler is dropped", || bench.dropped() == 2);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::model::{EventProgress, HandlerKey};
-use crate::tasks::handlers::handler_key;
+use crate::tasks::event_script::handler_key;
 
 fn handler(command: &str) -> EventScript {
     EventScript { filters: vec![EventFilter::User(None)], script: command.into() }
@@ -60,18 +60,21 @@ fn finish_handler(bench: &mut Bench, number: usize) {
 
 #[test]
 fn reports_list_the_handlers_that_have_not_started() {
-    let mut bench = with_handlers(&["slow", "quick"]);
+    let mut bench = with_handlers(&["first", "second"]);
     deliver(&mut bench, "a");
     deliver(&mut bench, "b");
-    let both = [key("slow"), key("quick")];
+    let both = [key("first"), key("second")];
     assert_eq!(
         tick(&mut bench).reports,
-        [EventProgress::Queued(waiting("a", &[])), EventProgress::Queued(waiting("b", &both))]
+        [EventProgress::Queued(waiting("a", &[key("second")])), EventProgress::Queued(waiting("b", &both))]
     );
     assert_eq!(tick(&mut bench), Tick::default());
-    finish_handler(&mut bench, 2);
-    assert_eq!(tick(&mut bench).reports, [EventProgress::Dequeued(waiting("b", &[key("slow")]))]);
-    bench.reload(|config| drop(config.handlers.remove(0)));
+    finish_handler(&mut bench, 1);
+    assert_eq!(
+        tick(&mut bench).reports,
+        [EventProgress::Dequeued(waiting("a", &[])), EventProgress::Dequeued(waiting("b", &[key("second")]))]
+    );
+    bench.reload(|config| drop(config.handlers.remove(1)));
     assert_eq!(bench.scripts.next_deadline(), Moment::ZERO);
     assert_eq!(tick(&mut bench).reports, [EventProgress::Dequeued(waiting("b", &[]))]);
 }
@@ -104,17 +107,18 @@ fn postponed_events_are_reported_as_waiting_and_do_not_start() {
 
 #[test]
 fn event_waits_in_the_reports_until_its_handler_has_really_started() {
-    let mut bench = with_handlers(&["fails", "starts"]);
+    let mut bench = with_handlers(&["starts", "fails"]);
     let fail_attempt = |bench: &mut Bench| {
         bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
-        bench.running.push(ScriptId::Handler(1));
+        bench.running.push(ScriptId::Handler(2));
         bench.fail_start(StartErrorKind::Temporary);
-        bench.scripts.confirm_launch(&ScriptId::Handler(2), Duration::ZERO);
         bench.now += S(1);
         bench.scripts.take_progress(bench.now)
     };
     deliver(&mut bench, "a");
-    assert_eq!(fail_attempt(&mut bench), [EventProgress::Queued(waiting("a", &[key("fails")]))]);
+    assert_eq!(tick(&mut bench).reports, [EventProgress::Queued(waiting("a", &[key("fails")]))]);
+    finish_handler(&mut bench, 1);
+    assert_eq!(fail_attempt(&mut bench), []);
     assert_eq!(fail_attempt(&mut bench), []);
     let reports = vec![EventProgress::Dequeued(waiting("a", &[]))];
     assert_eq!(tick(&mut bench), Tick { starts: vec!["fails a".into()], reports });
@@ -147,6 +151,7 @@ fn restored_events_run_first_and_only_for_their_handlers() {
     assert_eq!(first.starts, ["new c", "old a"]);
     assert_eq!(first.reports[1], EventProgress::Dequeued(waiting("b", &[key("old")])));
     assert_eq!(bench.scripts.take_dropped_count(), 1);
+    finish_handler(&mut bench, 1);
     for start in ["old b", "old c"] {
         finish_handler(&mut bench, 2);
         assert_eq!(tick(&mut bench).starts, [start]);

@@ -1,0 +1,246 @@
+//! The queue of one event handler, and the state of its script.
+
+use crate::model::{Event, Footprint, HandlerKey, Moment};
+use crate::tasks::drop_log::{DropLog, DropReason};
+use crate::tasks::event_script::EventScript;
+use crate::tasks::execution::{Action, Launch, ScriptId};
+use crate::tasks::progress::UnreportedEvents;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of events in the queue of a script.
+pub const MAX_QUEUED_EVENTS: usize = 1024;
+
+/// Maximum total memory size of the events in the queue of a script, in bytes. A larger event is accepted if the
+/// queue is empty.
+pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
+
+/// Maximum time for which the first report about a user event waits for the launches of its handlers. Without the
+/// wait, the snapshot would get a copy of each event, only to mark it as started a millisecond later.
+const MAX_REPORT_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug)]
+pub(super) struct QueuedEvent {
+    /// Sequence number that orders all events and jobs by their arrival.
+    pub(super) position: u64,
+    pub(super) event: Arc<Event>,
+    /// Whether the event reports a drain. The result is stored, because it requires a search in the tags of all members.
+    pub(super) has_drain: bool,
+}
+
+impl QueuedEvent {
+    pub(super) fn new(position: u64, event: &Arc<Event>) -> QueuedEvent {
+        let has_drain = matches!(&**event, Event::Members(events) if events.has_drain());
+        QueuedEvent { position, event: Arc::clone(event), has_drain }
+    }
+
+    pub(super) fn is_member_event(&self) -> bool {
+        matches!(*self.event, Event::Members(_))
+    }
+
+    pub(super) fn is_user_event(&self) -> bool {
+        matches!(*self.event, Event::User(_))
+    }
+
+    pub(super) fn is_query(&self) -> bool {
+        matches!(*self.event, Event::Query(_))
+    }
+
+    /// Returns the deadline after which no handler is started for the event. Only queries have a deadline.
+    pub(super) fn deadline(&self) -> Moment {
+        if let Event::Query(query) = &*self.event { query.deadline } else { Moment::NEVER }
+    }
+}
+
+/// State of the event handler that a queue feeds. `since` is the time at which the launch of the script began.
+#[derive(Debug)]
+pub(super) enum Activity {
+    Idle,
+    /// The script is being launched. The event still counts as waiting, and returns to the queue if the launch fails.
+    Launching {
+        queued: QueuedEvent,
+        since: Moment,
+    },
+    Running {
+        queued: QueuedEvent,
+        since: Moment,
+    },
+    /// The launch is being abandoned.
+    Interrupted,
+    /// The script could not start, and the next attempt is due at this time.
+    AwaitingRetry(Moment),
+}
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    pub(super) id: usize,
+    pub(super) key: HandlerKey,
+    pub(super) script: EventScript,
+    /// Queued events, the oldest first.
+    waiting: VecDeque<QueuedEvent>,
+    /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
+    bytes: usize,
+    pub(super) activity: Activity,
+    /// Start of the handler's current work: the script for one member event, or an unbroken series of user events,
+    /// queries and jobs. `None` if the handler has no work, waits for its turn, or cannot be launched.
+    pub(super) busy_since: Option<Moment>,
+    /// Position of the latest event for which the script could not start. Further attempts for this event do not count
+    /// as failures.
+    pub(super) last_failed: Option<u64>,
+    /// Whether the script was removed from the configuration. The queue is kept until the current run has ended.
+    pub(super) is_removed: bool,
+}
+
+impl Queue {
+    pub(super) fn new(id: usize, key: HandlerKey, script: EventScript) -> Queue {
+        Queue {
+            id,
+            key,
+            script,
+            waiting: VecDeque::new(),
+            bytes: 0,
+            activity: Activity::Idle,
+            busy_since: None,
+            last_failed: None,
+            is_removed: false,
+        }
+    }
+
+    // ---- queued events -----------------------------------------------------------------
+
+    /// Adds an event to the queue. Returns the positions of the events that were dropped to make room.
+    ///
+    /// If the queue is full, the oldest events are dropped, because the newest ones matter most. Most event handlers
+    /// keep a configuration file in sync with the member list, and need only the latest event for each member. If they
+    /// missed that event, they would keep using members that have left. Likewise, the oldest query is the least likely
+    /// to get a response before its deadline.
+    pub(super) fn push(
+        &mut self,
+        queued: QueuedEvent,
+        unreported: &mut UnreportedEvents,
+        drop_log: &mut DropLog,
+    ) -> Vec<u64> {
+        let size = queued.event.memory_size();
+        let mut dropped = Vec::new();
+        while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
+            && let Some(oldest) = self.remove(0)
+        {
+            unreported.record_dequeued(oldest.position, &oldest.event);
+            drop_log.add(DropReason::QueueFull(self.script.script.clone()), &oldest.event);
+            dropped.push(oldest.position);
+        }
+        self.bytes += size;
+        self.waiting.push_back(queued);
+        dropped
+    }
+
+    /// Returns an event to its place in the queue, after its launch has failed or was abandoned.
+    pub(super) fn put_back(&mut self, queued: QueuedEvent) {
+        self.bytes += queued.event.memory_size();
+        self.waiting.insert(self.waiting.partition_point(|it| it.position < queued.position), queued);
+    }
+
+    /// Removes the event at this index of the queue.
+    pub(super) fn remove(&mut self, at: usize) -> Option<QueuedEvent> {
+        let queued = self.waiting.remove(at)?;
+        self.bytes -= queued.event.memory_size();
+        Some(queued)
+    }
+
+    pub(super) fn remove_first_query(&mut self) -> Option<QueuedEvent> {
+        self.remove(self.waiting.iter().position(QueuedEvent::is_query)?)
+    }
+
+    /// Removes a query whose deadline has passed from any place in the queue.
+    pub(super) fn remove_late_query(&mut self, now: Moment) -> Option<QueuedEvent> {
+        self.remove(self.waiting.iter().position(|queued| queued.deadline() <= now)?)
+    }
+
+    pub(super) fn remove_user_events(&mut self) {
+        self.waiting.retain(|queued| !queued.is_user_event());
+        self.bytes = self.waiting.iter().map(|queued| queued.event.memory_size()).sum();
+    }
+
+    pub(super) fn waiting(&self) -> &VecDeque<QueuedEvent> {
+        &self.waiting
+    }
+
+    /// Returns the event whose script is being launched, and the queued events.
+    pub(super) fn unstarted_events(&self) -> impl Iterator<Item = &QueuedEvent> {
+        let launching =
+            if let Activity::Launching { queued, .. } = &self.activity { Some(queued) } else { None };
+        launching.into_iter().chain(&self.waiting)
+    }
+
+    /// Returns whether the event at this position waits for the script.
+    pub(super) fn contains(&self, position: u64) -> bool {
+        matches!(&self.activity, Activity::Launching { queued, .. } if queued.position == position)
+            || self.waiting.binary_search_by_key(&position, |queued| queued.position).is_ok()
+    }
+
+    pub(super) fn has_event_before(&self, limit: u64) -> bool {
+        self.waiting.front().is_some_and(|queued| queued.position < limit)
+    }
+
+    // ---- the script --------------------------------------------------------------------
+
+    pub(super) fn is_running(&self) -> bool {
+        !matches!(self.activity, Activity::Idle | Activity::AwaitingRetry(_))
+    }
+
+    /// Begins the launch of the script for an event. `timeout` is the setting `handler_timeout`.
+    pub(super) fn launch(
+        &mut self,
+        queued: QueuedEvent,
+        timeout: Option<Duration>,
+        now: Moment,
+        actions: &mut Vec<Action>,
+    ) {
+        let deadline = timeout.map_or(queued.deadline(), |timeout| now + timeout);
+        let launch = Launch::new(ScriptId::Handler(self.id), self.script.script.clone(), deadline);
+        actions.push(Action::Start(Launch { event: Some(Arc::clone(&queued.event)), ..launch }));
+        if queued.is_member_event() {
+            self.busy_since = Some(now);
+        }
+        self.activity = Activity::Launching { queued, since: now };
+    }
+
+    /// Abandons the launch of the script, if there is one, and returns its event to the queue.
+    pub(super) fn abandon_launch(&mut self, actions: &mut Vec<Action>) {
+        if let Activity::Launching { queued, .. } = &self.activity {
+            self.put_back(queued.clone());
+            self.activity = Activity::Interrupted;
+            actions.push(Action::Interrupt(ScriptId::Handler(self.id)));
+        }
+    }
+
+    /// Makes the handler idle, and returns its previous activity.
+    pub(super) fn end_activity(&mut self) -> Activity {
+        if matches!(&self.activity, Activity::Running { queued, .. } if queued.is_member_event()) {
+            self.busy_since = None;
+        }
+        std::mem::replace(&mut self.activity, Activity::Idle)
+    }
+
+    /// Updates [`Queue::busy_since`] after the handler has had the chance to start. `first_job` is the position of its
+    /// first job, or `u64::MAX` if it has none.
+    pub(super) fn update_busy_time(&mut self, first_job: u64, now: Moment) {
+        let is_busy = self.is_running() || first_job < u64::MAX && !self.has_event_before(first_job);
+        self.busy_since = is_busy.then(|| self.busy_since.unwrap_or(now));
+    }
+
+    /// Returns the time until which the first report about the event at this position waits for this handler.
+    pub(super) fn report_time(&self, position: u64) -> Moment {
+        match &self.activity {
+            Activity::Launching { queued, since } if queued.position == position => *since + MAX_REPORT_DELAY,
+            _ => Moment::ZERO,
+        }
+    }
+
+    /// Returns the time of the next attempt to start the script, or the earlier deadline of a query that waits for it.
+    pub(super) fn next_deadline(&self) -> Moment {
+        let Activity::AwaitingRetry(retry_at) = self.activity else { return Moment::NEVER };
+        self.waiting.iter().map(QueuedEvent::deadline).fold(retry_at, Moment::min)
+    }
+}

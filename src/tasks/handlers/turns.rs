@@ -1,0 +1,123 @@
+//! Decides when an event handler waits for another one.
+//!
+//! **Handlers of member events run one at a time, in the order of the events, and the handlers of one event run in the
+//! order of the configuration. No script holds up other handlers for more than [`MAX_HOLD`].**
+//!
+//! HashiCorp's agent runs all scripts one after the other, and its users rely on that. If the script for joins could
+//! overtake the script for departures, a late removal would take a running host out of a load balancer's pool.
+//!
+//! Waits cannot form a cycle: a handler waits only for a running script, for an earlier event, or for the same event in
+//! a handler that is listed before it.
+
+use super::queue::{Activity, Queue, QueuedEvent};
+use crate::model::Moment;
+use std::time::Duration;
+
+/// Maximum time for which a script holds up other handlers. An unbroken series of user events, queries and jobs counts
+/// as one script, so that a handler with a long backlog of them does not delay the alerts about failed members.
+pub(super) const MAX_HOLD: Duration = Duration::from_secs(30);
+
+/// Maximum time for which handlers wait for each other once the agent exits. It is half of the time that the daemon
+/// gives them, which leaves the other half for the handlers of the agent's own leave.
+const MAX_HOLD_AT_EXIT: Duration = Duration::from_millis(2500);
+
+/// Decision about the first event in the queue of an idle handler.
+#[derive(Debug)]
+pub(super) enum Turn<'a> {
+    Now,
+    /// The event starts now, because this other handler has exceeded [`MAX_HOLD`].
+    Overtakes(&'a Queue),
+    NotYet,
+}
+
+#[derive(Debug)]
+pub(in crate::tasks) struct Turns {
+    /// Time from which no handler waits for another one, because the agent exits.
+    end: Moment,
+    /// Earliest time at which a current wait expires. [`Moment::NEVER`] if there is no such wait.
+    next_release: Moment,
+}
+
+impl Default for Turns {
+    fn default() -> Turns {
+        Turns { end: Moment::NEVER, next_release: Moment::NEVER }
+    }
+}
+
+impl Turns {
+    pub(in crate::tasks) fn begin_exit(&mut self, now: Moment) {
+        self.end = self.end.min(now + MAX_HOLD_AT_EXIT);
+    }
+
+    pub(in crate::tasks) fn next_release(&self) -> Moment {
+        self.next_release
+    }
+
+    /// Decides whether the idle handler at `index` may start the first event in its queue.
+    pub(super) fn judge<'a>(&self, queues: &'a [Queue], index: usize, now: Moment) -> Turn<'a> {
+        match longest_hold(queues, index) {
+            Some((until, holder)) if until <= now => Turn::Overtakes(holder),
+            Some(_) if now < self.end => Turn::NotYet,
+            _ => Turn::Now,
+        }
+    }
+
+    /// Calculates [`Turns::next_release`]. Call this after all handlers have had the chance to start.
+    pub(super) fn plan_release(&mut self, queues: &[Queue], now: Moment) {
+        let idle = (0..queues.len()).filter(|index| matches!(queues[*index].activity, Activity::Idle));
+        let releases = idle.filter_map(|index| Some(longest_hold(queues, index)?.0.min(self.end)));
+        self.next_release = releases.filter(|at| now < *at).fold(Moment::NEVER, Moment::min);
+    }
+}
+
+/// Returns the handler for which the first event of the handler at `index` has to wait longest, with the end of that
+/// wait. The end can be in the past.
+fn longest_hold(queues: &[Queue], index: usize) -> Option<(Moment, &Queue)> {
+    let waiting = queues[index].waiting();
+    let next = waiting.front().filter(|next| !next.is_query())?;
+    // A rollout stops the drained host at a fixed time. The events before the drain pass too: one of them can be the
+    // return of the previous host, without which the pool would be empty.
+    if waiting.iter().any(|queued| queued.has_drain) {
+        return None;
+    }
+    let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
+    let holds = others.filter_map(|(at, other)| {
+        let until = hold_by_script(other, next).max(hold_by_queue(other, next, at < index))?;
+        Some((until, other))
+    });
+    holds.max_by_key(|(until, _)| *until)
+}
+
+/// Returns the time until which the running script of `other` holds up the event `next` of another handler.
+fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
+    let (Activity::Launching { queued, since } | Activity::Running { queued, since }) = &other.activity
+    else {
+        return None;
+    };
+    let must_not_overlap =
+        queued.position == next.position || queued.is_member_event() && next.is_member_event();
+    must_not_overlap.then_some(*since + MAX_HOLD)
+}
+
+/// Returns the time until which the queued events of `other` hold up the event `next` of another handler.
+/// `is_listed_first` states whether `other` precedes that handler in the configuration.
+fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Moment> {
+    let comes_first = |queued: &QueuedEvent| {
+        if queued.position == next.position {
+            is_listed_first
+        } else {
+            queued.is_member_event() && next.is_member_event()
+        }
+    };
+    let mut earlier = other.waiting().iter().take_while(|queued| queued.position <= next.position);
+    let num_ahead = earlier.position(comes_first)?;
+    match (other.busy_since, &other.activity) {
+        (Some(since), _) => Some(since + MAX_HOLD),
+        // `other` waits for its turn at an unrelated event. If a user event waited too, the script of that unrelated
+        // event would delay it.
+        (None, Activity::Idle) if num_ahead > 0 && next.is_user_event() => None,
+        // `other` waits for a third handler, whose own limit applies, or for the end of a shortage, during which no
+        // handler can start.
+        (None, _) => Some(Moment::NEVER),
+    }
+}

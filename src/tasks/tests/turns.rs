@@ -1,0 +1,222 @@
+//! Tests of the order in which different handlers run. Each row of a table is a story in virtual time.
+
+use super::*;
+use crate::membership::tests::{TestMember, name};
+use crate::model::{Job, JobOptions, MemberEventKind, MemberEvents, QueryEvent, QueryKey, Tags};
+
+/// Time at which every story ends.
+const END: Duration = Duration::from_secs(200);
+
+/// Handlers whose commands are a name and a run time in seconds, as in `add 2`.
+struct Story {
+    bench: Bench,
+    /// Scripts that run, each with the time of its end.
+    running: Vec<(ScriptId, Moment)>,
+    /// Time until which no process can be created.
+    shortage_ends: Moment,
+    /// Scripts that have started, each as `TIME NAME EVENT`.
+    log: Vec<String>,
+}
+
+fn parse_handlers(text: &str) -> Vec<EventScript> {
+    let parse = |handler: &str| {
+        let (filters, script) = handler.split_once('=').unwrap();
+        let parse_filter = |filter: &str| match filter.split_once(':') {
+            _ if filter == "*" => EventFilter::All,
+            Some(("user", name)) => EventFilter::User(Some(name.into())),
+            Some((_, name)) => EventFilter::Query(Some(name.into())),
+            None => EventFilter::Member(member_event_kind(filter)),
+        };
+        EventScript { filters: filters.split(',').map(parse_filter).collect(), script: script.into() }
+    };
+    text.split("; ").map(parse).collect()
+}
+
+fn member_event_kind(short_name: &str) -> MemberEventKind {
+    MemberEventKind::from_name(format!("member-{short_name}").as_bytes()).unwrap()
+}
+
+fn member_event(kind: MemberEventKind, tag: &str) -> Event {
+    let mut member = TestMember::alone().members.local_row().to_member();
+    member.meta = Tags::from_pairs([tag]).unwrap().encode().unwrap().into();
+    Event::Members(MemberEvents { kind, members: vec![member] })
+}
+
+impl Story {
+    /// Plays steps such as `0 join, 1.5 user:a`, and returns the log.
+    fn play(handlers: &str, steps: &str) -> String {
+        let bench = Bench::new(|config| config.handlers = parse_handlers(handlers));
+        let mut story = Story { bench, running: Vec::new(), shortage_ends: Moment::ZERO, log: Vec::new() };
+        for (time, step) in steps.split(", ").map(|step| step.split_once(' ').unwrap()) {
+            story.run_until(Moment::ZERO + Duration::from_secs_f64(time.parse().unwrap()));
+            story.apply(step);
+        }
+        story.run_until(Moment::ZERO + END);
+        story.log.join(", ")
+    }
+
+    fn apply(&mut self, step: &str) {
+        let now = self.bench.now;
+        let query = |query_name: &str| QueryEvent {
+            key: QueryKey { ltime: LamportTime(1), id: 4 },
+            sender: name("a"),
+            name: query_name.into(),
+            payload: Vec::new(),
+            deadline: now + S(100),
+        };
+        let event = match step.split_once(':').unwrap_or((step, "")) {
+            ("exit", _) => return self.bench.scripts.begin_exit(now),
+            ("shortage", seconds) => return self.shortage_ends = now + S(seconds.parse().unwrap()),
+            ("reload", handlers) => return self.bench.reload(|it| it.handlers = parse_handlers(handlers)),
+            ("run", name) => {
+                let options = JobOptions::default();
+                let job = Job { query: query(name), time: S(100), caller: "a".into(), options };
+                return self.bench.scripts.handle_input(ScriptInput::Job(JobEvent::Run(Box::new(job))), now);
+            }
+            ("user", name) => user_event(name, 0),
+            ("query", name) => Event::Query(query(name)),
+            ("drain", _) => member_event(MemberEventKind::Update, "web=drained"),
+            (kind, _) => member_event(member_event_kind(kind), "web=passing"),
+        };
+        self.bench.scripts.handle_input(ScriptInput::Event(Arc::new(event)), now);
+    }
+
+    /// Calls the rules only at their deadlines and when a script ends, so that a missing deadline shows in the log.
+    fn run_until(&mut self, end: Moment) {
+        while self.bench.now < end {
+            let Bench { scripts, now, .. } = &mut self.bench;
+            for (id, _) in self.running.extract_if(.., |(_, ends)| *ends <= *now) {
+                scripts.finish_execution(&id, ExecutionEnd::default(), *now);
+            }
+            for action in scripts.tick(&[], *now, &mut Rng::with_seed(1)) {
+                if let Action::Start(launch) = action {
+                    self.start(launch);
+                }
+            }
+            let Bench { scripts, now, .. } = &mut self.bench;
+            scripts.take_progress(Moment::NEVER);
+            let next = self.running.iter().map(|(_, ends)| *ends).fold(scripts.next_deadline(), Moment::min);
+            *now = next.clamp(*now, end);
+        }
+    }
+
+    fn start(&mut self, Launch { id, command, event, .. }: Launch) {
+        let Bench { scripts, now, .. } = &mut self.bench;
+        if *now < self.shortage_ends {
+            let error = StartError { kind: StartErrorKind::Temporary, message: "no process".into() };
+            return scripts.fail_start(&id, error, *now);
+        }
+        let event = match event.as_deref().unwrap() {
+            Event::Members(events) => events.kind.as_str().replace("member-", ""),
+            Event::User(event) => event.name.to_string(),
+            Event::Query(query) => query.name.to_string(),
+        };
+        let command = command.to_string();
+        let (script, seconds) = command.split_once(' ').unwrap();
+        self.log.push(format!("{} {script} {event}", now.since_start().as_secs_f64()));
+        scripts.confirm_launch(&id, Duration::ZERO);
+        self.running.push((id, *now + S(seconds.parse().unwrap())));
+    }
+}
+
+/// Checks rows of handlers, steps and the expected log.
+#[track_caller]
+fn assert_stories(stories: &[[&str; 3]]) {
+    for [handlers, steps, expected] in stories {
+        assert_eq!(Story::play(handlers, steps), *expected, "{handlers}: {steps}");
+    }
+}
+
+#[test]
+fn member_events_run_one_at_a_time_and_in_order() {
+    assert_stories(&[
+        ["join=add 1; leave=rm 5", "0 leave, 1 leave, 2 join", "0 rm leave, 5 rm leave, 10 add join"],
+        ["join=add 1; leave=rm 5", "0 join, 0 leave, 0 join", "0 add join, 1 rm leave, 6 add join"],
+        // The earlier event waits behind a user event, a query or a job of its own handler.
+        [
+            "join=add 1; *=all 5",
+            "0 user:a, 1 leave, 2 join",
+            "0 all a, 5 all leave, 10 add join, 11 all join",
+        ],
+        ["join=add 1; leave,query:q=rm 5", "0 query:q, 1 leave, 2 join", "0 rm q, 5 rm leave, 10 add join"],
+        ["join=add 1; leave,query:q=rm 5", "0 run:q, 1 leave, 2 join", "0 rm q, 5 rm leave, 10 add join"],
+        // A reload replaces a handler whose script runs.
+        ["leave=old 5", "0 leave, 1 reload:leave=new 1, 2 leave", "0 old leave, 5 new leave"],
+        // The order outlasts a shortage of any length.
+        ["join=add 1; leave=rm 5", "0 shortage:50, 0.5 leave, 1 join", "50.5 rm leave, 55.5 add join"],
+    ]);
+}
+
+#[test]
+fn handlers_of_one_event_run_in_the_order_of_the_configuration() {
+    assert_stories(&[
+        ["join=a 2; join=b 2; join=c 2", "0 join", "0 a join, 2 b join, 4 c join"],
+        ["user:x=a 2; user:x=b 2; user:x=c 2", "0 user:x", "0 a x, 2 b x, 4 c x"],
+        ["*=a 2; user:x=b 2", "0 user:y, 1 user:x", "0 a y, 2 a x, 4 b x"],
+        ["join=a 2; join=b 2", "0 join, 1 reload:join=new 2; join=b 2", "0 a join, 2 b join"],
+        ["user:x=a 2; user:x=b 2", "0 shortage:50, 0.5 user:x", "50.5 a x, 52.5 b x"],
+    ]);
+}
+
+#[test]
+fn queries_and_different_user_events_wait_for_no_other_handler() {
+    assert_stories(&[
+        ["query:q=a 5; query:q=b 5", "0 query:q", "0 a q, 0 b q"],
+        ["user:x=a 5; user:y=b 5; join=c 5", "0 user:x, 1 user:y, 2 join", "0 a x, 1 b y, 2 c join"],
+        // A handler that waits for its turn answers queries. Its other events and its jobs wait.
+        [
+            "join=add 9; *,query:r=all 1",
+            "0 join, 1 user:x, 2 run:r, 3 query:q",
+            "0 add join, 3 all q, 9 all join, 10 all x, 11 all r",
+        ],
+        // Meanwhile, it does not hold up the other handlers of a later user event.
+        ["join=add 9; *=all 1; user:x=b 1", "0 join, 1 user:x", "0 add join, 1 b x, 9 all join, 10 all x"],
+    ]);
+}
+
+#[test]
+fn no_script_holds_up_others_for_more_than_thirty_seconds() {
+    assert_stories(&[
+        [
+            "join=add 999; failed=alert 1",
+            "0 join, 5 failed, 40 failed",
+            "0 add join, 30 alert failed, 40 alert failed",
+        ],
+        ["join=add 999; failed=alert 1", "0 join, 1 join, 5 failed", "0 add join, 30 alert failed"],
+        ["user:x=a 999; user:x=b 1", "0 user:x", "0 a x, 30 b x"],
+        ["failed,query:q=a 999; failed=alert 1", "0 run:q, 5 failed", "0 a q, 30 alert failed"],
+        // Each script for a member event has its own limit, but a series of user events shares one.
+        [
+            "join=add 20; failed=alert 1",
+            "0 join, 0 join, 1 failed",
+            "0 add join, 20 add join, 40 alert failed",
+        ],
+        [
+            "*=all 20; failed=alert 1",
+            "0 user:x, 0 user:y, 1 failed",
+            "0 all x, 20 all y, 30 alert failed, 40 all failed",
+        ],
+        [
+            "*=all 20; failed=alert 1",
+            "0 join, 0 user:x, 1 failed",
+            "0 all join, 20 all x, 40 all failed, 60 alert failed",
+        ],
+    ]);
+}
+
+#[test]
+fn handler_with_a_drain_in_its_queue_waits_for_no_other() {
+    assert_stories(&[[
+        "update=slow 20; update=pool 1",
+        "0 update, 5 drain, 8 update",
+        "0 slow update, 5 pool update, 6 pool update, 20 slow update, 40 slow update, 60 pool update",
+    ]]);
+}
+
+#[test]
+fn waiting_ends_soon_after_the_agent_has_begun_to_exit() {
+    assert_stories(&[
+        ["join=add 999; leave=rm 1", "0 join, 10 leave, 10 exit, 12 exit", "0 add join, 12.5 rm leave"],
+        ["leave=a 1; leave=b 1", "10 leave, 10 exit", "10 a leave, 11 b leave"],
+    ]);
+}
