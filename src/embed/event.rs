@@ -20,7 +20,7 @@ pub enum Event {
 }
 
 /// Change that applies to one or more members. A change is reported at once if there was no other in the last second.
-/// Otherwise changes are coalesced for up to three seconds.
+/// Otherwise changes are coalesced for up to three seconds, and so is the member's own join at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberEvent {

@@ -3,22 +3,23 @@
 //!
 //! A burst ends when no event has arrived for [`QUIESCENT_PERIOD`], and at the latest [`COALESCE_PERIOD`] after its
 //! first event. Unlike in Serf, the first member event after a quiet period is delivered at once, and only the
-//! following ones are delayed. A member that is drained ends the burst at once.
+//! following ones are delayed. A member that is drained ends the burst at once. `member_groups` decides how the member
+//! events of a burst are combined.
+
+mod member_groups;
 
 use crate::model::compact;
-use crate::model::{
-    Footprint, Member, MemberEvent, MemberEventKind, MemberEvents, Moment, NodeName, Status, Text, UserEvent,
-};
+use crate::model::{Footprint, MemberEvent, MemberEvents, Moment, Text, UserEvent};
+use member_groups::MemberGroups;
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 /// Maximum time for which coalescing delays an event.
 pub const COALESCE_PERIOD: Duration = Duration::from_secs(3);
 /// Time without events after which a burst ends.
 pub const QUIESCENT_PERIOD: Duration = Duration::from_secs(1);
-/// Maximum number of members or event names in one burst. A larger burst is delivered early. This limits peak memory
-/// use, which matters because the process would keep that memory after the burst.
+/// Maximum number of member events, or of names of user events, in one burst. A larger burst is delivered early. This
+/// limits peak memory use, which matters because the process would keep that memory after the burst.
 pub const MAX_PENDING: usize = 1_000;
 /// Maximum size of the user events in one burst, in bytes. Larger bursts are delivered early.
 pub const MAX_PENDING_BYTES: usize = 512 * 1024;
@@ -41,24 +42,9 @@ impl Burst {
     }
 }
 
-/// Pending events about one member.
-#[derive(Debug)]
-struct PendingMemberEvents {
-    member: Member,
-    /// Kind of the member's latest event, ignoring update events.
-    change: Option<MemberEventKind>,
-    /// Whether an update event has arrived after the event stored in `change`.
-    is_updated: bool,
-}
-
 #[derive(Debug, Default)]
 pub struct MemberCoalescer {
-    pending: BTreeMap<NodeName, PendingMemberEvents>,
-    /// For each member, the kind of the last event delivered (ignoring updates), and a hash of the address and tags
-    /// last delivered. New events are compared with these values, so a member that fails and comes back unchanged
-    /// within one burst causes no event.
-    delivered: BTreeMap<NodeName, (MemberEventKind, u64)>,
-    hashes: RandomState,
+    pending: MemberGroups,
     burst: Burst,
     last_event: Option<Moment>,
 }
@@ -66,31 +52,14 @@ pub struct MemberCoalescer {
 impl MemberCoalescer {
     /// Adds an event. Returns the events that have to be delivered at once.
     pub fn coalesce(&mut self, event: MemberEvent, now: Moment) -> Vec<MemberEvents> {
-        let quiet = self.last_event.is_none_or(|last| now.since(last) >= QUIESCENT_PERIOD);
+        // The agent's start is no quiet period. Its own join waits for the members that it is about to find, or a
+        // handler that reads `serf members` would write an empty pool.
+        let is_quiet = self.last_event.is_some_and(|last| now.since(last) >= QUIESCENT_PERIOD);
         self.last_event = Some(now);
-        let is_due = quiet && self.pending.is_empty() || event.is_drain();
-        self.add_pending(event);
-        if is_due {
-            return self.flush();
-        }
+        let is_due = is_quiet && self.pending.num_events() == 0 || event.is_drain();
+        self.pending.add(event);
         self.burst.extend(now);
-        if self.pending.len() >= MAX_PENDING { self.flush() } else { Vec::new() }
-    }
-
-    fn add_pending(&mut self, event: MemberEvent) {
-        let MemberEvent { kind, member } = event;
-        let pending = self.pending.entry(member.name.clone()).or_insert_with(|| PendingMemberEvents {
-            member: member.clone(),
-            change: None,
-            is_updated: false,
-        });
-        pending.member = member;
-        // Any other kind of event supersedes a pending update: a join event carries the current tags, and after a leave
-        // or failure the update no longer matters.
-        pending.is_updated = kind == MemberEventKind::Update;
-        if !pending.is_updated {
-            pending.change = Some(kind);
-        }
+        if is_due || self.pending.num_events() >= MAX_PENDING { self.flush() } else { Vec::new() }
     }
 
     /// Returns when [`MemberCoalescer::tick`] has to be called next.
@@ -103,35 +72,10 @@ impl MemberCoalescer {
         if now >= self.next_deadline() { self.flush() } else { Vec::new() }
     }
 
-    /// Removes and returns all pending events, grouped by kind. Within each group, the members are sorted by name.
+    /// Removes and returns all pending events, in the order of their delivery.
     pub fn flush(&mut self) -> Vec<MemberEvents> {
         self.burst = Burst::default();
-        let mut groups: BTreeMap<MemberEventKind, Vec<Member>> = BTreeMap::new();
-        for (name, pending) in std::mem::take(&mut self.pending) {
-            let PendingMemberEvents { member, change, is_updated } = pending;
-            let hash = self.hashes.hash_one((member.addr, member.meta.as_bytes()));
-            let before = self.delivered.get(&name).copied();
-            let is_repetition = change == before.map(|(kind, _)| kind);
-            let has_returned_changed = is_repetition && before.is_some_and(|(_, before)| before != hash);
-            let mut deliver = |kind, member| groups.entry(kind).or_default().push(member);
-            match change {
-                Some(kind) if !is_repetition => deliver(kind, member.clone()),
-                // During the burst, the member came back with a new address or new tags, then failed or left again.
-                Some(kind) if has_returned_changed && kind.is_departure() => {
-                    deliver(MemberEventKind::Join, Member { status: Status::Alive, ..member.clone() });
-                    deliver(kind, member.clone());
-                }
-                _ => {}
-            }
-            if is_updated || has_returned_changed && change == Some(MemberEventKind::Join) {
-                deliver(MemberEventKind::Update, member);
-            }
-            match change.or(before.map(|(kind, _)| kind)) {
-                None | Some(MemberEventKind::Reap) => self.delivered.remove(&name),
-                Some(kind) => self.delivered.insert(name, (kind, hash)),
-            };
-        }
-        groups.into_iter().map(|(kind, members)| MemberEvents { kind, members }).collect()
+        std::mem::take(&mut self.pending).into_events()
     }
 }
 
@@ -200,124 +144,69 @@ impl UserCoalescer {
 
 #[cfg(test)]
 mod tests {
+    use super::member_groups::tests::{describe, parse_event};
     use super::*;
-    use crate::model::{Incarnation, LamportTime, Tags, Versions};
-
-    fn member(name: &str) -> Member {
-        Member {
-            name: NodeName::new(name).unwrap(),
-            addr: "10.0.0.1:1".parse().unwrap(),
-            meta: Tags::default().encode().unwrap().into(),
-            status: Status::Alive,
-            versions: Versions::OURS,
-            incarnation: Incarnation(1),
-        }
-    }
-
-    fn event(kind: MemberEventKind, name: &str) -> MemberEvent {
-        MemberEvent { kind, member: member(name) }
-    }
+    use crate::model::LamportTime;
 
     fn at(ms: u64) -> Moment {
         Moment::from_start(Duration::from_millis(ms))
     }
 
-    fn delivered(events: &[MemberEvents]) -> Vec<(MemberEventKind, Vec<String>)> {
-        events.iter().map(|e| (e.kind, e.members.iter().map(|m| m.name.to_string()).collect())).collect()
+    impl MemberCoalescer {
+        /// Adds an event in the notation of [`parse_event`], and describes the events that are delivered at once.
+        fn add(&mut self, event: &str, ms: u64) -> String {
+            describe(&self.coalesce(parse_event(event), at(ms)))
+        }
     }
 
-    use MemberEventKind::{Failed, Join, Leave, Reap, Update};
+    #[test]
+    fn own_join_waits_for_the_members_that_the_agent_finds() {
+        let mut c = MemberCoalescer::default();
+        assert_eq!((c.add("join me@1", 5000), c.add("join a@2", 5020)), (String::new(), String::new()));
+        assert_eq!(describe(&c.tick(at(6020))), "join a@2 me@1");
+    }
 
     #[test]
     fn first_event_after_a_quiet_period_is_delivered_at_once_and_the_burst_at_its_end() {
         let mut c = MemberCoalescer::default();
-        assert_eq!(delivered(&c.coalesce(event(Join, "a"), at(0))), [(Join, vec!["a".to_string()])]);
-        assert!(c.coalesce(event(Join, "c"), at(100)).is_empty());
-        assert!(c.coalesce(event(Join, "b"), at(200)).is_empty());
-        assert!(c.coalesce(event(Failed, "d"), at(300)).is_empty());
-        assert_eq!(c.next_deadline(), at(1300));
-        assert!(c.tick(at(1299)).is_empty());
-        assert_eq!(
-            delivered(&c.tick(at(1300))),
-            [(Join, vec!["b".to_string(), "c".to_string()]), (Failed, vec!["d".to_string()])]
-        );
+        c.add("join me@9", 0);
+        c.tick(at(1000));
+        assert_eq!(c.add("join a@1", 1000), "join a@1");
+        assert_eq!(c.next_deadline(), Moment::NEVER);
+        for (event, ms) in [("failed d@4", 1100), ("join c@3", 1200), ("join b@2", 1300)] {
+            assert_eq!(c.add(event, ms), "");
+        }
+        assert_eq!(c.next_deadline(), at(2300));
+        assert!(c.tick(at(2299)).is_empty());
+        assert_eq!(describe(&c.tick(at(2300))), "failed d@4, join b@2 c@3");
         assert_eq!(c.next_deadline(), Moment::NEVER);
         assert!(c.flush().is_empty(), "the burst was delivered twice");
     }
 
     #[test]
     fn drained_member_ends_the_burst() {
-        let tagged = |tag: &str| {
-            let meta = Tags::from_pairs([tag]).unwrap().encode().unwrap().into();
-            MemberEvent { kind: Update, member: Member { meta, ..member("a") } }
-        };
         let mut c = MemberCoalescer::default();
-        c.coalesce(event(Join, "a"), at(0));
-        assert!(c.coalesce(event(Join, "b"), at(10)).is_empty());
-        assert!(c.coalesce(tagged("drained=no"), at(20)).is_empty());
-        assert_eq!(
-            delivered(&c.coalesce(tagged("web=drained"), at(30))),
-            [(Join, vec!["b".to_string()]), (Update, vec!["a".to_string()])]
-        );
+        assert_eq!((c.add("join b@2", 10), c.add("update a@1/no", 20)), (String::new(), String::new()));
+        assert_eq!(c.add("update a@1/drained", 30), "join b@2, update a@1/drained");
     }
 
     #[test]
     fn a_long_burst_is_delivered_every_three_seconds() {
         let mut c = MemberCoalescer::default();
-        c.coalesce(event(Join, "x"), at(0));
         for ms in (100..3100).step_by(500) {
-            assert!(c.coalesce(event(Join, &format!("m{ms}")), at(ms)).is_empty());
+            assert_eq!(c.add(&format!("join m{ms}@{ms}"), ms), "");
         }
         assert_eq!(c.next_deadline(), at(3100));
     }
 
     #[test]
-    fn flaps_cause_no_events_and_updates_hide_no_joins() {
+    fn large_burst_is_delivered_early_but_a_flapping_member_does_not_fill_it() {
         let mut c = MemberCoalescer::default();
-        c.coalesce(event(Join, "a"), at(0));
-        c.coalesce(event(Failed, "a"), at(10));
-        c.coalesce(event(Join, "a"), at(20));
-        assert!(c.flush().is_empty(), "the member failed and returned within a burst");
-        c.coalesce(event(Join, "b"), at(30));
-        c.coalesce(event(Update, "b"), at(40));
-        assert_eq!(delivered(&c.flush()), [(Join, vec!["b".to_string()]), (Update, vec!["b".to_string()])]);
-        assert!(c.flush().is_empty(), "the update was delivered twice");
-        c.coalesce(event(Update, "b"), at(50));
-        c.coalesce(event(Leave, "b"), at(60));
-        assert_eq!(delivered(&c.flush()), [(Leave, vec!["b".to_string()])]);
-    }
-
-    #[test]
-    fn member_that_returns_changed_within_a_burst_causes_an_event() {
-        let moved = |kind, port| {
-            let mut event = event(kind, "a");
-            event.member.addr.set_port(port);
-            event
-        };
-        let a = || vec!["a".to_string()];
-        let mut c = MemberCoalescer::default();
-        c.coalesce(moved(Join, 1), at(0));
-        for (burst, expected) in [
-            (vec![moved(Leave, 1), moved(Join, 2)], vec![(Update, a())]),
-            (vec![moved(Failed, 2), moved(Join, 2)], vec![]),
-            (vec![moved(Failed, 2)], vec![(Failed, a())]),
-            (vec![moved(Join, 2), moved(Failed, 2)], vec![]),
-            (vec![moved(Join, 3), moved(Failed, 3)], vec![(Join, a()), (Failed, a())]),
-        ] {
-            burst.into_iter().for_each(|event| assert!(c.coalesce(event, at(10)).is_empty()));
-            assert_eq!(delivered(&c.flush()), expected);
+        for _ in 0..MAX_PENDING {
+            assert_eq!((c.add("failed a@1", 0), c.add("join a@1", 0)), (String::new(), String::new()));
         }
-    }
-
-    #[test]
-    fn reaped_member_is_removed_from_the_delivered_events() {
-        let mut c = MemberCoalescer::default();
-        c.coalesce(event(Join, "a"), at(0));
-        c.coalesce(event(Reap, "a"), at(10));
-        assert_eq!(delivered(&c.flush()), [(Reap, vec!["a".to_string()])]);
-        assert!(c.delivered.is_empty());
-        c.coalesce(event(Join, "a"), at(20));
-        assert_eq!(delivered(&c.flush()), [(Join, vec!["a".to_string()])]);
+        let is_delivered = |number: &usize| !c.add(&format!("join m{number}@{number}"), 0).is_empty();
+        assert_eq!((3..2 * MAX_PENDING).find(is_delivered), Some(MAX_PENDING));
     }
 
     #[test]

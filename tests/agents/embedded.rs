@@ -95,8 +95,11 @@ fn member_exchanges_events_and_queries_with_daemons_of_both_programs() {
 fn slow_reader_is_told_how_many_events_it_has_missed() {
     let net = Network::claim();
     let agent = Agent::start(Config::new("a").bind(net.gossip(1))).unwrap();
-    let slow = agent.subscribe();
     let mut fast = agent.subscribe();
+    // The member's own join would be counted too. The change of the tags is delivered after it.
+    agent.set_tags([("role", "web")]).unwrap();
+    wait_for_member_event(&mut fast, MemberEventKind::Update, "a");
+    let slow = agent.subscribe();
     for batch in (0..5000).step_by(50).map(|first| first..first + 50) {
         batch.clone().for_each(|i| agent.user_event(i.to_string(), "").unwrap());
         batch.for_each(|i| assert_eq!(next_user_event(&mut fast), i.to_string()));

@@ -52,7 +52,7 @@ fn simultaneous_joins_are_coalesced() {
     let deliveries = world.tally.get("deliveries of member events");
     println!("{joins} joins of {N} members in {deliveries} deliveries");
     assert_eq!(joins, (N * N) as u64);
-    // The first join is delivered immediately, the others once per coalesce period.
+    // The joins are delivered once per coalesce period, or at once after a quiet period.
     assert!(deliveries <= (N * 6) as u64, "{deliveries}");
 }
 

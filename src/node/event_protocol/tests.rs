@@ -432,7 +432,7 @@ fn query_does_not_wait_for_failed_member() {
     let member = agent.member.members.row("a").unwrap().to_member();
     let failed = MemberEvent { kind: MemberEventKind::Failed, member };
     let finished = agent.run(|c, ctx| c.handle_member_events([failed], None, ctx));
-    assert!(describe(&finished).ends_with(&["done".into(), "deliver member-failed".into()]));
+    assert!(describe(&finished).ends_with(&["done".into()]));
 }
 
 #[test]
