@@ -23,6 +23,7 @@
 //! | `removal`, `removed_members` | prunes and reaps, and what is remembered of them |
 //! | `departures` | failed, left and removed members that this process has not witnessed |
 //! | `restoration`, `previous_list` | the list of members from the snapshot, and whether it is complete |
+//! | `missed_departures` | the events for members that have failed, left or moved while this agent was stopped |
 //! | `first_join` | whether this member still has to find its cluster |
 //! | `coordinates`, `vivaldi` | network coordinates |
 //! | `effects` | the actions that rules request |
@@ -43,6 +44,7 @@ mod detection_time;
 mod effects;
 mod first_join;
 mod intent;
+mod missed_departures;
 mod name_reclaims;
 mod previous_list;
 mod probe;
@@ -75,7 +77,8 @@ pub(crate) use delta::{bucket_index, num_buckets, row_id};
 pub use departures::MAX_DEPARTURES;
 pub use effects::{Effects, LargeResponse, StreamRequest, Substitute, Target, TcpPingResult, Transmit};
 pub(crate) use first_join::FirstJoin;
-pub use previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
+pub use missed_departures::{ActiveMember, UnreportedMembers};
+pub use previous_list::{Completeness, DatedDeparture, PreviousMembers};
 pub use probe::Prober;
 pub use push_pull::{PARTIAL_PUSH_PULL_ROWS, PushPullSchedule, RebroadcastBudget};
 pub use receive::{handle_batch, handle_ping};

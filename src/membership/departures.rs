@@ -4,8 +4,9 @@
 //!
 //! Such a member gets a *secondhand* row. Users see it like any other row, and the agent tries to reconnect to the
 //! member if it has failed. But the member may be running again, so the protocol treats the row as absent: syncs do not
-//! send it, and any alive message replaces it. Adding the row causes no member event, because the handlers have either
-//! run already, or this host was not a member at the time.
+//! send it, and any alive message replaces it. Adding the row causes a member event only if this agent has missed the
+//! departure during a restart (`missed_departures`). Otherwise the handlers have either run already, or this host was
+//! not a member at the time.
 //!
 //! Of two departures of the same member, the later one wins. Removals are departures too (`removal`), but **only prunes
 //! are sent to other members**: an agent that was cut off has reaped running members, and sending these reaps would
@@ -149,6 +150,15 @@ impl Members {
             effects.relisted.push(node.clone());
         }
         let Departure { ltime, fate, .. } = departure;
+        let confirmed = match fate {
+            Fate::Failed(_) if !fate.is_assumed_failure() => Some(MemberEventKind::Failed),
+            Fate::Left(_) => Some(MemberEventKind::Leave),
+            // `record_removal` reports a prune.
+            Fate::Failed(_) | Fate::Reaped | Fate::Pruned => None,
+        };
+        if let Some(kind) = confirmed {
+            self.confirm_missed_departure(&node, kind, ltime, effects);
+        }
         let since = now.minus(age);
         let (state, member) = match fate {
             Fate::Failed(member) if age < self.config.reconnect_timeout => (State::Failed, member),
@@ -222,8 +232,9 @@ impl Members {
         if self.row(&name).is_some() {
             self.change_row_and_emit(&name, effects, |listed| {
                 let has_left = matches!((&listed.state, &row.state), (State::Failed, State::Left));
+                let was_assumed = listed.is_assumed();
                 *listed = row;
-                has_left.then_some(MemberEventKind::Leave)
+                (has_left && !was_assumed).then_some(MemberEventKind::Leave)
             });
         } else {
             self.removed.forget(&name);

@@ -1,17 +1,10 @@
 //! The list of members that a process takes over from its snapshot. The rules are in `restoration`.
 
-use crate::model::{LamportTime, Moment, NodeName};
-use crate::wire::departures::{Departure, LastKnown};
+use super::missed_departures::{ActiveMember, UnreportedMembers};
+use crate::model::{Moment, NodeName};
+use crate::wire::departures::Departure;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// Member that was active when the snapshot was written.
-#[derive(Clone, Debug)]
-pub struct ActiveMember {
-    pub member: LastKnown,
-    /// Lamport time of the last intent about the member. Departures with an earlier time are outdated.
-    pub ltime: LamportTime,
-}
 
 /// Departure with its date, see [`Members::snapshot_time`](super::Members::snapshot_time).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +29,8 @@ pub enum Completeness {
 pub struct PreviousMembers {
     pub active: BTreeMap<NodeName, ActiveMember>,
     pub departed: Vec<DatedDeparture>,
+    /// The active members, and those whose failure an earlier process has only assumed.
+    pub unreported: UnreportedMembers,
     /// Last date at which the previous process is known to have run.
     pub date: Option<Duration>,
     pub completeness: Completeness,
@@ -45,6 +40,7 @@ pub struct PreviousMembers {
 #[derive(Debug, Default)]
 pub(super) struct Restoration {
     pub(super) awaited: BTreeMap<NodeName, ActiveMember>,
+    pub(super) unreported: UnreportedMembers,
     /// Whether this agent still has to ask another member which members have failed or left during the restart.
     pub(super) lacks_departures: bool,
     /// Time of the latest departure request to which a member has replied in full.

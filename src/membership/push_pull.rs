@@ -237,7 +237,7 @@ impl Members {
                             mine.state = State::Left;
                             mine.state_since = now;
                         }
-                        forced.then_some(MemberEventKind::Leave)
+                        (forced && !mine.is_assumed()).then_some(MemberEventKind::Leave)
                     });
                 }
             }

@@ -10,7 +10,7 @@
 use super::effects::Effects;
 use super::removed_members::{MAX_REMOVALS, Removal, RemovalCause};
 use super::table::Members;
-use crate::model::{LamportTime, Moment, NodeName};
+use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
 use crate::wire::message::JoinIntent;
 use std::time::Duration;
 
@@ -30,6 +30,9 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
+        if removal.cause == RemovalCause::Pruned {
+            self.confirm_missed_departure(name, MemberEventKind::Leave, removal.ltime, effects);
+        }
         self.removed.removals.insert(name.clone(), at, removal);
         self.apply_removal(name, now, effects);
         if self.removed.removals.len() > MAX_REMOVALS

@@ -3,7 +3,7 @@
 //! Failed, left and removed members are restored immediately (see `departures`). Members that were active are
 //! *awaited*: most of them are still running, and appear with the first sync. An awaited member that does not appear
 //! has failed while this agent was stopped, possibly together with the whole cluster. It is then listed as failed, so
-//! that no rollout omits it.
+//! that no rollout omits it. `missed_departures` decides when the event handlers learn of that.
 //!
 //! **A list is complete** if the agent has founded its cluster with a new snapshot, has copied a complete list, or has
 //! maintained its own list for as long as departed members stay listed. With an incomplete list, a key rotation could
@@ -11,10 +11,11 @@
 //! departures that this agent may have missed.
 
 use super::effects::Effects;
-use super::previous_list::{ActiveMember, Completeness, DatedDeparture, PreviousMembers};
+use super::missed_departures::{ActiveMember, UnreportedMembers};
+use super::previous_list::{Completeness, DatedDeparture, PreviousMembers};
 use super::row::{Row, State};
 use super::table::Members;
-use crate::model::{ClusterAttachment, Incarnation, LamportTime, Moment, NodeName};
+use crate::model::{ClusterAttachment, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName};
 use crate::wire::departures::{Departure, Fate, LastKnown};
 use crate::wire::message::{PeerRow, PeerState};
 use std::time::Duration;
@@ -44,8 +45,9 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
-        let PreviousMembers { mut active, departed, date, completeness } = previous;
+        let PreviousMembers { mut active, departed, mut unreported, date, completeness } = previous;
         active.remove(&self.me);
+        unreported.remove(&self.me);
         let today = date.unwrap_or(self.system_time(now));
         self.restoration.started_at = now;
         self.restoration.start_date = today;
@@ -63,8 +65,14 @@ impl Members {
         }
         self.restoration.awaited = active;
         if attachment == ClusterAttachment::Alone {
-            self.forget_previous_cluster(now, effects);
+            return self.forget_previous_cluster(now, effects);
         }
+        // This agent may have the former address of another member, whose leave then has to precede the own join.
+        let own_join = MemberEvent { kind: MemberEventKind::Join, member: self.local_row().to_member() };
+        let later_events = std::mem::take(&mut effects.events);
+        unreported.settle(&own_join).into_iter().for_each(|leave| self.emit_event(leave, effects));
+        effects.events.extend(later_events);
+        self.restoration.unreported = unreported;
     }
 
     /// Adds `absence`, the time for which the cluster has run without this agent, to the ages of the restored members.
@@ -87,7 +95,7 @@ impl Members {
             let Some(row) = self.row(&name) else { continue };
             // If the departure was only assumed, it may have happened just before this agent restarted, so its age does
             // not increase.
-            let is_assumed = row.incarnation == Incarnation::default();
+            let is_assumed = row.is_assumed();
             let since = if is_assumed { row.state_since } else { row.state_since.minus(absence) };
             let timeout = match row.state {
                 State::Left => self.config.tombstone_timeout,
@@ -117,6 +125,7 @@ impl Members {
 
     fn give_up_awaited_members(&mut self, now: Moment, effects: &mut Effects) {
         self.mark_incomplete(now, effects);
+        self.restoration.unreported = UnreportedMembers::default();
         effects.relisted.extend(std::mem::take(&mut self.restoration.awaited).into_keys());
     }
 
@@ -219,6 +228,20 @@ impl Members {
         self.restoration.awaited.get(name).is_some_and(|awaited| ltime < awaited.ltime)
     }
 
+    /// Emits the failure or the leave of a member from the snapshot, which another member has confirmed. Does nothing if
+    /// the event handlers need no such event.
+    pub(super) fn confirm_missed_departure(
+        &mut self,
+        name: &NodeName,
+        kind: MemberEventKind,
+        ltime: LamportTime,
+        effects: &mut Effects,
+    ) {
+        if let Some(event) = self.restoration.unreported.confirm(name, kind, ltime) {
+            self.emit_event(event, effects);
+        }
+    }
+
     /// Stops waiting for a member from the snapshot. Returns whether the agent was waiting for that member.
     pub(super) fn stop_awaiting(&mut self, name: &NodeName) -> bool {
         self.restoration.awaited.remove(name).is_some()
@@ -228,12 +251,13 @@ impl Members {
     /// Earlier releases and HashiCorp's agents send no departure records, so their member rows are the only source of
     /// this state.
     pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
-        let fate = match row.state {
+        let (fate, kind): (fn(LastKnown) -> Fate, _) = match row.state {
             PeerState::Alive | PeerState::Suspect => return,
             _ if self.has_returned_since(&row.node, row.status_ltime) => return,
-            PeerState::Dead => Fate::Failed,
-            PeerState::Left => Fate::Left,
+            PeerState::Dead => (Fate::Failed, MemberEventKind::Failed),
+            PeerState::Left => (Fate::Left, MemberEventKind::Leave),
         };
+        self.confirm_missed_departure(&row.node, kind, row.status_ltime, effects);
         if let Some(member) = self.restoration.awaited.remove(&row.node) {
             self.assume_departure(row.node.clone(), member, fate, now, effects);
         }

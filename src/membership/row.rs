@@ -196,6 +196,12 @@ impl Row {
         matches!(self.state, State::Alive | State::Suspect(_))
     }
 
+    /// Returns whether the row stems from the snapshot of an agent that has not witnessed the departure. A later record
+    /// of the departure only corrects such a row, and `missed_departures` decides whether that causes an event.
+    pub(super) fn is_assumed(&self) -> bool {
+        self.is_secondhand && self.incarnation == Incarnation::default()
+    }
+
     /// Returns whether the member is active, but has neither responded to this agent nor pinged it yet.
     pub fn has_had_no_contact(&self) -> bool {
         self.is_active() && !self.probes.has_responded() && !self.probes.has_pinged

@@ -232,8 +232,12 @@ impl Members {
         Some(row)
     }
 
-    /// Logs a member event in Serf's format, counts it, and queues it for delivery.
-    pub(super) fn emit_event(&self, event: MemberEvent, effects: &mut Effects) {
+    /// Logs a member event in Serf's format, counts it, and queues it for delivery, after any missed departure that the
+    /// event reveals.
+    pub(super) fn emit_event(&mut self, event: MemberEvent, effects: &mut Effects) {
+        for leave in self.restoration.unreported.settle(&event) {
+            self.emit_event(leave, effects);
+        }
         let MemberEvent { kind, member } = &event;
         let (counter, what) = match kind {
             MemberEventKind::Join => (&counters::MEMBERS_JOINED, "EventMemberJoin"),

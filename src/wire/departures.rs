@@ -43,6 +43,12 @@ pub enum Fate {
 }
 
 impl Fate {
+    /// Returns whether no member has witnessed the failure. An agent assumes a failure if a member from its snapshot does
+    /// not appear, and gives the record no incarnation.
+    pub fn is_assumed_failure(&self) -> bool {
+        matches!(self, Fate::Failed(member) if member.incarnation == Incarnation::default())
+    }
+
     pub fn last_known(&self) -> Option<&LastKnown> {
         match self {
             Fate::Failed(member) | Fate::Left(member) => Some(member),

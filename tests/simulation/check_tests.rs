@@ -11,8 +11,8 @@ use crate::setup::{cluster, lan};
 use crate::world::{DatagramRewriter, World};
 use serf::membership::{Config, Effects, Members, Profile, SelfDescription};
 use serf::model::{
-    Incarnation, LamportTime, Member, MemberEvent, MemberEventKind, Meta, Moment, NodeName, Status, Tags,
-    Versions,
+    Incarnation, LamportTime, Member, MemberEvent, MemberEventKind, MemberEvents, Meta, Moment, NodeName,
+    Status, Tags, Versions,
 };
 use serf::wire::decode_datagram;
 use serf::wire::message::{LeaveIntent, Message, SerfMessage};
@@ -100,6 +100,25 @@ fn event_with_wrong_status_is_detected() {
             matches!(verdict, Err(MembershipViolation::EventContradictsItself { .. })),
             "{kind} {status}"
         );
+    }
+}
+
+#[test]
+fn missed_departure_is_allowed_once_and_only_for_a_member_of_the_snapshot() {
+    let is_valid = |in_snapshot: &str, kinds: &[MemberEventKind]| {
+        let mut observer = Observer::default();
+        observer.unreported.insert(name(in_snapshot));
+        kinds.iter().all(|kind| {
+            let event = valid_event(*kind);
+            let delivered = MemberEvents { kind: *kind, members: vec![event.member.clone()] };
+            observer.event(&event).and(observer.check_delivery(&delivered)).is_ok()
+        })
+    };
+    for kind in [Leave, Failed] {
+        assert!(is_valid("a", &[kind, Join, kind]), "{kind}");
+        assert!(!is_valid("b", &[kind]), "{kind}");
+        assert!(!is_valid("a", &[kind, kind]), "{kind}");
+        assert!(!is_valid("a", &[Join, Leave, Reap, kind]), "{kind}");
     }
 }
 

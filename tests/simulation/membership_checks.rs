@@ -112,6 +112,9 @@ pub(crate) struct Observer {
     pub confirmed: BTreeSet<NodeName>,
     /// Members that have had a secondhand row. Until they join, events can report their leave and their removal.
     pub secondhand: BTreeSet<NodeName>,
+    /// Members that the snapshot had as alive, and about which the process has reported nothing. The first event about
+    /// such a member can be a departure that the process has missed.
+    pub unreported: BTreeSet<NodeName>,
     /// Number of observed state changes.
     pub seen: Seen,
 }
@@ -125,17 +128,20 @@ struct Known {
 
 impl Observer {
     /// Checks the order of member events. Joins alternate with leaves or failures, only present members are updated,
-    /// and only failed or left ones are removed.
+    /// and only failed or left ones are removed. A missed departure needs no join before it.
     pub(crate) fn event(&mut self, event: &MemberEvent) -> Result<(), MembershipViolation> {
         use MemberEventKind::{Failed, Join, Leave, Reap, Update};
         let subject = event.member.name.clone();
         let kind = event.kind;
         let status = event.member.status;
         let before = self.known.get(&subject).map(|k| k.reported);
-        if matches!(kind, Leave | Reap) && self.is_unannounced(&subject) {
+        let is_missed = self.is_missed_departure(event);
+        self.unreported.remove(&subject);
+        if !is_missed && matches!(kind, Leave | Reap) && self.is_unannounced(&subject) {
             return Ok(());
         }
         let follows = match kind {
+            _ if is_missed => true,
             Join => matches!(before, None | Some(Leave | Failed)),
             // An operator can mark a failed member as left.
             Leave => matches!(before, Some(Join | Failed)),
@@ -155,6 +161,7 @@ impl Observer {
             return Err(MembershipViolation::EventContradictsItself { subject, event: kind, status });
         }
         match (kind, self.known.get_mut(&subject)) {
+            _ if is_missed => drop(self.secondhand.insert(subject)),
             (Update, _) => {}
             (Reap, _) => drop(self.known.remove(&subject)),
             (Join | Leave | Failed, Some(known)) => known.reported = kind,
@@ -165,7 +172,12 @@ impl Observer {
         Ok(())
     }
 
-    /// Returns whether the member has had a secondhand row, and has no other row now.
+    pub(crate) fn is_missed_departure(&self, event: &MemberEvent) -> bool {
+        matches!(event.kind, MemberEventKind::Leave | MemberEventKind::Failed)
+            && self.unreported.contains(&event.member.name)
+    }
+
+    /// Returns whether the member has had a secondhand row or a missed departure, and has no other row now.
     pub(crate) fn is_unannounced(&self, name: &NodeName) -> bool {
         self.secondhand.contains(name) && !self.known.contains_key(name)
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::membership::restoration::RESTORATION_TIMEOUT;
 use crate::membership::table::MAX_TOMBSTONES;
-use crate::membership::{ActiveMember, Completeness};
+use crate::membership::{ActiveMember, Completeness, UnreportedMembers};
 use crate::model::{ClusterAttachment, Status};
 use crate::wire::departures::{Departure, DeparturePage, DepartureRequest, Fate, LastKnown};
 
@@ -170,9 +170,17 @@ fn restored(attachment: ClusterAttachment, stopped_at: impl FnOnce(Duration) -> 
     let date = stopped_at(me.members.system_time(me.now));
     let departed = vec![DatedDeparture { departure: departure("b", 1, Fate::Failed), date: date - S(60) }];
     let member = LastKnown { incarnation: Incarnation::default(), ..last_known("a") };
-    let active = [(name("a"), ActiveMember { member, ltime: LamportTime(5) })].into();
-    let previous =
-        PreviousMembers { active, departed, date: Some(date), completeness: Completeness::Complete };
+    let active = ActiveMember { member, ltime: LamportTime(5) };
+    let mut unreported = UnreportedMembers::default();
+    unreported.insert(name("a"), active.clone());
+    let active = [(name("a"), active)].into();
+    let previous = PreviousMembers {
+        active,
+        departed,
+        unreported,
+        date: Some(date),
+        completeness: Completeness::Complete,
+    };
     let mut effects = Effects::default();
     me.members.restore(previous, attachment, me.now, &mut effects);
     me.members.tick(me.now, &mut effects);

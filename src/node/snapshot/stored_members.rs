@@ -1,10 +1,12 @@
 //! The members that a snapshot stores: the addresses to rejoin, and the list to restore.
 
 use super::line::{Description, Line};
-use crate::membership::{ActiveMember, DatedDeparture, MAX_ACTIVE, MAX_DEPARTURES, PreviousMembers};
+use crate::membership::{
+    ActiveMember, DatedDeparture, MAX_ACTIVE, MAX_DEPARTURES, PreviousMembers, UnreportedMembers,
+};
 use crate::model::compact::CollectMap;
 use crate::model::{Incarnation, NodeName};
-use crate::wire::departures::LastKnown;
+use crate::wire::departures::{Departure, LastKnown};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -42,8 +44,19 @@ impl StoredMembers {
             let member = LastKnown { addr: member.addr, meta, versions, incarnation };
             Some((name.clone(), ActiveMember { member, ltime }))
         });
+        let active = active.collect_map();
+        // The event about a departure removes the member from `alive`, so the handlers have not been told of these.
+        let assumed_failed = self.alive.keys().filter_map(|name| {
+            let Departure { ltime, fate, .. } = &self.departed.get(name)?.departure;
+            let member = fate.last_known().filter(|_| fate.is_assumed_failure())?.clone();
+            Some((name.clone(), ActiveMember { member, ltime: *ltime }))
+        });
+        let mut unreported = UnreportedMembers::default();
+        for (name, member) in active.clone().into_iter().chain(assumed_failed) {
+            unreported.insert(name, member);
+        }
         let departed = self.departed.values().map(|departure| DatedDeparture::clone(departure)).collect();
-        PreviousMembers { active: active.collect_map(), departed, ..PreviousMembers::default() }
+        PreviousMembers { active, departed, unreported, ..PreviousMembers::default() }
     }
 
     /// Returns whether the line would add more members than the membership table can have.

@@ -28,7 +28,8 @@ impl World {
         if event.member.name != process.name {
             process.meets_others_at = process.meets_others_at.min(self.now);
         }
-        let verdict = self.processes[pid].observer.event(event);
+        self.tally.add("missed departures", process.observer.is_missed_departure(event).into());
+        let verdict = process.observer.event(event);
         self.assert_valid(pid, verdict);
         self.assert_valid(pid, self.check_failure(pid, event));
     }

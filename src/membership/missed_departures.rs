@@ -1,0 +1,75 @@
+//! The departures that this agent has missed while it was stopped, and that its event handlers still have to receive.
+//!
+//! **A member from the snapshot is reported as failed or left once another member confirms its departure. It is
+//! reported as left if it appears at another address, or if another member appears at its address.** A failure that is
+//! only assumed causes no event, because the member may still be booting, or this host may be cut off.
+//!
+//! The event has the address and the tags from the snapshot, because the handlers have stored these. It precedes the
+//! join that reuses the name or the address. Otherwise a handler would remove the entry that the join has added.
+
+use crate::model::{LamportTime, Member, MemberEvent, MemberEventKind, NodeName, Status};
+use crate::wire::departures::LastKnown;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// Member that was active when the snapshot was written.
+#[derive(Clone, Debug)]
+pub struct ActiveMember {
+    pub member: LastKnown,
+    /// Lamport time of the last intent about the member. Departures with an earlier time are outdated.
+    pub ltime: LamportTime,
+}
+
+/// Members that the handlers of an earlier process last knew as alive, and about which this process has emitted no
+/// event.
+#[derive(Debug, Default)]
+pub struct UnreportedMembers {
+    members: BTreeMap<NodeName, ActiveMember>,
+    names_by_addr: BTreeMap<SocketAddr, NodeName>,
+}
+
+impl UnreportedMembers {
+    pub fn insert(&mut self, name: NodeName, active: ActiveMember) {
+        self.names_by_addr.insert(active.member.addr, name.clone());
+        self.members.insert(name, active);
+    }
+
+    pub(super) fn remove(&mut self, name: &NodeName) -> Option<LastKnown> {
+        let ActiveMember { member, .. } = self.members.remove(name)?;
+        if self.names_by_addr.get(&member.addr) == Some(name) {
+            self.names_by_addr.remove(&member.addr);
+        }
+        Some(member)
+    }
+
+    /// Returns the event for a failure or a leave that another member has confirmed, unless the departure is outdated
+    /// or needs no report. `ltime` is the Lamport time of the departure.
+    pub(super) fn confirm(
+        &mut self,
+        name: &NodeName,
+        kind: MemberEventKind,
+        ltime: LamportTime,
+    ) -> Option<MemberEvent> {
+        self.members.get(name).filter(|active| active.ltime <= ltime)?;
+        self.take_event(name, kind)
+    }
+
+    /// Records that `event` is about to be emitted. Returns the leaves that it reveals, which have to precede it.
+    pub(super) fn settle(&mut self, MemberEvent { kind, member }: &MemberEvent) -> Vec<MemberEvent> {
+        let is_at_old_addr = self.members.get(&member.name).is_some_and(|it| it.member.addr == member.addr);
+        if *kind != MemberEventKind::Join || is_at_old_addr {
+            self.remove(&member.name);
+            return Vec::new();
+        }
+        let previous_holder = self.names_by_addr.get(&member.addr).cloned();
+        let replaced = [&member.name].into_iter().chain(&previous_holder);
+        replaced.filter_map(|name| self.take_event(name, MemberEventKind::Leave)).collect()
+    }
+
+    fn take_event(&mut self, name: &NodeName, kind: MemberEventKind) -> Option<MemberEvent> {
+        let LastKnown { addr, meta, versions, incarnation } = self.remove(name)?;
+        let status = if kind == MemberEventKind::Failed { Status::Failed } else { Status::Left };
+        let member = Member { name: name.clone(), addr, meta, status, versions, incarnation };
+        Some(MemberEvent { kind, member })
+    }
+}
