@@ -23,7 +23,8 @@ fn restarted_first_host_without_a_snapshot_runs_new_events_and_is_found_at_once(
         let mut cluster = start_cluster(seed, false);
         cluster.fleet.stop(0, how);
         cluster.start(0);
-        assert_eq!(cluster.send(1), 2);
+        assert_eq!(cluster.send(1), 1);
+        cluster.owe_all_events(0);
         cluster.fleet.world.run_for(S(3));
         assert_eq!(cluster.send(0), 2, "seed {seed}");
         assert_eq!(cluster.settle(), Ok(()), "seed {seed}");

@@ -1,11 +1,12 @@
 //! The law of user events for everyday schedules. Its judge does not use the clocks of the cluster.
 //!
-//! * A member that keeps running runs an event if it had joined the sender's cluster before, or if the sender listed it
-//!   as alive and could reach it. A sender that was alone is an excuse, because `serf event` then warns. So are two limits
-//!   from the manual: a join or a merge while the event is in transit, and a restart of all hosts of which some have no snapshot.
-//! * No member runs an event that was sent more than five seconds before it first joined. The limit for merges applies
-//!   here too: an event can overtake the clock that dates it.
+//! * A member that keeps running runs an event if it had joined the sender's cluster before: the two have listed each
+//!   other as alive. A sender that was alone is an excuse, because `serf event` then warns.
+//! * No member runs an event that was sent more than five seconds before it first joined.
 //! * No member runs an event twice.
+//!
+//! The other excuses are in `serf help events`, "When events are missed or past events run": a host without a snapshot
+//! can miss an event just after its restart, and after a restart of all hosts, it can miss events or run older ones.
 //!
 //! A schedule is a series of disturbances, with events during each of them. The events are not coalesced, and stay below
 //! all limits. Before the next disturbance, the hosts find each other again, so that no event ends with its last holder.
@@ -21,7 +22,6 @@ use fastrand::Rng;
 use serf::messaging::events::event_rule::CLOCK_TOLERANCE;
 use serf::model::{ClusterAttachment, Moment};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::time::Duration;
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
@@ -31,8 +31,6 @@ const NUM_DISTURBANCES: usize = 8;
 const MAX_HOSTS: usize = 6;
 /// Time in which the syncs deliver an event to a member that has missed its broadcast.
 const DELIVERY_TIME: Duration = Duration::from_secs(120);
-/// Maximum time for which a broadcast is under way, with two hops over the slowest links.
-const TRANSIT_TIME: Duration = Duration::from_millis(320);
 
 /// A host from the loss of its snapshot until the next one, identified by its first process.
 type Member = Pid;
@@ -42,8 +40,8 @@ struct SentEvent {
     sender: Pid,
     /// Processes that have to run the event, and the sender.
     due: BTreeSet<Pid>,
-    /// Processes in `due` that the sender lists, although they have not joined its cluster yet.
-    unjoined: BTreeSet<Pid>,
+    /// Whether the event was sent while the hosts were finding each other after a restart of all of them.
+    is_during_restart: bool,
 }
 
 pub(super) struct Everyday {
@@ -55,8 +53,8 @@ pub(super) struct Everyday {
     fellows: BTreeSet<(Member, Member)>,
     /// Start of each member on a host that had been in the cluster before. The others may still send events to it.
     returns: BTreeMap<Member, Moment>,
-    /// Hosts on one side of the current split.
-    split: BTreeSet<HostNumber>,
+    /// Whether the current disturbance is a restart of all hosts.
+    is_restarting: bool,
     events: BTreeMap<Vec<u8>, SentEvent>,
 }
 
@@ -69,7 +67,7 @@ impl Everyday {
             members: BTreeMap::new(),
             fellows: BTreeSet::new(),
             returns: BTreeMap::new(),
-            split: BTreeSet::new(),
+            is_restarting: false,
             events: BTreeMap::new(),
         }
     }
@@ -113,21 +111,17 @@ impl Everyday {
         let is_alone =
             node.members().num_active() == 1 || node.cluster_attachment() == ClusterAttachment::Alone;
         let mut due = BTreeSet::from([sender]);
-        let mut unjoined = BTreeSet::new();
-        for other in self.fleet.running().into_iter().filter(|_| !is_alone) {
-            let pid = self.fleet.pid(other).expect("the agent runs");
-            let is_reachable = self.split.contains(&host) == self.split.contains(&other);
-            if self.fellows.contains(&(self.members[&sender], self.members[&pid])) {
-                due.insert(pid);
-            } else if is_reachable && self.fleet.lists_as_alive(host, other) {
-                due.insert(pid);
-                unjoined.insert(pid);
-            }
+        if !is_alone {
+            let running = self.fleet.running().into_iter().filter_map(|other| self.fleet.pid(other));
+            due.extend(
+                running.filter(|pid| self.fellows.contains(&(self.members[&sender], self.members[pid]))),
+            );
         }
         let others = due.len() - 1;
         self.fleet.world.tally.count(if is_alone { "events of lone senders" } else { "events with duties" });
         let payload = self.fleet.send(host, Coalescing::Off);
-        self.events.insert(payload, SentEvent { at: self.fleet.world.now, sender, due, unjoined });
+        let is_during_restart = self.is_restarting;
+        self.events.insert(payload, SentEvent { at: self.fleet.world.now, sender, due, is_during_restart });
         others
     }
 
@@ -196,6 +190,7 @@ impl Everyday {
         let host = self.random_host();
         let kind = self.rng.u8(..6);
         self.fleet.world.trace(|| format!("step: disturbance {kind}, host {host}"));
+        self.is_restarting = kind == 3;
         match kind {
             0 | 1 if self.fleet.hosts.len() < MAX_HOSTS => {
                 self.work();
@@ -226,11 +221,9 @@ impl Everyday {
         let side = vec![host, self.random_host()];
         let end = self.fleet.world.now + S(self.rng.u64(1..30));
         self.fleet.isolate(&side, end.since(self.fleet.world.now));
-        self.split = side.into_iter().collect();
         while self.fleet.world.now < end {
             self.work();
         }
-        self.split.clear();
     }
 
     /// Joins the hosts that have not found each other, and lets the events arrive. Returns the breach of the law, if any.
@@ -272,39 +265,20 @@ impl Everyday {
 
     // ---- judge ----
 
-    /// Returns whether a process has met its first member, or the sender, while the broadcast was under way. After a
-    /// restart without a snapshot, a join just before the event counts too, because the clock of the sender is behind by
-    /// the latency of its link.
-    fn joins_in_transit(&self, pid: Pid, sent: &SentEvent) -> bool {
+    /// Returns whether a host without a snapshot has joined just before the event. The clock of the sender is behind by
+    /// the latency of its link, so the event seems to precede the join.
+    fn has_just_returned(&self, pid: Pid, sent: &SentEvent) -> bool {
         let world = &self.fleet.world;
-        let transit = sent.at..sent.at + TRANSIT_TIME;
-        let meets_sender = self.meets_within(pid, sent.sender, &transit);
-        let joined = world.processes[pid].meets_others_at;
-        let latency =
-            world.network.inner.distance(world.processes[sent.sender].addr, world.processes[pid].addr);
-        self.returns.contains_key(&pid) && (sent.at.minus(latency)..sent.at).contains(&joined)
-            || sent.unjoined.contains(&pid) && (meets_sender || transit.contains(&joined))
-    }
-
-    /// Returns whether a process that already had a cluster has met the sender just before the time `now`.
-    fn is_merging(&self, pid: Pid, sender: Pid, now: Moment) -> bool {
-        let recently = now.minus(TRANSIT_TIME)..now;
-        self.fleet.world.processes[pid].meets_others_at < recently.start
-            && self.meets_within(pid, sender, &recently)
-    }
-
-    fn meets_within(&self, pid: Pid, peer: Pid, period: &Range<Moment>) -> bool {
-        self.fleet.world.chronicle.iter().flatten().any(|(at, lister, entry)| {
-            *lister == pid
-                && period.contains(at)
-                && matches!(entry, Entry::Lists { other, .. } if *other == peer)
-        })
+        let process = &world.processes[pid];
+        let latency = world.network.inner.distance(world.processes[sent.sender].addr, process.addr);
+        self.returns.contains_key(&pid)
+            && (sent.at.minus(latency)..sent.at).contains(&process.meets_others_at)
     }
 
     fn judge(&self) -> Result<(), String> {
         let world = &self.fleet.world;
         let mut runs = BTreeSet::new();
-        for (at, pid, entry) in world.chronicle.iter().flatten() {
+        for (_, pid, entry) in world.chronicle.iter().flatten() {
             let Entry::Ran(event) = entry else { continue };
             let member = self.members[pid];
             let name = event.payload.escape_ascii();
@@ -316,7 +290,7 @@ impl Everyday {
             let joined = joins.chain(self.returns.get(&member).copied()).min();
             let sent = &self.events[&event.payload];
             let is_past = !sent.due.contains(pid) && Some(sent.at + CLOCK_TOLERANCE) < joined;
-            if is_past && !(event.stamp.is_none() && self.is_merging(*pid, sent.sender, *at)) {
+            if is_past && !(event.stamp.is_none() && sent.is_during_restart) {
                 return Err(format!("past: process {pid} runs {name}, which was sent at {}", sent.at));
             }
         }
@@ -325,7 +299,7 @@ impl Everyday {
                 let process = &world.processes[**pid];
                 process.is_active()
                     && !runs.contains(&(self.members[*pid], payload))
-                    && !self.joins_in_transit(**pid, sent)
+                    && !self.has_just_returned(**pid, sent)
             };
             if let Some(pid) = sent.due.iter().find(has_missed) {
                 return Err(format!(
