@@ -102,6 +102,9 @@ impl World {
                 self.tally.count("deliveries of member events");
                 process.record.apply(&events);
                 let verdict = process.observer.check_delivery(&events);
+                if process.host.is_some_and(|at| self.hosts[at].pool.is_some()) {
+                    process.script_inputs.push(ScriptInput::Event(Arc::new(Event::Members(events))));
+                }
                 self.assert_valid(pid, verdict);
             }
             Event::Query(query) => {

@@ -4,6 +4,7 @@
 use crate::chronicle::Entry;
 use crate::host::{CHECK, Fact, Host, HostId};
 use crate::node::Node;
+use crate::pool::Pool;
 use crate::process::Pid;
 use crate::shortage::SlowLaunch;
 use crate::world::{Event, Start, World};
@@ -183,7 +184,7 @@ impl World {
         let host = &self.hosts[at];
         let before = daemon.tags.effective_tags();
         let config = ScriptConfig {
-            handlers: host.handler.iter().cloned().collect(),
+            handlers: host.handler.iter().cloned().chain(host.pool.iter().flat_map(Pool::handlers)).collect(),
             checks: host.check.iter().cloned().collect(),
             elections: host.election.iter().cloned().collect(),
             maintenance: host.maintenance.map(Text::from).into_iter().collect(),

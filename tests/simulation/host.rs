@@ -3,6 +3,7 @@
 
 use crate::chronicle::Entry;
 use crate::daemon::{Daemon, Signal};
+use crate::pool::Pool;
 use crate::process::{Pid, ProcessClock};
 use crate::releases::Release;
 use crate::shortage::Shortage;
@@ -86,6 +87,8 @@ pub(crate) struct Host {
 
     // Files. [`World::reload`] applies the configuration and the maintenance.
     pub handler: Option<EventScript>,
+    /// Pool of a balancer, which has event handlers of its own.
+    pub pool: Option<Pool>,
     pub check: Option<Check>,
     pub election: Option<ElectionConfig>,
     /// Tag that an operator has set to `maintenance`.
@@ -146,6 +149,7 @@ impl Host {
             drift: 0.0,
             boot: 0,
             handler: None,
+            pool: None,
             check: None,
             election: None,
             maintenance: None,
@@ -237,6 +241,7 @@ impl Host {
     pub(crate) fn end_agent(&mut self) {
         self.daemon = None;
         self.is_unattended = true;
+        self.pool.iter_mut().for_each(Pool::abort_scripts);
         let goes_on =
             |run: &Execution| run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
         self.runs.retain(|run| run.record.is_some() || goes_on(run) && !run.has_ended);
@@ -317,6 +322,11 @@ impl World {
             self.chronicle(self.hosts[at].pid, Entry::Ran(event.clone()));
         }
         let host = &mut self.hosts[at];
+        if let (Some(pool), Some(model::Event::Members(events))) = (&mut host.pool, launch.event.as_deref()) {
+            let node = self.processes[host.pid].node.as_ref().expect("the agent runs");
+            pool.start_script(&launch.id, &launch.command, events, node.members());
+            host.handler_takes = pool.max_script_time.mul_f64(self.rng.f64());
+        }
         let (takes, outcome) = match launch.id {
             ScriptId::Handler(_) | ScriptId::Job(..) => (host.handler_takes, host.handler_outcome.clone()),
             ScriptId::Check(_) => (CHECK_TIME, exit_with(host.is_service_down.into())),
@@ -363,6 +373,7 @@ impl World {
         let host = &mut self.hosts[at];
         for run in host.runs.iter_mut().filter(|run| !run.has_ended && run.ends <= now) {
             run.has_ended = true;
+            host.pool.iter_mut().for_each(|pool| pool.end_script(&run.id));
             host.has_effect &= !matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
             self.journal.iter_mut().for_each(|journal| journal.push((now, at, Fact::Ended(run.clone()))));
         }

@@ -45,6 +45,8 @@ mod name_votes;
 mod network;
 mod node;
 mod partitions;
+mod pool;
+mod pool_law;
 mod process;
 mod promised_times;
 mod random_events;

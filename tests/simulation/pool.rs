@@ -1,0 +1,147 @@
+//! The pool of a load balancer on a simulated host, and the event handlers that keep it. The styles are those of public
+//! configurations for HashiCorp's agent.
+
+use serf::membership::Members;
+use serf::messaging::event_filter::EventFilter;
+use serf::model::{Member, MemberEventKind, MemberEvents, ResultTag, Status, Text};
+use serf::tasks::{EventScript, ScriptId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Tag of the members that belong into a pool. Its value is their version, or `drained`.
+pub(crate) const WEB_TAG: &str = "web";
+
+/// Lines of a pool, by the name or the address under which the scripts store them.
+pub(crate) type Lines = BTreeMap<String, String>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Style {
+    /// A script for joins and one for departures, with a line for each name.
+    ByName,
+    /// The same with a line for each address.
+    ByAddress,
+    /// One script for all member events, which also follows the tags.
+    Dispatch,
+    /// One script that reads the list of members.
+    Rebuild,
+    /// One script that reads the list of members into a draft, and a second one that activates the draft.
+    TwoSteps,
+}
+
+impl Style {
+    pub(crate) const ALL: [Style; 5] =
+        [Style::ByName, Style::ByAddress, Style::Dispatch, Style::Rebuild, Style::TwoSteps];
+    pub(crate) const WITH_ONE_HANDLER: [Style; 2] = [Style::Dispatch, Style::Rebuild];
+
+    /// Returns the key and the line of a member, or `None` if it is no web server.
+    fn line(self, member: &Member) -> Option<(String, String)> {
+        let Member { name, addr, .. } = member;
+        let version = member.meta.tags().value(WEB_TAG)?.to_string();
+        Some(match self {
+            Style::ByName => (name.to_string(), addr.to_string()),
+            Style::ByAddress => (addr.to_string(), name.to_string()),
+            Style::Dispatch | Style::Rebuild | Style::TwoSteps => {
+                (name.to_string(), format!("{addr} {version}"))
+            }
+        })
+    }
+
+    /// Returns the pool of those members that are alive and in service.
+    pub(crate) fn lines(self, members: impl IntoIterator<Item = Member>) -> Lines {
+        let serving =
+            members.into_iter().filter(|member| member.status == Status::Alive && !is_drained(member));
+        serving.filter_map(|member| self.line(&member)).collect()
+    }
+}
+
+fn is_drained(member: &Member) -> bool {
+    member.meta.tags().value(WEB_TAG).and_then(ResultTag::parse) == Some(ResultTag::Drained)
+}
+
+#[derive(Debug)]
+enum Write {
+    Pool(Lines),
+    Draft(Lines),
+}
+
+/// Files of a balancer. Each script reads them when it starts, and writes them when it ends. They have no lock, so
+/// scripts that overlap lose each other's changes.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    pub style: Style,
+    /// Maximum run time of a script.
+    pub max_script_time: Duration,
+    pub lines: Lines,
+    draft: Lines,
+    writes: Vec<(ScriptId, Write)>,
+}
+
+impl Pool {
+    pub(crate) fn new(style: Style, max_script_time: Duration) -> Pool {
+        Pool { style, max_script_time, lines: Lines::new(), draft: Lines::new(), writes: Vec::new() }
+    }
+
+    /// Returns the handlers of the style, after one for alerts, which only takes time.
+    pub(crate) fn handlers(&self) -> Vec<EventScript> {
+        use MemberEventKind::{Failed, Join, Leave, Update};
+        let handler = |kinds: &[MemberEventKind], script: &str| EventScript {
+            filters: kinds.iter().copied().map(EventFilter::Member).collect(),
+            script: script.into(),
+        };
+        let changes = &[Join, Leave, Failed, Update];
+        let mut handlers = vec![handler(&[Failed, Update], "alert")];
+        handlers.extend(match self.style {
+            Style::ByName | Style::ByAddress => {
+                vec![handler(&[Join], "edit"), handler(&[Leave, Failed], "edit")]
+            }
+            Style::Dispatch => vec![handler(changes, "edit")],
+            Style::Rebuild => vec![handler(changes, "rebuild")],
+            Style::TwoSteps => vec![handler(changes, "draft"), handler(changes, "activate")],
+        });
+        handlers
+    }
+
+    pub(crate) fn start_script(
+        &mut self,
+        id: &ScriptId,
+        command: &Text,
+        events: &MemberEvents,
+        table: &Members,
+    ) {
+        let write = match command.as_bytes() {
+            b"edit" => Write::Pool(self.edited_lines(events)),
+            b"rebuild" => Write::Pool(self.style.lines(table.members())),
+            b"draft" => Write::Draft(self.style.lines(table.members())),
+            b"activate" => Write::Pool(self.draft.clone()),
+            _ => return,
+        };
+        self.writes.push((id.clone(), write));
+    }
+
+    fn edited_lines(&self, events: &MemberEvents) -> Lines {
+        let mut lines = self.lines.clone();
+        for member in &events.members {
+            let Some((key, line)) = self.style.line(member) else { continue };
+            if events.kind.is_departure() || is_drained(member) {
+                lines.remove(&key);
+            } else {
+                lines.insert(key, line);
+            }
+        }
+        lines
+    }
+
+    pub(crate) fn end_script(&mut self, id: &ScriptId) {
+        for (_, write) in self.writes.extract_if(.., |(running, _)| running == id) {
+            match write {
+                Write::Pool(lines) => self.lines = lines,
+                Write::Draft(lines) => self.draft = lines,
+            }
+        }
+    }
+
+    /// Discards the results of the scripts that have ended with their agent.
+    pub(crate) fn abort_scripts(&mut self) {
+        self.writes.clear();
+    }
+}

@@ -1,0 +1,323 @@
+//! The law of pools: once the cluster is quiet, the pool of each balancer equals the web servers that are alive.
+//!
+//! The judge has no excuses. The schedules avoid what `serf help compatibility` lists under "Handler differences,
+//! and limits for a pool":
+//!
+//! * Each script takes less than 30 s.
+//! * Servers are drained only where one handler keeps the pool.
+//! * An address is reused only after all running balancers have seen the leave of its previous holder.
+//! * Balancers restart briefly, with idle handlers, and outside partitions.
+
+use crate::agreement::settling_bound;
+use crate::chaos::run;
+use crate::daemon::Signal;
+use crate::host::HostId;
+use crate::network::LinkFault;
+use crate::node::Node;
+use crate::pool::{Pool, Style, WEB_TAG};
+use crate::process::Pid;
+use crate::scenario::bridge;
+use crate::seeds::runs;
+use crate::setup::{by_effort, lan};
+use crate::shortage::Shortage;
+use crate::sites::Sites;
+use crate::tally::Tally;
+use crate::world::{Event, World};
+use fastrand::Rng;
+use serf::messaging::coalesce::COALESCE_PERIOD;
+use serf::model::{NodeName, ResultTag, Tags};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+const MS: fn(u64) -> Duration = Duration::from_millis;
+const S: fn(u64) -> Duration = Duration::from_secs;
+
+const NUM_ROUNDS: usize = 6;
+const BALANCERS: Range<HostId> = 0..3;
+const NUM_SERVERS: usize = 4;
+/// Member that never stops, and that all others join.
+const SEED: Pid = 0;
+/// Maximum time for which the handlers of one round may run.
+const MAX_BACKLOG: Duration = Duration::from_secs(3600);
+
+/// Way in which a server stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stop {
+    Leave,
+    Kill,
+}
+
+/// What a new server takes over from one that has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Heritage {
+    NameAndAddress,
+    /// The name, and the address of any server that has stopped at the same time.
+    NameAndAnyAddress,
+    Name,
+    AnyAddress,
+    Nothing,
+}
+
+struct Site {
+    world: World,
+    rng: Rng,
+    has_drains: bool,
+    /// Processes of the web servers that run.
+    servers: Vec<Pid>,
+    num_versions: usize,
+}
+
+impl Site {
+    fn new(seed: u64) -> Site {
+        let mut rng = Rng::with_seed(!seed);
+        let mut world = World::new(seed, lan());
+        world.set_sites(Sites::from_seed(seed, &lan()));
+        world.expects_false_failures = true;
+        world.start(&NodeName::new("seed").expect("a short name"), world.fresh_address(), Tags::default());
+        let seeds = vec![world.processes[SEED].addr];
+        let has_drains = rng.u8(..4) == 0;
+        let styles = if has_drains { &Style::WITH_ONE_HANDLER[..] } else { &Style::ALL };
+        for at in BALANCERS {
+            let style = styles[rng.usize(..styles.len())];
+            let max_script_time = [MS(50), S(3), MS(29_999)][rng.usize(..3)];
+            world.add_host(&format!("balancer{at}"), |host| {
+                host.pool = Some(Pool::new(style, max_script_time));
+                host.has_snapshot = true;
+                host.rejoins_after_leave = true;
+                host.seeds = seeds.clone();
+            });
+        }
+        let mut site = Site { world, rng, has_drains, servers: Vec::new(), num_versions: 0 };
+        (0..NUM_SERVERS).for_each(|_| site.start_server(None, None));
+        site
+    }
+
+    // ---- servers ----
+
+    fn next_version(&mut self) -> Tags {
+        self.num_versions += 1;
+        Tags::from_pairs([format!("{WEB_TAG}={}", self.num_versions).as_str()]).expect("a short tag")
+    }
+
+    /// Starts a server. It gets a new name or address unless one is given.
+    fn start_server(&mut self, name: Option<NodeName>, addr: Option<SocketAddr>) {
+        let tags = self.next_version();
+        // Syncs and groups of events are sorted by name, so a successor has to sort before its predecessor at times.
+        let new_name = NodeName::new(format!("{}{}", self.rng.lowercase(), self.num_versions));
+        let name = name.unwrap_or(new_name.expect("a short name"));
+        let pid = self.world.start(&name, addr.unwrap_or(self.world.fresh_address()), tags);
+        self.world.start_retry_join(pid, vec![self.world.processes[SEED].addr]);
+        self.servers.push(pid);
+    }
+
+    /// Stops up to `count` servers at once, and returns them when they have exited.
+    fn stop_servers(&mut self, count: usize, how: Stop) -> Vec<Pid> {
+        self.rng.shuffle(&mut self.servers);
+        let stopped = self.servers.split_off(self.servers.len().saturating_sub(count));
+        for pid in &stopped {
+            match how {
+                Stop::Leave => drop(self.world.with_node(*pid, Node::leave)),
+                Stop::Kill => self.world.crash(*pid),
+            }
+        }
+        while !self.world.no_member_is_leaving() {
+            self.world.run_for(MS(20));
+        }
+        stopped
+    }
+
+    /// Stops some servers, and starts successors.
+    fn replace_servers(&mut self, how: Stop, heritage: Heritage) {
+        let mixes_addrs = matches!(heritage, Heritage::NameAndAnyAddress | Heritage::AnyAddress);
+        if mixes_addrs {
+            // A server that has not finished its join would leave unnoticed.
+            self.wait_for_agreement();
+        }
+        let count = self.rng.usize(1..=NUM_SERVERS);
+        let stopped = self.stop_servers(count, how);
+        let mut addrs: Vec<SocketAddr> = stopped.iter().map(|pid| self.world.processes[*pid].addr).collect();
+        if mixes_addrs {
+            self.rng.shuffle(&mut addrs);
+        }
+        self.world.tally.count(match heritage {
+            Heritage::NameAndAddress => "restarts",
+            Heritage::NameAndAnyAddress => "swaps",
+            Heritage::Name => "moves",
+            Heritage::AnyAddress => "new names",
+            Heritage::Nothing => "replacements",
+        });
+        for (pid, addr) in stopped.into_iter().zip(addrs) {
+            self.wait_a_little();
+            let name = self.world.processes[pid].name.clone();
+            let keeps_name = !matches!(heritage, Heritage::AnyAddress | Heritage::Nothing);
+            let keeps_addr = !matches!(heritage, Heritage::Name | Heritage::Nothing);
+            self.start_server(keeps_name.then_some(name), keeps_addr.then_some(addr));
+        }
+        if mixes_addrs && !self.world.has_agent(BALANCERS.start) {
+            // A balancer that started now could still receive old gossip, and list a previous holder as alive.
+            self.world.run_for(S(5));
+        }
+    }
+
+    fn change_tags(&mut self) {
+        let Some(pid) = self.rng.choice(&self.servers).copied() else { return };
+        let mut tags = self.next_version();
+        if self.has_drains && self.rng.bool() {
+            self.world.tally.count("drains");
+            tags.0.insert(WEB_TAG.into(), ResultTag::Drained.as_str().into());
+        }
+        self.world.with_node(pid, |node, now, out| node.set_tags(tags, now, out));
+    }
+
+    /// Does something to the servers.
+    fn operate(&mut self) {
+        let how = if self.rng.bool() { Stop::Leave } else { Stop::Kill };
+        let kind = self.rng.u8(..9);
+        self.world.trace(|| format!("step: operation {kind}, {how:?}"));
+        match kind {
+            0 if self.servers.len() <= NUM_SERVERS => self.start_server(None, None),
+            0 | 1 => drop(self.stop_servers(1, how)),
+            2 => {
+                for pid in self.stop_servers(1, how) {
+                    let name = self.world.processes[pid].name.clone();
+                    self.world.with_node(SEED, |node, now, out| node.force_leave(&name, true, now, out));
+                    self.world.tally.count("prunes");
+                }
+            }
+            3 => self.replace_servers(how, Heritage::NameAndAddress),
+            4 => self.replace_servers(how, Heritage::Name),
+            5 => self.replace_servers(Stop::Leave, Heritage::AnyAddress),
+            6 => self.replace_servers(Stop::Leave, Heritage::NameAndAnyAddress),
+            7 => self.replace_servers(how, Heritage::Nothing),
+            _ => self.change_tags(),
+        }
+    }
+
+    // ---- rounds ----
+
+    fn wait_a_little(&mut self) {
+        let limit = [MS(5), MS(500), S(2), S(6)][self.rng.usize(..4)];
+        self.world.run_for(limit.mul_f64(self.rng.f64()));
+    }
+
+    fn operate_repeatedly(&mut self) {
+        for _ in 0..self.rng.usize(1..=3) {
+            self.operate();
+            self.wait_a_little();
+        }
+    }
+
+    fn operate_without_balancers(&mut self) {
+        self.world.tally.count("absences");
+        for at in BALANCERS {
+            self.world.signal(at, if self.rng.bool() { Signal::Interrupt } else { Signal::Terminate });
+        }
+        while BALANCERS.into_iter().any(|at| self.world.has_agent(at)) {
+            self.world.run_for(MS(20));
+        }
+        self.operate_repeatedly();
+        for at in BALANCERS {
+            self.world.start_agent(at);
+            self.wait_a_little();
+        }
+    }
+
+    /// Cuts one balancer off from all members that run now.
+    fn isolate_balancer(&mut self, length: Duration) {
+        let inside = BTreeSet::from([self.world.hosts[self.rng.usize(BALANCERS)].addr]);
+        let outside: BTreeSet<_> = self.world.processes.iter().map(|process| process.addr).collect();
+        self.world.cut(LinkFault { from: inside.clone(), to: outside.clone(), loss: 1.0 }, length);
+        self.world.cut(LinkFault { from: outside, to: inside, loss: 1.0 }, length);
+    }
+
+    fn play_round(&mut self) {
+        let length = S(self.rng.u64(1..60));
+        let kind = self.rng.u8(..6);
+        self.world.trace(|| format!("step: round {kind}"));
+        match kind {
+            0 | 1 => return self.operate_without_balancers(),
+            2 => self.isolate_balancer(length),
+            3 => {
+                let at = self.rng.usize(BALANCERS);
+                self.world.set_shortage(at, Some(Shortage::NoProcess));
+                self.world.calendar.enter(self.world.now + length, Event::ShortageEnds(at));
+            }
+            _ => {}
+        }
+        self.operate_repeatedly();
+    }
+
+    // ---- judge ----
+
+    /// Returns whether a balancer has had no member event for a while, and has no work left.
+    fn is_idle(&self, at: HostId) -> bool {
+        let host = &self.world.hosts[at];
+        let last_event = self.world.processes[host.pid].record.last_member_event;
+        self.world.now > last_event + COALESCE_PERIOD && host.runs.is_empty()
+    }
+
+    fn wait_for_agreement(&mut self) {
+        while !self.world.network.cuts.is_empty() {
+            self.world.run_for(S(1));
+        }
+        self.world.settle_with(settling_bound(&lan(), self.world.names()), bridge);
+    }
+
+    fn wait_until_quiet(&mut self) {
+        let end = self.world.now + MAX_BACKLOG;
+        while self.world.hosts.iter().any(|host| host.shortage.is_some()) {
+            self.world.run_for(S(1));
+        }
+        self.wait_for_agreement();
+        // A balancer can learn of a missed departure as late as with its next regular sync.
+        self.world.run_for(lan().push_pull_interval);
+        while !BALANCERS.into_iter().all(|at| self.is_idle(at)) {
+            assert!(self.world.now < end, "the handlers do not come to an end");
+            self.world.run_for(S(2));
+        }
+    }
+
+    fn judge(&mut self) {
+        self.wait_until_quiet();
+        // A server that has lost its name to its previous process has exited.
+        self.servers.retain(|pid| self.world.processes[*pid].is_active());
+        let alive = || self.servers.iter().map(|pid| self.world.node(*pid).members().local_row().to_member());
+        for host in &self.world.hosts {
+            let Pool { style, lines, .. } = host.pool.as_ref().expect("all hosts are balancers");
+            assert_eq!(*lines, style.lines(alive()), "at {}, {} ({style:?})", self.world.now, host.name);
+        }
+        self.world.tally.add("pools judged", BALANCERS.len() as u64);
+    }
+}
+
+fn check_schedule(seed: u64) -> (Tally, Duration) {
+    let mut site = Site::new(seed);
+    site.judge();
+    for _ in 0..NUM_ROUNDS {
+        site.play_round();
+        site.judge();
+    }
+    (site.world.tally, Duration::ZERO)
+}
+
+#[test]
+fn pools_equal_the_alive_members_once_the_cluster_is_quiet() {
+    let expected = [
+        "absences",
+        "cuts",
+        "drains",
+        "full process tables",
+        "member-failed",
+        "member-update",
+        "missed departures",
+        "moves",
+        "new names",
+        "prunes",
+        "replacements",
+        "restarts",
+        "swaps",
+    ];
+    run("pool_law::pools_equal", 0..runs(by_effort(20, 2000)), &expected, check_schedule);
+}
