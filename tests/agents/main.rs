@@ -45,6 +45,7 @@ mod containers;
 mod dns;
 mod drills;
 mod habits;
+mod handler_turns;
 mod handlers;
 mod health_checks;
 mod host_limits;

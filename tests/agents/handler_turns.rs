@@ -1,0 +1,111 @@
+//! Event handlers that wait for each other, and the departures that a restarted agent reports to them.
+//! `drills/pool` judges the pools that result.
+
+use crate::harness::peers::hashicorp_serf;
+use crate::harness::{AgentSpec, Network, Scratch, Signal, check_statuses, serf, soon, wait_until, within};
+use std::fs;
+
+/// Adds a handler that appends the kind of each event and the names of its members to the file `log`.
+fn with_recorder(spec: AgentSpec, filter: &str, files: &Scratch) -> AgentSpec {
+    let log = files.file("log", "");
+    spec.flag(format!(
+        "-event-handler={filter}=while read -r name _; do echo $SERF_EVENT $name; done >> {log}"
+    ))
+}
+
+fn check_recorded(files: &Scratch, expected: &str) -> Result<(), String> {
+    let log = fs::read_to_string(files.path().join("log")).unwrap();
+    if log == expected { Ok(()) } else { Err(log) }
+}
+
+/// Adds a handler for joins that creates the file `hangs`, and then does not end.
+fn with_hanging_handler(spec: AgentSpec, files: &Scratch) -> AgentSpec {
+    spec.flag(format!("-event-handler=member-join=: > {}/hangs; exec sleep 600", files.path().display()))
+}
+
+#[test]
+fn hanging_script_holds_up_others_only_for_a_while_and_is_named_in_the_log() {
+    let network = Network::claim();
+    let files = Scratch::new("turns");
+    let spec = with_hanging_handler(network.agent("a", 1), &files);
+    let mut agent = with_recorder(spec, "member-join", &files).flag("-event-handler=query=echo here").start();
+    wait_until(soon(), "the first handler runs", || {
+        fs::read(files.path().join("hangs")).map_err(|it| it.to_string())
+    });
+    assert!(agent.ctl(&["query", "ping"]).expect_success().contains("Response from 'a': here"));
+    assert_eq!(check_recorded(&files, ""), Ok(()));
+    wait_until(within(60), "the second handler runs", || check_recorded(&files, "member-join a\n"));
+    agent.wait_logged(1, "exec sleep 600' has been busy for more than 30 s");
+    agent.stop(Signal::Terminate);
+}
+
+#[test]
+fn own_leave_reaches_its_handler_beside_a_hanging_script() {
+    let network = Network::claim();
+    for (host, has_snapshot) in [(1, false), (2, true)] {
+        let files = Scratch::new("turns");
+        let mut spec = with_hanging_handler(network.agent("a", host), &files);
+        if has_snapshot {
+            spec = spec.flag(format!("-snapshot={}/snapshot", files.path().display()));
+        }
+        let mut agent = with_recorder(spec, "member-leave", &files).start();
+        agent.stop(Signal::Interrupt);
+        assert_eq!(check_recorded(&files, "member-leave a\n"), Ok(()), "{}", agent.log());
+    }
+}
+
+#[test]
+fn missed_departures_are_reported_if_an_agent_of_either_program_has_witnessed_them() {
+    let network = Network::claim();
+    for (first, program) in [1, 11].into_iter().zip([serf()].into_iter().chain(hashicorp_serf())) {
+        let files = Scratch::new("missed");
+        let witness = network.agent("witness", first).program(&program).start();
+        let spec = |name, number| network.agent(name, first + number).join(witness.gossip());
+        let mut leaver = spec("leaver", 1).start();
+        let mut victim = spec("victim", 2).start();
+        let balancer = spec("balancer", 3).flag(format!("-snapshot={}/snapshot", files.path().display()));
+        let balancer = with_recorder(balancer, "member-leave,member-failed", &files);
+        let mut agent = balancer.start();
+        wait_until(soon(), "all have joined", || {
+            check_statuses(&[&agent], &[("leaver", "alive"), ("victim", "alive")])
+        });
+        agent.stop(Signal::Terminate);
+        victim.kill();
+        wait_until(within(90), "the failure is detected", || {
+            check_statuses(&[&witness], &[("victim", "failed")])
+        });
+        leaver.stop(Signal::Interrupt);
+        let _agent = balancer.start();
+        wait_until(within(60), "the handler has both departures", || {
+            check_recorded(&files, "member-failed victim\nmember-leave leaver\n")
+        });
+    }
+}
+
+#[test]
+fn restart_of_all_hosts_causes_no_departures() {
+    let network = Network::claim();
+    let files = Scratch::new("missed");
+    let with_snapshot = |name: &str, host| {
+        network.agent(name, host).flag(format!("-snapshot={}/{name}.snapshot", files.path().display()))
+    };
+    let specs = [
+        with_recorder(with_snapshot("a", 1), "member-leave,member-failed,member-update", &files),
+        with_snapshot("b", 2).join(network.gossip(1)),
+        with_snapshot("c", 3).join(network.gossip(1)),
+    ];
+    let mut agents = specs.each_ref().map(AgentSpec::start);
+    wait_until(soon(), "all snapshots have the member c", || {
+        let has_member = |name| fs::read_to_string(files.path().join(name)).unwrap().contains("alive: c ");
+        ["a.snapshot", "b.snapshot"].into_iter().all(has_member).then_some(()).ok_or(String::new())
+    });
+    agents.iter_mut().for_each(|agent| agent.signal(Signal::Stop));
+    agents.iter_mut().for_each(|agent| agent.kill());
+    let [a, b] = [&specs[0], &specs[1]].map(AgentSpec::start);
+    wait_until(soon(), "both list c as failed", || {
+        check_statuses(&[&a, &b], &[("b", "alive"), ("c", "failed")])
+    });
+    let c = specs[2].start();
+    c.ctl(&["tags", "-set", "last=event"]).expect_success();
+    wait_until(soon(), "only the update is reported", || check_recorded(&files, "member-update c\n"));
+}
