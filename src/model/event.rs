@@ -1,6 +1,6 @@
 //! Events that are delivered to event handlers, streams and the log.
 
-use super::clocks::LamportTime;
+use super::clocks::{Incarnation, LamportTime};
 use super::member::Member;
 use super::moment::Moment;
 use super::name::NodeName;
@@ -82,6 +82,12 @@ impl MemberEvent {
     /// member stops its service after a fixed time.
     pub fn is_drain(&self) -> bool {
         self.kind == MemberEventKind::Update && is_drained(&self.member)
+    }
+
+    /// Returns whether the event reports the departure of a member that this agent knows only from a snapshot. Such a
+    /// member has no incarnation.
+    pub fn is_missed_departure(&self) -> bool {
+        self.kind.is_departure() && self.member.incarnation == Incarnation::default()
     }
 }
 

@@ -6,8 +6,9 @@ use MemberEventKind::{Failed, Join, Leave, Reap, Update};
 use fastrand::Rng;
 
 /// Reads an event such as `join a@1` or `update a@1/passing`: the kind, the name, the port, and the tag `web`.
+/// A final `!` marks a missed departure.
 pub(in crate::messaging::coalesce) fn parse_event(text: &str) -> MemberEvent {
-    let words: Vec<&str> = text.split([' ', '@', '/']).collect();
+    let words: Vec<&str> = text.trim_end_matches('!').split([' ', '@', '/']).collect();
     let tags = Tags::from_pairs(words.get(3).map(|value| format!("web={value}")).as_deref()).unwrap();
     let member = Member {
         name: NodeName::new(words[1]).unwrap(),
@@ -15,7 +16,7 @@ pub(in crate::messaging::coalesce) fn parse_event(text: &str) -> MemberEvent {
         meta: tags.encode().unwrap().into(),
         status: Status::Alive,
         versions: Versions::OURS,
-        incarnation: Incarnation(1),
+        incarnation: if text.ends_with('!') { Incarnation::default() } else { Incarnation(1) },
     };
     MemberEvent {
         kind: MemberEventKind::from_name(format!("member-{}", words[0]).as_bytes()).unwrap(),
@@ -49,9 +50,12 @@ fn bursts_are_combined_by_the_rule() {
         ("failed a@1, join a@1", "failed a@1, join a@1"),
         ("leave a@1, join a@2", "leave a@1, join a@2"),
         ("leave z@1, join a@1", "leave z@1, join a@1"),
-        ("leave b@2, join b@4, leave a@1, join a@3", "leave a@1 b@2, join a@3 b@4"),
-        // A departure overtakes a join, unless they share the name or the address.
-        ("join a@1, leave b@2", "leave b@2, join a@1"),
+        ("leave b@2, failed c@5, leave a@1, join b@4, join a@3", "failed c@5, leave a@1 b@2, join a@3 b@4"),
+        // Only a missed departure overtakes a join, and only that of another name and address.
+        ("join a@1, leave b@2, join b@2", "join a@1, leave b@2, join b@2"),
+        ("update a@1, leave b@2", "update a@1, leave b@2"),
+        ("join a@1, leave b@2!, join c@3, failed d@4!", "failed d@4, leave b@2, join a@1 c@3"),
+        ("join a@1, leave b@1!", "join a@1, leave b@1"),
         ("join a@1, failed a@1", "join a@1, failed a@1"),
         ("join a@1, failed b@1", "join a@1, failed b@1"),
         ("join a@1, leave a@1, join b@2", "join a@1, leave a@1, join b@2"),
@@ -72,12 +76,23 @@ fn bursts_are_combined_by_the_rule() {
     }
 }
 
+#[test]
+fn rolling_restart_takes_out_at_most_a_quarter_of_the_hosts_at_once_and_causes_few_runs() {
+    for hosts in 1..100_usize {
+        let restart = |host| ["leave", "join"].map(|kind| parse_event(&format!("{kind} m{host}@{host}")));
+        let groups = combine((0..hosts).flat_map(restart));
+        let kinds: Vec<_> = groups.iter().map(|group| group.kind).collect();
+        assert_eq!(kinds, [Leave, Join].repeat(hosts.min(4)));
+        assert!(groups.iter().all(|group| group.members.len() <= hosts.div_ceil(4)), "{}", describe(&groups));
+    }
+}
+
 /// Returns a burst in which five members come and go at six ports, and the members that are alive before it.
 fn random_burst(rng: &mut Rng) -> (Vec<MemberEvent>, BTreeMap<usize, u16>) {
     let before = BTreeMap::from([(0, 1), (1, 2), (2, 3)]);
     let mut alive = before.clone();
     let mut events = Vec::new();
-    for version in 0..rng.usize(..20) {
+    for version in 0..rng.usize(..40) {
         let number = rng.usize(..5);
         let mut add = |kind: MemberEventKind, port| {
             events.push(MemberEvent { kind, ..parse_event(&format!("join m{number}@{port}/{version}")) })
