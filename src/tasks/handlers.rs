@@ -135,7 +135,7 @@ impl HandlerQueues {
                 self.last_unprotected = self.last_unprotected.max(position);
             }
             let event = Arc::new(Event::User(event));
-            let queued = QueuedEvent::new(position, &event);
+            let queued = QueuedEvent { position, event: Arc::clone(&event), drained_at: None };
             for key in handlers {
                 if let Some(queue) =
                     self.queues.iter_mut().find(|queue| queue.key == key && !queue.is_removed)
@@ -228,7 +228,7 @@ impl HandlerQueues {
                 self.queues.iter().filter(|queue| matches(queue)).map(|queue| queue.id).collect();
             self.responses.begin_collecting(position, query, &queues, now, actions);
         }
-        let queued = QueuedEvent::new(position, event);
+        let queued = QueuedEvent::new(position, event, now);
         for queue in self.queues.iter_mut().filter(|queue| matches(queue)) {
             let dropped = queue.push(queued.clone(), &mut self.unreported, &mut self.drop_log);
             self.dropped += dropped.len();

@@ -325,7 +325,7 @@ impl World {
         if let (Some(pool), Some(model::Event::Members(events))) = (&mut host.pool, launch.event.as_deref()) {
             let node = self.processes[host.pid].node.as_ref().expect("the agent runs");
             pool.start_script(&launch.id, &launch.command, events, node.members());
-            host.handler_takes = pool.max_script_time.mul_f64(self.rng.f64());
+            host.handler_takes = pool.max_run_time(&launch.command).mul_f64(self.rng.f64());
         }
         let (takes, outcome) = match launch.id {
             ScriptId::Handler(_) | ScriptId::Job(..) => (host.handler_takes, host.handler_outcome.clone()),

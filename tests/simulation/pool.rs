@@ -20,18 +20,20 @@ pub(crate) enum Style {
     ByName,
     /// The same with a line for each address.
     ByAddress,
-    /// One script for all member events, which also follows the tags.
+    /// A script for joins and updates that follows the tags, and one for departures.
+    ByTags,
+    /// A single script for all member events, which also follows the tags.
     Dispatch,
-    /// One script that reads the list of members.
+    /// A single script that reads the list of members.
     Rebuild,
-    /// One script that reads the list of members into a draft, and a second one that activates the draft.
+    /// A script that reads the list of members into a draft, and a second one that activates the draft.
     TwoSteps,
 }
 
 impl Style {
-    pub(crate) const ALL: [Style; 5] =
-        [Style::ByName, Style::ByAddress, Style::Dispatch, Style::Rebuild, Style::TwoSteps];
-    pub(crate) const WITH_ONE_HANDLER: [Style; 2] = [Style::Dispatch, Style::Rebuild];
+    pub(crate) const ALL: [Style; 6] =
+        [Style::ByName, Style::ByAddress, Style::ByTags, Style::Dispatch, Style::Rebuild, Style::TwoSteps];
+    pub(crate) const FOR_DRAINS: [Style; 3] = [Style::ByTags, Style::Dispatch, Style::Rebuild];
 
     /// Returns the key and the line of a member, or `None` if it is no web server.
     fn line(self, member: &Member) -> Option<(String, String)> {
@@ -40,7 +42,7 @@ impl Style {
         Some(match self {
             Style::ByName => (name.to_string(), addr.to_string()),
             Style::ByAddress => (addr.to_string(), name.to_string()),
-            Style::Dispatch | Style::Rebuild | Style::TwoSteps => {
+            Style::ByTags | Style::Dispatch | Style::Rebuild | Style::TwoSteps => {
                 (name.to_string(), format!("{addr} {version}"))
             }
         })
@@ -69,16 +71,24 @@ enum Write {
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub style: Style,
-    /// Maximum run time of a script.
-    pub max_script_time: Duration,
+    /// Maximum run time of the scripts that keep the pool.
+    max_script_time: Duration,
+    max_alert_time: Duration,
     pub lines: Lines,
     draft: Lines,
     writes: Vec<(ScriptId, Write)>,
 }
 
 impl Pool {
-    pub(crate) fn new(style: Style, max_script_time: Duration) -> Pool {
-        Pool { style, max_script_time, lines: Lines::new(), draft: Lines::new(), writes: Vec::new() }
+    pub(crate) fn new(style: Style, max_script_time: Duration, max_alert_time: Duration) -> Pool {
+        Pool {
+            style,
+            max_script_time,
+            max_alert_time,
+            lines: Lines::new(),
+            draft: Lines::new(),
+            writes: Vec::new(),
+        }
     }
 
     /// Returns the handlers of the style, after one for alerts, which only takes time.
@@ -89,16 +99,21 @@ impl Pool {
             script: script.into(),
         };
         let changes = &[Join, Leave, Failed, Update];
-        let mut handlers = vec![handler(&[Failed, Update], "alert")];
+        let mut handlers = vec![handler(&[Leave, Failed, Update], "alert")];
         handlers.extend(match self.style {
             Style::ByName | Style::ByAddress => {
                 vec![handler(&[Join], "edit"), handler(&[Leave, Failed], "edit")]
             }
+            Style::ByTags => vec![handler(&[Join, Update], "edit"), handler(&[Leave, Failed], "edit")],
             Style::Dispatch => vec![handler(changes, "edit")],
             Style::Rebuild => vec![handler(changes, "rebuild")],
             Style::TwoSteps => vec![handler(changes, "draft"), handler(changes, "activate")],
         });
         handlers
+    }
+
+    pub(crate) fn max_run_time(&self, command: &Text) -> Duration {
+        if *command == "alert" { self.max_alert_time } else { self.max_script_time }
     }
 
     pub(crate) fn start_script(

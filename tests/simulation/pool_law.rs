@@ -4,7 +4,7 @@
 //! and limits for a pool":
 //!
 //! * Each script takes less than 30 s.
-//! * Servers are drained only where one handler keeps the pool.
+//! * Servers are drained only where one handler keeps the pool, or two very quick ones.
 //! * An address is reused only after all running balancers have seen the leave of its previous holder.
 //! * Balancers restart briefly, with idle handlers, and outside partitions.
 
@@ -49,7 +49,7 @@ enum Stop {
     Kill,
 }
 
-/// What a new server takes over from one that has stopped.
+/// Properties that a new server takes over from a server that has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Heritage {
     NameAndAddress,
@@ -77,13 +77,17 @@ impl Site {
         world.expects_false_failures = true;
         world.start(&NodeName::new("seed").expect("a short name"), world.fresh_address(), Tags::default());
         let seeds = vec![world.processes[SEED].addr];
-        let has_drains = rng.u8(..4) == 0;
-        let styles = if has_drains { &Style::WITH_ONE_HANDLER[..] } else { &Style::ALL };
+        let has_drains = rng.u8(..3) == 0;
+        let styles = if has_drains { &Style::FOR_DRAINS[..] } else { &Style::ALL };
         for at in BALANCERS {
             let style = styles[rng.usize(..styles.len())];
-            let max_script_time = [MS(50), S(3), MS(29_999)][rng.usize(..3)];
+            let [mut max_script_time, max_alert_time] =
+                [(); 2].map(|()| [MS(50), S(3), MS(29_999)][rng.usize(..3)]);
+            if has_drains && style == Style::ByTags {
+                max_script_time = MS(20);
+            }
             world.add_host(&format!("balancer{at}"), |host| {
-                host.pool = Some(Pool::new(style, max_script_time));
+                host.pool = Some(Pool::new(style, max_script_time, max_alert_time));
                 host.has_snapshot = true;
                 host.rejoins_after_leave = true;
                 host.seeds = seeds.clone();
@@ -206,6 +210,9 @@ impl Site {
         for _ in 0..self.rng.usize(1..=3) {
             self.operate();
             self.wait_a_little();
+            if self.has_drains {
+                self.change_tags();
+            }
         }
     }
 
@@ -239,7 +246,8 @@ impl Site {
         match kind {
             0 | 1 => return self.operate_without_balancers(),
             2 => self.isolate_balancer(length),
-            3 => {
+            // A drain waits for at most a second, also during a shortage.
+            3 if !self.has_drains => {
                 let at = self.rng.usize(BALANCERS);
                 self.world.set_shortage(at, Some(Shortage::NoProcess));
                 self.world.calendar.enter(self.world.now + length, Event::ShortageEnds(at));
@@ -271,7 +279,7 @@ impl Site {
             self.world.run_for(S(1));
         }
         self.wait_for_agreement();
-        // A balancer can learn of a missed departure as late as with its next regular sync.
+        // The confirmation of a missed departure can take until the next regular sync.
         self.world.run_for(lan().push_pull_interval);
         while !BALANCERS.into_iter().all(|at| self.is_idle(at)) {
             assert!(self.world.now < end, "the handlers do not come to an end");

@@ -25,14 +25,14 @@ pub(super) struct QueuedEvent {
     /// Sequence number that orders all events and jobs by their arrival.
     pub(super) position: u64,
     pub(super) event: Arc<Event>,
-    /// Whether the event reports a drain. The result is stored, because it requires a search in the tags of all members.
-    pub(super) has_drain: bool,
+    /// Time of the arrival, if the event reports a drain.
+    pub(super) drained_at: Option<Moment>,
 }
 
 impl QueuedEvent {
-    pub(super) fn new(position: u64, event: &Arc<Event>) -> QueuedEvent {
+    pub(super) fn new(position: u64, event: &Arc<Event>, now: Moment) -> QueuedEvent {
         let has_drain = matches!(&**event, Event::Members(events) if events.has_drain());
-        QueuedEvent { position, event: Arc::clone(event), has_drain }
+        QueuedEvent { position, event: Arc::clone(event), drained_at: has_drain.then_some(now) }
     }
 
     pub(super) fn is_member_event(&self) -> bool {

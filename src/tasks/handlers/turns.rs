@@ -17,6 +17,12 @@ use std::time::Duration;
 /// as one script, so that a handler with a long backlog of them does not delay the alerts about failed members.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(30);
 
+/// Replaces [`MAX_HOLD`] while a drain waits. Quick scripts, such as those that edit a pool, then still keep their order.
+const MAX_HOLD_BEFORE_DRAIN: Duration = Duration::from_millis(500);
+
+/// Maximum total time for which a drain and the events before it wait for other handlers.
+const MAX_DRAIN_DELAY: Duration = Duration::from_secs(1);
+
 /// Maximum time for which handlers wait for each other once the agent exits. It is half of the time that the daemon
 /// gives them, which leaves the other half for the handlers of the agent's own leave.
 const MAX_HOLD_AT_EXIT: Duration = Duration::from_millis(2500);
@@ -55,40 +61,61 @@ impl Turns {
 
     /// Decides whether the idle handler at `index` may start the first event in its queue.
     pub(super) fn judge<'a>(&self, queues: &'a [Queue], index: usize, now: Moment) -> Turn<'a> {
-        match longest_hold(queues, index) {
-            Some((until, holder)) if until <= now => Turn::Overtakes(holder),
-            Some(_) if now < self.end => Turn::NotYet,
-            _ => Turn::Now,
+        let Some(hold) = longest_hold(queues, index) else { return Turn::Now };
+        if now >= hold.since + MAX_HOLD {
+            Turn::Overtakes(hold.holder)
+        } else if now >= self.release_time(queues, &hold) {
+            Turn::Now
+        } else {
+            Turn::NotYet
         }
     }
 
     /// Calculates [`Turns::next_release`]. Call this after all handlers have had the chance to start.
     pub(super) fn plan_release(&mut self, queues: &[Queue], now: Moment) {
         let idle = (0..queues.len()).filter(|index| matches!(queues[*index].activity, Activity::Idle));
-        let releases = idle.filter_map(|index| Some(longest_hold(queues, index)?.0.min(self.end)));
+        let releases =
+            idle.filter_map(|index| Some(self.release_time(queues, &longest_hold(queues, index)?)));
         self.next_release = releases.filter(|at| now < *at).fold(Moment::NEVER, Moment::min);
     }
-}
 
-/// Returns the handler for which the first event of the handler at `index` has to wait longest, with the end of that
-/// wait. The end can be in the past.
-fn longest_hold(queues: &[Queue], index: usize) -> Option<(Moment, &Queue)> {
-    let waiting = queues[index].waiting();
-    let next = waiting.front().filter(|next| !next.is_query())?;
-    // A rollout stops the drained host at a fixed time. The events before the drain pass too: one of them can be the
-    // return of the previous host, without which the pool would be empty.
-    if waiting.iter().any(|queued| queued.has_drain) {
-        return None;
+    /// Returns the time at which a wait expires.
+    ///
+    /// A rollout stops a drained host at a fixed time, so a drain shortens the waits. That applies to the earlier events
+    /// of all handlers too. One of them can be the return of the previous host, without which the pool would be empty,
+    /// and that return must not overtake the same host's leave.
+    fn release_time(&self, queues: &[Queue], hold: &Hold<'_>) -> Moment {
+        let later = queues.iter().flat_map(Queue::waiting).filter(|queued| queued.position >= hold.position);
+        let release = match later.filter_map(|queued| queued.drained_at).min() {
+            Some(drained_at) => (hold.since + MAX_HOLD_BEFORE_DRAIN).min(drained_at + MAX_DRAIN_DELAY),
+            None => hold.since + MAX_HOLD,
+        };
+        release.min(self.end)
     }
-    let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
-    let holds = others.filter_map(|(at, other)| {
-        let until = hold_by_script(other, next).max(hold_by_queue(other, next, at < index))?;
-        Some((until, other))
-    });
-    holds.max_by_key(|(until, _)| *until)
 }
 
-/// Returns the time until which the running script of `other` holds up the event `next` of another handler.
+/// Wait of an event for another handler.
+#[derive(Debug)]
+struct Hold<'a> {
+    /// Position of the event that waits.
+    position: u64,
+    holder: &'a Queue,
+    /// Time from which the holder's limit counts. [`Moment::NEVER`] if the holder itself waits.
+    since: Moment,
+}
+
+/// Returns the longest wait of the first event in the queue at `index`. The wait may have expired.
+fn longest_hold(queues: &[Queue], index: usize) -> Option<Hold<'_>> {
+    let next = queues[index].waiting().front().filter(|next| !next.is_query())?;
+    let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
+    let holds = others.filter_map(|(at, holder)| {
+        let since = hold_by_script(holder, next).max(hold_by_queue(holder, next, at < index))?;
+        Some(Hold { position: next.position, holder, since })
+    });
+    holds.max_by_key(|hold| hold.since)
+}
+
+/// Returns [`Hold::since`] if the running script of `other` holds up the event `next` of another handler.
 fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
     let (Activity::Launching { queued, since } | Activity::Running { queued, since }) = &other.activity
     else {
@@ -96,10 +123,10 @@ fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
     };
     let must_not_overlap =
         queued.position == next.position || queued.is_member_event() && next.is_member_event();
-    must_not_overlap.then_some(*since + MAX_HOLD)
+    must_not_overlap.then_some(*since)
 }
 
-/// Returns the time until which the queued events of `other` hold up the event `next` of another handler.
+/// Returns [`Hold::since`] if the queued events of `other` hold up the event `next` of another handler.
 /// `is_listed_first` states whether `other` precedes that handler in the configuration.
 fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Moment> {
     let comes_first = |queued: &QueuedEvent| {
@@ -112,7 +139,7 @@ fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Op
     let mut earlier = other.waiting().iter().take_while(|queued| queued.position <= next.position);
     let num_ahead = earlier.position(comes_first)?;
     match (other.busy_since, &other.activity) {
-        (Some(since), _) => Some(since + MAX_HOLD),
+        (Some(since), _) => Some(since),
         // `other` waits for its turn at an unrelated event. If a user event waited too, the script of that unrelated
         // event would delay it.
         (None, Activity::Idle) if num_ahead > 0 && next.is_user_event() => None,

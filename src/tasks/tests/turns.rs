@@ -115,7 +115,7 @@ impl Story {
         let (script, seconds) = command.split_once(' ').unwrap();
         self.log.push(format!("{} {script} {event}", now.since_start().as_secs_f64()));
         scripts.confirm_launch(&id, Duration::ZERO);
-        self.running.push((id, *now + S(seconds.parse().unwrap())));
+        self.running.push((id, *now + Duration::from_secs_f64(seconds.parse().unwrap())));
     }
 }
 
@@ -205,12 +205,32 @@ fn no_script_holds_up_others_for_more_than_thirty_seconds() {
 }
 
 #[test]
-fn handler_with_a_drain_in_its_queue_waits_for_no_other() {
-    assert_stories(&[[
-        "update=slow 20; update=pool 1",
-        "0 update, 5 drain, 8 update",
-        "0 slow update, 5 pool update, 6 pool update, 20 slow update, 40 slow update, 60 pool update",
-    ]]);
+fn drain_waits_for_other_handlers_for_at_most_a_second() {
+    assert_stories(&[
+        [
+            "update=slow 20; update=pool 1",
+            "0 update, 5 drain, 8 update",
+            "0 slow update, 5 pool update, 6 pool update, 20 slow update, 40 slow update, 60 pool update",
+        ],
+        ["update=slow 20; update=pool 1", "0 drain", "0 slow update, 0.5 pool update"],
+        // The earlier events of all handlers pass the slow script, and keep their order.
+        [
+            "leave=alert 20; join,update=add 0.25; leave=rm 0.25",
+            "0 leave, 5 join, 8 drain",
+            "0 alert leave, 8 rm leave, 8.25 add join, 8.5 add update",
+        ],
+        [
+            "join=quick 0.4; update=pool 1",
+            "0 join, 0 join, 0 join, 0 join, 0 drain",
+            "0 quick join, 0.4 quick join, 0.8 quick join, 1 pool update, 2 quick join",
+        ],
+        // Events after the drain wait as usual.
+        [
+            "update=slow 20; leave=rm 1",
+            "0 update, 1 drain, 2 leave",
+            "0 slow update, 20 slow update, 40 rm leave",
+        ],
+    ]);
 }
 
 #[test]
