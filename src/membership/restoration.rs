@@ -3,7 +3,7 @@
 //! Failed, left and removed members are restored immediately (see `departures`). Members that were active are
 //! *awaited*: most of them are still running, and appear with the first sync. An awaited member that does not appear
 //! has failed while this agent was stopped, possibly together with the whole cluster. It is then listed as failed, so
-//! that no rollout omits it. `missed_departures` decides when the event handlers learn of that.
+//! that no rollout omits it. `missed_departures` decides whether that causes an event.
 //!
 //! **A list is complete** if the agent has founded its cluster with a new snapshot, has copied a complete list, or has
 //! maintained its own list for as long as departed members stay listed. With an incomplete list, a key rotation could
@@ -67,7 +67,7 @@ impl Members {
         if attachment == ClusterAttachment::Alone {
             return self.forget_previous_cluster(now, effects);
         }
-        // This agent may have the former address of another member, whose leave then has to precede the own join.
+        // If this agent has the former address of another member, that member's leave has to precede this agent's join.
         let own_join = MemberEvent { kind: MemberEventKind::Join, member: self.local_row().to_member() };
         let later_events = std::mem::take(&mut effects.events);
         unreported.settle(&own_join).into_iter().for_each(|leave| self.emit_event(leave, effects));

@@ -45,7 +45,8 @@ impl StoredMembers {
             Some((name.clone(), ActiveMember { member, ltime }))
         });
         let active = active.collect_map();
-        // The event about a departure removes the member from `alive`, so the handlers have not been told of these.
+        // An event about a departure removes the member from `alive`. So a departed member that is still in `alive`
+        // has had no such event.
         let assumed_failed = self.alive.keys().filter_map(|name| {
             let Departure { ltime, fate, .. } = &self.departed.get(name)?.departure;
             let member = fate.last_known().filter(|_| fate.is_assumed_failure())?.clone();

@@ -6,7 +6,7 @@
 //! * No member runs an event twice.
 //!
 //! The other excuses are in `serf help events`, "When events are missed or past events run": a host without a snapshot
-//! can miss an event just after its restart, and after a restart of all hosts, it can miss events or run older ones.
+//! can miss an event just after its restart, and after a restart of all hosts, it can run an older one.
 //!
 //! A schedule is a series of disturbances, with events during each of them. The events are not coalesced, and stay below
 //! all limits. Before the next disturbance, the hosts find each other again, so that no event ends with its last holder.
