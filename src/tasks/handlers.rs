@@ -19,7 +19,7 @@ pub use queue::MAX_QUEUED_EVENTS;
 use queue::{Activity, Queue, QueuedEvent};
 use std::sync::Arc;
 use std::time::Duration;
-use turns::{MAX_HOLD, Turn, Turns};
+use turns::{Turn, Turns};
 
 /// Minimum interval between two warnings of the same type about a script.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -327,14 +327,13 @@ impl HandlerQueues {
         match self.turns.judge(&self.queues, index, now) {
             Turn::NotYet => return self.queues[index].remove_first_query(),
             Turn::Now => {}
-            Turn::Overtakes(slow) => {
+            Turn::Overtakes(slow, release) => {
                 if let Some(passed) = self.warning_limit.allow(slow.id, "overtaken", now) {
                     log::warn!(
                         target: "agent",
-                        "Script '{}' has been busy for more than {} s: other handlers no longer wait for it, so \
-                         events can take effect out of order{passed}",
-                        slow.script.script,
-                        MAX_HOLD.as_secs()
+                        "Other handlers no longer wait for the script '{}', because {release}. Events can take \
+                         effect out of order{passed}",
+                        slow.script.script
                     );
                 }
             }

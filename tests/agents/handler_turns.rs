@@ -35,7 +35,7 @@ fn hanging_script_holds_up_others_only_for_a_while_and_is_named_in_the_log() {
     assert!(agent.ctl(&["query", "ping"]).expect_success().contains("Response from 'a': here"));
     assert_eq!(check_recorded(&files, ""), Ok(()));
     wait_until(within(60), "the second handler runs", || check_recorded(&files, "member-join a\n"));
-    agent.wait_logged(1, "exec sleep 600' has been busy for more than 30 s");
+    agent.wait_logged(1, "exec sleep 600', because it has been busy for more than 30 s");
     agent.stop(Signal::Terminate);
 }
 
@@ -51,7 +51,20 @@ fn own_leave_reaches_its_handler_beside_a_hanging_script() {
         let mut agent = with_recorder(spec, "member-leave", &files).start();
         agent.stop(Signal::Interrupt);
         assert_eq!(check_recorded(&files, "member-leave a\n"), Ok(()), "{}", agent.log());
+        assert_eq!(agent.logged("exec sleep 600', because the agent stops"), Ok(()));
     }
+}
+
+#[test]
+fn drain_passes_a_hanging_script_with_a_warning() {
+    let network = Network::claim();
+    let files = Scratch::new("turns");
+    let spec = with_hanging_handler(network.agent("a", 1), &files);
+    let mut agent = with_recorder(spec, "member-update", &files).start();
+    agent.ctl(&["tags", "-set", "web=drained"]).expect_success();
+    wait_until(soon(), "the second handler runs", || check_recorded(&files, "member-update a\n"));
+    agent.wait_logged(1, "exec sleep 600', because a rollout has drained a member");
+    agent.stop(Signal::Terminate);
 }
 
 #[test]

@@ -11,11 +11,12 @@
 
 use super::queue::{Activity, Queue, QueuedEvent};
 use crate::model::Moment;
+use std::fmt;
 use std::time::Duration;
 
 /// Maximum time for which a script holds up other handlers. An unbroken series of user events, queries and jobs counts
 /// as one script, so that a handler with a long backlog of them does not delay the alerts about failed members.
-pub(super) const MAX_HOLD: Duration = Duration::from_secs(30);
+const MAX_HOLD: Duration = Duration::from_secs(30);
 
 /// Replaces [`MAX_HOLD`] while a drain waits. Quick scripts, such as those that edit a pool, then still keep their order.
 const MAX_HOLD_BEFORE_DRAIN: Duration = Duration::from_millis(500);
@@ -31,9 +32,27 @@ const MAX_HOLD_AT_EXIT: Duration = Duration::from_millis(2500);
 #[derive(Debug)]
 pub(super) enum Turn<'a> {
     Now,
-    /// The event starts now, because this other handler has exceeded [`MAX_HOLD`].
-    Overtakes(&'a Queue),
+    /// The event starts now, although this other handler has not finished an event that comes first.
+    Overtakes(&'a Queue, Release),
     NotYet,
+}
+
+/// Reason why a wait ends before the other handler has finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Release {
+    SlowScript,
+    Drain,
+    Exit,
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Release::SlowScript => write!(f, "it has been busy for more than {} s", MAX_HOLD.as_secs()),
+            Release::Drain => f.write_str("a rollout has drained a member"),
+            Release::Exit => f.write_str("the agent stops"),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -62,35 +81,32 @@ impl Turns {
     /// Decides whether the idle handler at `index` may start the first event in its queue.
     pub(super) fn judge<'a>(&self, queues: &'a [Queue], index: usize, now: Moment) -> Turn<'a> {
         let Some(hold) = longest_hold(queues, index) else { return Turn::Now };
-        if now >= hold.since + MAX_HOLD {
-            Turn::Overtakes(hold.holder)
-        } else if now >= self.release_time(queues, &hold) {
-            Turn::Now
-        } else {
-            Turn::NotYet
-        }
+        let (at, release) = self.first_release(queues, &hold);
+        if now >= at { Turn::Overtakes(hold.holder, release) } else { Turn::NotYet }
     }
 
     /// Calculates [`Turns::next_release`]. Call this after all handlers have had the chance to start.
     pub(super) fn plan_release(&mut self, queues: &[Queue], now: Moment) {
         let idle = (0..queues.len()).filter(|index| matches!(queues[*index].activity, Activity::Idle));
         let releases =
-            idle.filter_map(|index| Some(self.release_time(queues, &longest_hold(queues, index)?)));
+            idle.filter_map(|index| Some(self.first_release(queues, &longest_hold(queues, index)?).0));
         self.next_release = releases.filter(|at| now < *at).fold(Moment::NEVER, Moment::min);
     }
 
-    /// Returns the time at which a wait expires.
+    /// Returns the time at which a wait expires, and the reason.
     ///
     /// A rollout stops a drained host at a fixed time, so a drain shortens the waits. That applies to the earlier events
     /// of all handlers too. One of them can be the return of the previous host, without which the pool would be empty,
     /// and that return must not overtake the same host's leave.
-    fn release_time(&self, queues: &[Queue], hold: &Hold<'_>) -> Moment {
+    fn first_release(&self, queues: &[Queue], hold: &Hold<'_>) -> (Moment, Release) {
         let later = queues.iter().flat_map(Queue::waiting).filter(|queued| queued.position >= hold.position);
         let release = match later.filter_map(|queued| queued.drained_at).min() {
-            Some(drained_at) => (hold.since + MAX_HOLD_BEFORE_DRAIN).min(drained_at + MAX_DRAIN_DELAY),
-            None => hold.since + MAX_HOLD,
+            Some(drained_at) => {
+                ((hold.since + MAX_HOLD_BEFORE_DRAIN).min(drained_at + MAX_DRAIN_DELAY), Release::Drain)
+            }
+            None => (hold.since + MAX_HOLD, Release::SlowScript),
         };
-        release.min(self.end)
+        release.min((self.end, Release::Exit))
     }
 }
 
