@@ -5,8 +5,8 @@
 //! * No member runs an event that was sent more than five seconds before it first joined.
 //! * No member runs an event twice.
 //!
-//! The other excuses are in `serf help events`, "When events are missed or past events run": a host without a snapshot
-//! can miss an event just after its restart, and after a restart of all hosts, it can run an older one.
+//! The other excuses are in `serf help events`, "When events are missed or past events run". A restarted host can miss
+//! an event that is sent while it joins as a new member. After a restart of all hosts, it can also run an older event.
 //!
 //! A schedule is a series of disturbances, with events during each of them. The events are not coalesced, and stay below
 //! all limits. Before the next disturbance, the hosts find each other again, so that no event ends with its last holder.
@@ -31,13 +31,14 @@ const NUM_DISTURBANCES: usize = 8;
 const MAX_HOSTS: usize = 6;
 /// Time in which the syncs deliver an event to a member that has missed its broadcast.
 const DELIVERY_TIME: Duration = Duration::from_secs(120);
+/// Maximum time by which the clock of a sender is behind, after it was copied over two of the slowest links.
+const MAX_CLOCK_LAG: Duration = Duration::from_millis(160);
 
 /// A host from the loss of its snapshot until the next one, identified by its first process.
 type Member = Pid;
 
 struct SentEvent {
     at: Moment,
-    sender: Pid,
     /// Processes that have to run the event, and the sender.
     due: BTreeSet<Pid>,
     /// Whether the event was sent while the hosts were finding each other after a restart of all of them.
@@ -121,7 +122,7 @@ impl Everyday {
         self.fleet.world.tally.count(if is_alone { "events of lone senders" } else { "events with duties" });
         let payload = self.fleet.send(host, Coalescing::Off);
         let is_during_restart = self.is_restarting;
-        self.events.insert(payload, SentEvent { at: self.fleet.world.now, sender, due, is_during_restart });
+        self.events.insert(payload, SentEvent { at: self.fleet.world.now, due, is_during_restart });
         others
     }
 
@@ -265,14 +266,13 @@ impl Everyday {
 
     // ---- judge ----
 
-    /// Returns whether a host without a snapshot has joined just before the event. The clock of the sender is behind by
-    /// the latency of its link, so the event seems to precede the join.
-    fn has_just_returned(&self, pid: Pid, sent: &SentEvent) -> bool {
-        let world = &self.fleet.world;
-        let process = &world.processes[pid];
-        let latency = world.network.inner.distance(world.processes[sent.sender].addr, process.addr);
-        self.returns.contains_key(&pid)
-            && (sent.at.minus(latency)..sent.at).contains(&process.meets_others_at)
+    /// Returns whether a restarted host has joined as a new member just before the event, which then seems to precede
+    /// the join. A host is new if it has no snapshot, or if the others have lost theirs in a restart of all hosts.
+    fn is_rejoining(&self, pid: Pid, sent: &SentEvent) -> bool {
+        let joined = self.fleet.world.processes[pid].meets_others_at;
+        let is_new =
+            self.returns.contains_key(&pid) || sent.is_during_restart && self.has_snapshot.contains(&false);
+        is_new && (sent.at.minus(MAX_CLOCK_LAG)..=sent.at).contains(&joined)
     }
 
     fn judge(&self) -> Result<(), String> {
@@ -299,7 +299,7 @@ impl Everyday {
                 let process = &world.processes[**pid];
                 process.is_active()
                     && !runs.contains(&(self.members[*pid], payload))
-                    && !self.has_just_returned(**pid, sent)
+                    && !self.is_rejoining(**pid, sent)
             };
             if let Some(pid) = sent.due.iter().find(has_missed) {
                 return Err(format!(
