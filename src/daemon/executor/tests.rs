@@ -334,11 +334,13 @@ fn script_that_ignores_sigterm_is_killed_with_its_children() {
 
 #[test]
 fn scripts_with_time_limit_end_when_agent_stops() {
-    let stubborn = "user=trap '' TERM; sleep 300 & echo $! > $DIR/child; echo $$ > $DIR/shell; while :; do sleep 1; done";
-    let scripts = [stubborn, "user=echo $$ > $DIR/plain; exec sleep 300", "query=echo > $DIR/q; sleep 300"];
+    let stubborn = "user:x=trap '' TERM; sleep 300 & echo $! > $DIR/child; echo $$ > $DIR/shell; while :; do sleep 1; done";
+    let scripts = [stubborn, "user:y=echo $$ > $DIR/plain; exec sleep 300", "query=echo > $DIR/q; sleep 300"];
     let mut bench = Bench::start_with(&scripts, Some(Duration::from_secs(300)));
-    bench.send(user("x", ""));
-    bench.send(user("x", "waits"));
+    for name in ["x", "y"] {
+        bench.send(user(name, ""));
+        bench.send(user(name, "waits"));
+    }
     bench.ask("x");
     bench.ask("waits");
     let pids = ["child", "shell", "plain"].map(|name| bench.pid(name));
