@@ -111,7 +111,10 @@ pub(crate) struct Observer {
     /// a higher incarnation.
     pub confirmed: BTreeSet<NodeName>,
     /// Members that have had a secondhand row. Until they join, events can report their leave and their removal.
-    pub secondhand: BTreeSet<NodeName>,
+    secondhand: BTreeSet<NodeName>,
+    /// Members that a secondhand row has listed as failed. An operator can mark such a member as left, even if the
+    /// handlers have received an earlier leave.
+    secondhand_failures: BTreeSet<NodeName>,
     /// Members that the snapshot had as alive, and about which the process has reported nothing. The first event about
     /// such a member can be a departure that the process has missed.
     pub unreported: BTreeSet<NodeName>,
@@ -172,6 +175,13 @@ impl Observer {
         Ok(())
     }
 
+    pub(crate) fn record_secondhand_row(&mut self, name: NodeName, status: Status) {
+        if status == Status::Failed {
+            self.secondhand_failures.insert(name.clone());
+        }
+        self.secondhand.insert(name);
+    }
+
     pub(crate) fn is_missed_departure(&self, event: &MemberEvent) -> bool {
         matches!(event.kind, MemberEventKind::Leave | MemberEventKind::Failed)
             && self.unreported.contains(&event.member.name)
@@ -184,7 +194,7 @@ impl Observer {
 
     /// Checks the events that are delivered to handlers after coalescing.
     pub(crate) fn check_delivery(&mut self, events: &MemberEvents) -> Result<(), MembershipViolation> {
-        use MemberEventKind::{Reap, Update};
+        use MemberEventKind::{Leave, Reap, Update};
         let kind = events.kind;
         for member in &events.members {
             let subject = member.name.clone();
@@ -193,7 +203,7 @@ impl Observer {
                 Reap => self.delivered.remove(&subject),
                 _ => self.delivered.insert(subject.clone(), kind),
             };
-            if before == Some(kind) {
+            if before == Some(kind) && !(kind == Leave && self.secondhand_failures.contains(&subject)) {
                 return Err(MembershipViolation::DeliveredTwice { subject, kind });
             }
         }

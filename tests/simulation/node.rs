@@ -15,7 +15,7 @@ use serf::messaging::name_vote::NameLost;
 use serf::messaging::{Gossip, QueryParams};
 use serf::model::{
     ClockReading, ClusterAttachment, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey,
-    Tags, TagsError,
+    Status, Tags, TagsError,
 };
 use serf::node::choose_former_members;
 use serf::node::datagram_protocol::DatagramProtocol;
@@ -59,8 +59,8 @@ pub(crate) struct Outbox {
     pub closes: Vec<StreamId>,
     /// Member events before coalescing.
     pub member_events: Vec<MemberEvent>,
-    /// Members that have got a secondhand row, which no member event announces.
-    pub secondhand_members: Vec<NodeName>,
+    /// Members that have got a secondhand row, with the status in that row.
+    pub secondhand_members: Vec<(NodeName, Status)>,
     /// Events for event handlers and monitors, after coalescing.
     pub delivered: Vec<Event>,
     /// Events of `serf run` for the scripts.

@@ -201,8 +201,9 @@ impl Node {
             let claimant = self.table.claimant.take();
             let relisted = std::mem::take(&mut self.table.relisted);
             if !events.is_empty() || !relisted.is_empty() || claimant.is_some() {
-                let is_secondhand = |name: &&_| self.members().row(name).is_some_and(|row| row.is_secondhand);
-                out.secondhand_members.extend(relisted.iter().filter(is_secondhand).cloned());
+                let rows = relisted.iter().filter_map(|name| self.members().row(name));
+                let secondhand = rows.filter(|row| row.is_secondhand);
+                out.secondhand_members.extend(secondhand.map(|row| (row.name.clone(), row.status())));
                 out.member_events.extend(events.iter().cloned());
                 self.run_event_protocol(now, out, |protocol, ctx| {
                     protocol.handle_member_events(events, claimant, ctx);

@@ -495,7 +495,9 @@ impl World {
         for stream in out.closes {
             self.time_out(stream.0 as u64);
         }
-        self.processes[pid].observer.secondhand.extend(out.secondhand_members);
+        for (name, status) in out.secondhand_members {
+            self.processes[pid].observer.record_secondhand_row(name, status);
+        }
         out.member_events.iter().for_each(|event| self.observe(pid, event));
         for event in out.delivered {
             self.deliver(pid, event);
