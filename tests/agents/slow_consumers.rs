@@ -73,12 +73,13 @@ fn stuck_consumers_do_not_affect_others() {
     let n1 = net
         .agent("n1", 1)
         .flag("-profile=local")
-        .flag("-event-handler=user:tick=exec sleep 300")
         // The background process keeps the handler's output open.
         .flag("-event-handler")
         .flag(format!("user:child=sleep 30 & echo $SERF_USER_LTIME >> {}", child.display()))
         .flag("-event-handler")
         .flag(format!("user:tick=echo $SERF_USER_LTIME >> {}", good.display()))
+        // Listed last, or the working handler would first wait for it (see `handler_turns`).
+        .flag("-event-handler=user:tick=exec sleep 300")
         .start();
     let other = |name, host| net.agent(name, host).flag("-profile=local").join(net.gossip(1)).start();
     let n2 = other("n2", 2);
