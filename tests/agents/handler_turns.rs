@@ -3,7 +3,7 @@
 
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{AgentSpec, Network, Scratch, Signal, check_statuses, serf, soon, wait_until, within};
-use std::fs;
+use std::{fs, thread};
 
 /// Adds a handler that appends the kind of each event and the names of its members to the file `log`.
 fn with_recorder(spec: AgentSpec, filter: &str, files: &Scratch) -> AgentSpec {
@@ -53,6 +53,27 @@ fn own_leave_reaches_its_handler_beside_a_hanging_script() {
         assert_eq!(check_recorded(&files, "member-leave a\n"), Ok(()), "{}", agent.log());
         assert_eq!(agent.logged("exec sleep 600', because the agent stops"), Ok(()));
     }
+}
+
+/// With a snapshot, the script of a run outlives the agent, so the agent does not wait for its end.
+#[test]
+fn own_leave_reaches_its_handler_beside_a_run() {
+    let network = Network::claim();
+    let files = Scratch::new("turns");
+    let started = files.path().join("started");
+    let busy_handler =
+        format!("-event-handler=member-leave,query:backup=: > {}; exec sleep 8", started.display());
+    let snapshot = format!("-snapshot={}/snapshot", files.path().display());
+    let spec = network.agent("a", 1).flag(snapshot).flag(busy_handler);
+    let mut agent = with_recorder(spec, "member-leave", &files).start();
+    let operator = network.agent("b", 2).join(agent.gossip()).start();
+    wait_until(soon(), "the operator lists the agent", || check_statuses(&[&operator], &[("a", "alive")]));
+    thread::scope(|scope| {
+        scope.spawn(|| operator.ctl(&["run", "-node=a", "-timeout=10s", "backup"]));
+        wait_until(soon(), "the run starts", || fs::read(&started).map_err(|it| it.to_string()));
+        agent.stop(Signal::Interrupt);
+    });
+    assert_eq!(check_recorded(&files, "member-leave a\n"), Ok(()), "{}", agent.log());
 }
 
 #[test]
