@@ -122,7 +122,8 @@ pub struct Scripts {
     jobs: ScriptJobs,
     checks: BTreeMap<Text, CheckSchedule>,
     elections: BTreeMap<Text, ElectionSchedule>,
-    /// Those of [`Scripts::stuck_elections`] that have ended, or that come from the previous agent and have not begun.
+    /// Stuck elections that have ended, or that come from the previous agent and have not begun. See
+    /// [`Scripts::stuck_elections`].
     stuck_without_schedule: BTreeSet<Text>,
     arp_budget: ArpBudget,
     maintenance: BTreeSet<Text>,
@@ -197,13 +198,13 @@ impl Scripts {
         }
     }
 
-    /// Records that the agent has begun its last wait for the event handlers. Soon afterwards, handlers no longer wait
-    /// for each other.
+    /// Records that the agent is stopping. Soon after the first call, handlers no longer wait for each other.
     pub fn begin_exit(&mut self, now: Moment) {
         self.handlers.turns.begin_exit(now);
     }
 
-    /// Returns whether a handler waits for another one, and will start at the latest when that wait expires.
+    /// Returns whether a handler waits for another one, and will start at the latest when that wait expires. A stopping
+    /// agent has to stay for this, even if the other handler runs a job, which continues without the agent.
     pub fn has_handler_waiting_for_turn(&self) -> bool {
         self.handlers.turns.next_release() < Moment::NEVER
     }

@@ -16,7 +16,7 @@ pub struct DatedDeparture {
 /// Whether the member list includes every member that has stopped and has not been removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Completeness {
-    /// It is unknown since when the list has been maintained.
+    /// The date from which the list has been maintained is unknown.
     #[default]
     Unknown,
     /// The list may lack members that have stopped before this date.

@@ -67,7 +67,8 @@ impl Members {
         if attachment == ClusterAttachment::Alone {
             return self.forget_previous_cluster(now, effects);
         }
-        // If this agent has the former address of another member, that member's leave has to precede this agent's join.
+        // This agent may have taken over the address of another member. Handlers then need the leave of that member
+        // before the join of this agent.
         let own_join = MemberEvent { kind: MemberEventKind::Join, member: self.local_row().to_member() };
         let later_events = std::mem::take(&mut effects.events);
         unreported.settle(&own_join).into_iter().for_each(|leave| self.emit_event(leave, effects));

@@ -26,7 +26,7 @@ pub(crate) enum Style {
     Dispatch,
     /// A single script that reads the list of members.
     Rebuild,
-    /// A script that reads the list of members into a draft, and a second one that activates the draft.
+    /// Two scripts: the first writes a draft from the list of members, and the second activates the draft.
     TwoSteps,
 }
 

@@ -18,7 +18,8 @@ use std::time::Duration;
 /// as one script, so that a handler with a long backlog of them does not delay the alerts about failed members.
 const MAX_HOLD: Duration = Duration::from_secs(30);
 
-/// Replaces [`MAX_HOLD`] while a drain waits. Quick scripts, such as those that edit a pool, then still keep their order.
+/// Maximum time for which a script holds up other handlers while a drain waits. It is long enough that quick scripts,
+/// such as the scripts that edit a pool, keep their order.
 const MAX_HOLD_BEFORE_DRAIN: Duration = Duration::from_millis(500);
 
 /// Maximum total time for which a drain and the events before it wait for other handlers.
