@@ -18,6 +18,10 @@ use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Command that blocks until the thread has taken over the script, because its output is larger than a pipe. Before
+/// that, a stop or a reload abandons the launch, and kills the script without SIGTERM.
+const AWAIT_LAUNCH: &str = "seq 99999";
+
 /// Running thread, with a directory for the files of its scripts. `$DIR` in a script stands for this directory.
 struct Bench {
     sender: ExecutorSender,
@@ -361,7 +365,9 @@ fn query_that_arrives_while_agent_stops_is_dropped_and_reported() {
     let mut bench = Bench::start(&handlers);
     let dir = bench.dir.clone();
     // The check is interrupted as soon as the thread begins to stop.
-    let script = "trap 'echo > stopping; exit' TERM; echo > checking; while :; do sleep 0.01; done";
+    let script = format!(
+        "trap 'echo > stopping; exit' TERM; {AWAIT_LAUNCH}; echo > checking; while :; do sleep 0.01; done"
+    );
     let check = Check {
         name: "web".into(),
         method: crate::tasks::CheckMethod::Script(format!("cd {}; {script}", dir.path().display()).into()),
@@ -463,8 +469,11 @@ fn flood_of_events_for_hanging_script_does_not_affect_other_scripts() {
 #[test]
 fn unchanged_handlers_keep_their_queues_after_reload() {
     let stays = "user:x=[ -e $DIR/began ] || { echo > $DIR/began; while [ ! -e $DIR/go ]; do sleep 0.01; done; }; cat >> $DIR/stays";
-    let goes = "user:y=echo > $DIR/going; while [ ! -e $DIR/go ]; do sleep 0.01; done; cat >> $DIR/goes";
-    let bench = Bench::start(&["user=cat >> $DIR/seen", stays, goes]);
+    let goes = format!(
+        "user:y={AWAIT_LAUNCH}; echo > $DIR/going; while [ ! -e $DIR/go ]; do sleep 0.01; done; cat >> $DIR/goes"
+    );
+    let sees = format!("user={AWAIT_LAUNCH}; cat >> $DIR/seen");
+    let bench = Bench::start(&[&sees, stays, &goes]);
     for n in 1..=3 {
         bench.send(user("x", &n.to_string()));
         bench.send(user("y", &n.to_string()));
