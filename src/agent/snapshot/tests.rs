@@ -270,6 +270,8 @@ fn file_follows_a_state_that_grows_and_shrinks() {
     sender.record_progress(
         (1..100).map(|ltime| EventProgress::Dequeued(progress(ltime, Vec::new()))).collect(),
     );
+    // On a busy machine, the measurement that the loop has scheduled could be due just now.
+    actor.measure_at = Moment::NEVER;
     actor.write_changes();
     assert!(actor.next_deadline() <= actor.measure_at && actor.measure_at < Moment::NEVER);
     actor.measure_at = Moment::ZERO;

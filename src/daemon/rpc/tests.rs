@@ -416,9 +416,10 @@ fn client_above_limit_is_rejected_until_another_disconnects() {
     // The connection stays open for a moment after the error message.
     let mut refused = server.raw();
     refused.write_all(&request(0, &HandshakeCall { version: 1 })).unwrap();
-    assert!(refused.read(&mut [0; 1024]).unwrap() > 40);
+    // Unlike `read`, these calls continue after the SIGCHLD of another test's script.
+    refused.read_exact(&mut [0; 40]).unwrap();
     refused.set_read_timeout(Some(LINGER_TIMEOUT / 4)).unwrap();
-    assert_eq!(refused.read(&mut [0; 1]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    assert_eq!(refused.read_to_end(&mut Vec::new()).unwrap_err().kind(), ErrorKind::WouldBlock);
     // When a client disconnects, another one is accepted.
     clients.pop();
     let deadline = clock() + TIMEOUT;

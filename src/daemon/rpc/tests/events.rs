@@ -288,6 +288,8 @@ fn unread_records_are_counted_when_client_disconnects() {
     send_handshake(&disconnected);
     (&disconnected).write_all(&super::request(1, &request("load"))).unwrap();
     let (_, call_id) = server.queries.recv_timeout(TIMEOUT).unwrap();
+    // A script that another test is launching has a copy of the socket, which would keep the connection open.
+    disconnected.shutdown(std::net::Shutdown::Both).unwrap();
     drop(disconnected);
     let sent: u64 = 500;
     for _ in 0..sent {
