@@ -14,6 +14,7 @@
 //! | `probe` | the failure detector |
 //! | `detection_time` | agreement of all members on the setting `detection_time` |
 //! | `suspicion`, `awareness` | suspicion timeout and local health (Lifeguard) |
+//! | `patience` | more time for a member that has proved an accusation wrong |
 //! | `name_reclaims`, `conflict` | names that move to another address, and two processes with the same name |
 //! | `intent` | join and leave intents, graceful leave, `force-leave` |
 //! | `push_pull`, `delta` | push/pull (whole table) and delta sync (differences) |
@@ -46,6 +47,7 @@ mod first_join;
 mod intent;
 mod missed_departures;
 mod name_reclaims;
+mod patience;
 mod previous_list;
 mod probe;
 pub(crate) mod push_pull;

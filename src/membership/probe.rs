@@ -5,7 +5,7 @@
 //! host refuses the TCP connection, other members receive requests for indirect pings. If no ack arrives within the
 //! probe interval (scaled by the local health), the member becomes a suspect. If this agent has stalled recently, a
 //! second, longer probe may have to fail first. A distant member gets more time for its ack, according to its last
-//! round trip.
+//! round trip. So does a member that has recently proved an accusation wrong (`patience`).
 //!
 //! Each nack confirms the suspicion, because it shows that another member received no ack either. A single failed probe
 //! can therefore reduce the suspicion timeout to its minimum. A refused TCP connection reduces the timeout further.
@@ -26,6 +26,7 @@ mod round;
 mod stalls;
 
 use super::effects::{Effects, TcpPingResult, Transmit};
+use super::patience::Patience;
 use super::push_pull::random_duration;
 use super::reconnect::LeaveVerifier;
 use super::row::{Row, State};
@@ -269,7 +270,8 @@ impl Prober {
         let Some(row) = members.row(node) else { return };
         let config = members.config();
         let timeout = config.probe_timeout;
-        let length = kind.duration(members, self.stalls.retry_timeout());
+        let patience = row.probes.patience_period.patience_at(now);
+        let length = patience.probe_duration(kind.duration(members, self.stalls.retry_timeout()), config);
         let source = members.local_source();
         let degraded = members.awareness().score() > 0 && kind.uses_local_health();
         // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
@@ -300,6 +302,7 @@ impl Prober {
             seq_no,
             sent: now,
             kind,
+            patience,
             has_contact: false,
             tcp_ping_at: now + tcp_ping_delay,
             tcp_ping_sent: false,
@@ -400,7 +403,7 @@ impl Prober {
         if !row.is_active() || row.incarnation > round.incarnation || may_be_cut_off {
             return;
         }
-        if round.kind.failure_starts_roll_call(row, health_score) {
+        if round.failure_starts_roll_call(row, health_score) {
             self.roll_call_cause = Some(round.node.clone());
         }
         if round.kind == ProbeKind::Regular && !self.is_conclusive(round, now) {
@@ -460,6 +463,7 @@ impl Prober {
         members: &mut Members,
         now: Moment,
     ) {
+        let retry_timeout = self.stalls.retry_timeout();
         let Some(round) = self.find_round(seq_no) else { return };
         round.tcp = Some(outcome);
         match outcome {
@@ -470,6 +474,11 @@ impl Prober {
             // other members may still be able to reach the member.
             TcpPingResult::Refused => {
                 round.indirect_pings_at = round.indirect_pings_at.min(now);
+                if round.patience == Patience::Extended && round.is_refused(members) {
+                    round.patience = Patience::Usual;
+                    round.deadline = round.deadline.min(now + round.kind.duration(members, retry_timeout));
+                    members.update_probe_record(&round.node, |r| r.patience_period.end());
+                }
                 if round.kind == ProbeKind::Regular && round.is_refused(members) {
                     self.roll_call_cause = Some(round.node.clone());
                 }
@@ -506,6 +515,7 @@ impl Prober {
                 r.round_trip_ms = u16::try_from(now.since(round.sent).as_millis()).unwrap_or(u16::MAX);
                 r.udp_misses = 0;
                 r.refutations = 0;
+                r.patience_period.end();
                 r.is_tcp_blocked = r.tcp_failed > r.udp_failed;
                 r.udp_ok = r.udp_ok.saturating_add(1);
             });

@@ -1,6 +1,7 @@
 //! Row of the membership table, which combines the SWIM state of a member with its Serf status.
 
 use super::effects::{StreamRequest, Target};
+use super::patience::PatiencePeriod;
 use super::suspicion::Suspicion;
 use super::vivaldi::RoundTrips;
 use crate::model::{
@@ -32,10 +33,10 @@ pub enum State {
 /// Presumed reason for the latest alive message of a member. The message itself does not state one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AliveCause {
-    /// The member is new, or has other tags than before.
+    /// The member is new, returns after a leave, or has other tags or versions than before.
     Change,
-    /// The member contradicts an accusation. A member that misses this message may report a false failure. A restart
-    /// or a shutdown with unchanged tags looks the same to other members, which costs only retries.
+    /// The member contradicts a suspicion or a failure. A member that misses this message may report a false failure.
+    /// A quick restart after a crash looks the same to other members.
     Refutation,
 }
 
@@ -92,6 +93,9 @@ pub struct ProbeRecord {
     pub udp_misses: u8,
     /// Number of suspicions that the member has refuted since its last direct ack.
     pub refutations: u8,
+    /// Period after the member's latest refutation. It is separate from `refutations`, which counts only the suspicions
+    /// that this agent has seen, and makes `serf status` blame the network.
+    pub(super) patience_period: PatiencePeriod,
     /// Number of syncs in a row that have failed.
     pub sync_misses: u8,
     /// Time that the last direct ack took, in milliseconds. Zero if there has been none.
@@ -154,6 +158,17 @@ impl Row {
             State::Alive => self.probes.lacks_udp() || self.probes.lacks_tcp(),
             State::Suspect(_) => self.probes.lacks_udp() && self.probes.refutations > 0,
             State::Failed | State::Left => false,
+        }
+    }
+
+    /// Returns the presumed reason for an alive message that is newer than this row.
+    pub(super) fn cause_of(&self, msg: &Alive) -> AliveCause {
+        let is_unchanged = self.meta.as_bytes() == msg.meta && self.versions == msg.versions;
+        match self.state {
+            State::Suspect(_) | State::Failed => AliveCause::Refutation,
+            // This agent has missed the accusation.
+            State::Alive if is_unchanged => AliveCause::Refutation,
+            State::Alive | State::Left => AliveCause::Change,
         }
     }
 

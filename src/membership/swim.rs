@@ -2,6 +2,7 @@
 
 use super::config::MAX_ACTIVE;
 use super::effects::{Effects, Rebroadcast, Transmit};
+use super::patience::PatiencePeriod;
 use super::row::{AliveCause, ProbeRecord, Row, State};
 use super::suspicion::Suspicion;
 use super::table::{LocalStatus, Members};
@@ -166,7 +167,9 @@ impl Members {
         now: Moment,
         effects: &mut Effects,
     ) {
+        let patience_period = PatiencePeriod::starting_at(now, &self.config);
         self.change_row_and_emit(&msg.node, effects, |row| {
+            row.alive_cause = row.cause_of(msg);
             let returns = !row.is_active();
             let moves = row.addr != addr;
             if matches!(row.state, State::Failed) && now.since(row.state_since) < FLAP_TIMEOUT {
@@ -191,13 +194,9 @@ impl Members {
                 row.meta = msg.meta.as_slice().into();
                 warn_malformed_tags(&msg.node, &msg.meta);
             }
-            let is_suspect = matches!(row.state, State::Suspect(_));
-            if is_suspect {
+            if matches!(row.state, State::Suspect(_)) {
                 row.probes.refutations = row.probes.refutations.saturating_add(1);
             }
-            // This agent may have missed the accusation, so a message without new tags counts as a refutation too.
-            row.alive_cause =
-                if is_suspect || !differs { AliveCause::Refutation } else { AliveCause::Change };
             row.state = State::Alive;
             row.is_secondhand = false;
             if returns {
@@ -208,6 +207,9 @@ impl Members {
                 let ProbeRecord { udp_ok, tcp_ok, .. } = row.probes;
                 let seen = ProbeRecord { udp_ok, tcp_ok, ..ProbeRecord::default() };
                 row.probes = if moves { ProbeRecord::default() } else { seen };
+            }
+            if row.alive_cause == AliveCause::Refutation {
+                row.probes.patience_period = patience_period;
             }
             let join = returns.then_some(MemberEventKind::Join);
             join.or(differs.then_some(MemberEventKind::Update))
@@ -316,6 +318,7 @@ impl Members {
                 // A newer incarnation shows that the member has refuted the previous suspicion. The new one gets the
                 // full timeout.
                 State::Alive | State::Suspect(_) => {
+                    let min = row.probes.patience_period.patience_at(now).min_suspicion_timeout(min, max);
                     let mut suspicion = Suspicion::new(msg.from.clone(), required, min, max, now);
                     suspicion.witnesses = witnesses;
                     row.state = State::Suspect(Box::new(suspicion));

@@ -9,6 +9,7 @@ mod coordinates_in_acks;
 mod departures;
 mod intents;
 mod limits;
+mod patience;
 mod ping_responses;
 mod probing;
 mod properties;

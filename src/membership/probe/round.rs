@@ -1,6 +1,7 @@
 //! The kinds of probes, and the state and deadlines of a probe in progress.
 
 use crate::membership::effects::{Effects, StreamRequest, TcpPingResult};
+use crate::membership::patience::Patience;
 use crate::membership::row::Row;
 use crate::membership::table::Members;
 use crate::model::{Incarnation, Moment, NodeName};
@@ -54,16 +55,6 @@ impl ProbeKind {
     pub(super) fn needs_contact(self) -> bool {
         self.is_roll_call()
     }
-
-    /// Returns whether a failed probe of the member `probed` causes a roll call. `health_score` is the local health
-    /// score from before the failure.
-    pub(super) fn failure_starts_roll_call(self, probed: &Row, health_score: u32) -> bool {
-        match self {
-            ProbeKind::Regular | ProbeKind::Retry => health_score == 0,
-            // If a roll call finds a new failure, it continues with the next members on the ring.
-            ProbeKind::RollCall => probed.is_alive(),
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -73,6 +64,7 @@ pub(super) struct ProbeRound {
     pub seq_no: u32,
     pub sent: Moment,
     pub kind: ProbeKind,
+    pub patience: Patience,
     /// Whether any host has responded to any probe since this one was sent.
     pub has_contact: bool,
     /// Time at which the TCP ping is due.
@@ -111,6 +103,17 @@ impl ProbeRound {
         self.tcp == Some(TcpPingResult::Refused)
             && !members.config().crash_patience.is_zero()
             && members.row(&self.node).is_some_and(|row| row.probes.tcp_ok > 0 || !row.probes.is_tcp_blocked)
+    }
+
+    /// Returns whether a failure of this probe of the member `probed` causes a roll call. `health_score` is the local
+    /// health score from before the failure.
+    pub(super) fn failure_starts_roll_call(&self, probed: &Row, health_score: u32) -> bool {
+        match self.kind {
+            _ if self.patience == Patience::Extended => false,
+            ProbeKind::Regular | ProbeKind::Retry => health_score == 0,
+            // If a roll call finds a new failure, it continues with the next members on the ring.
+            ProbeKind::RollCall => probed.is_alive(),
+        }
     }
 
     /// Returns whether nacks were requested, and all of them have arrived.

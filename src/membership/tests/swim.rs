@@ -1,6 +1,7 @@
 //! Tests of alive, suspect and dead messages.
 
 use super::*;
+use crate::membership::patience::PatiencePeriod;
 use crate::wire::Dialect;
 
 const LAST: u32 = u32::MAX;
@@ -194,7 +195,8 @@ fn returning_member_causes_one_join_event_and_resets_its_probe_results() {
     b.clear_effects();
     b.alive("a", 2);
     assert_eq!(b.take_events(), ["member-join a alive"]);
-    assert_eq!(b.members.row("a").unwrap().probes, ProbeRecord::default());
+    let patience_period = PatiencePeriod::starting_at(b.now, b.members.config());
+    assert_eq!(b.members.row("a").unwrap().probes, ProbeRecord { patience_period, ..ProbeRecord::default() });
 }
 
 // ---- messages about this agent -----------------------------------------------------------
