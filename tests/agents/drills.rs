@@ -12,6 +12,7 @@
 //! | `story` | what the history and the logs tell about each move |
 //! | `expected` | the reader of the table |
 //! | `keepalived` | the switch from keepalived, by the steps in the manual |
+//! | `narrow_link` | the outage of a narrow link between two sites |
 //! | `pool` | the pools that event handlers keep while web servers come and go |
 //! | `release/alerts` | the messages that the recipe for alerts sends about some of the troubles |
 //! | `release/slow_scripts` | the recipes for the API of a provider, and for a service only on the leader |
@@ -23,6 +24,7 @@ mod concerns;
 mod drill;
 mod expected;
 mod keepalived;
+mod narrow_link;
 mod pool;
 mod setups;
 mod site;

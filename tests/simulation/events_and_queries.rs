@@ -1,7 +1,7 @@
 //! Delivery of user events and queries with and without packet loss, and correctness of the query results.
 
 use crate::delivery_checks::DeliveredEvent;
-use crate::network::{LinkFault, NetworkFaults};
+use crate::network::NetworkFaults;
 use crate::process::{Pid, QueryBehaviour};
 use crate::recorded_events::{
     Deliveries, check_all_delivered, delays, deliveries, delivery_log, num_by_push_pull,
@@ -14,7 +14,6 @@ use serf::messaging::{QueryParams, QueryProgress};
 use serf::model::{Moment, NodeName, QueryKey};
 use serf::wire::message::ResponseKind;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
@@ -80,11 +79,7 @@ fn events_missed_by_gossip_arrive_by_push_pull() {
             let bound = delivery_bound(&lan(), N);
             world.inject_faults(NetworkFaults { loss: 0.2, ..NetworkFaults::default() }, S(3600));
             if cut_off {
-                let alone = BTreeSet::from([world.processes[7].addr]);
-                let others: BTreeSet<SocketAddr> =
-                    world.processes.iter().map(|p| p.addr).filter(|addr| !alone.contains(addr)).collect();
-                world.cut(LinkFault { from: others.clone(), to: alone.clone(), loss: 1.0 }, S(100));
-                world.cut(LinkFault { from: alone, to: others, loss: 1.0 }, S(100));
+                world.isolate(&BTreeSet::from([world.processes[7].addr]), S(100));
             }
             for number in 0..EVENTS {
                 send_random_event(&mut world, number);

@@ -246,10 +246,7 @@ fn hosts_that_fail_together_are_reported_almost_as_soon_as_one() {
 fn partition_of_two_seconds_causes_no_failure() {
     for (n, seed) in [4, 5, 6].into_iter().flat_map(|n| (0..20).map(move |seed| (n, seed))) {
         let mut world = cluster(n, seed, lan());
-        let [some, others]: [BTreeSet<SocketAddr>; 2] =
-            [0..2, 2..n].map(|side| side.map(|pid| world.processes[pid].addr).collect());
-        world.cut(LinkFault { from: some.clone(), to: others.clone(), loss: 1.0 }, S(2));
-        world.cut(LinkFault { from: others, to: some, loss: 1.0 }, S(2));
+        world.isolate(&world.processes[..2].iter().map(|process| process.addr).collect(), S(2));
         world.run_for(S(30));
         assert_eq!(logged_events(&world, Failed), [], "n {n}, seed {seed}");
     }

@@ -114,6 +114,8 @@ pub(crate) struct Faulty<N> {
     pub cuts: BTreeMap<u64, LinkFault>,
     /// Whether a firewall drops all TCP segments.
     pub blocks_tcp: bool,
+    /// Address whose firewall drops all datagrams, in both directions.
+    pub without_udp: Option<SocketAddr>,
     /// Link faults that have ended, with the time of their end.
     healed: Vec<(LinkFault, Moment)>,
     /// End of the last period in which the faults could make members fail for each other.
@@ -130,6 +132,7 @@ impl<N: Network> Faulty<N> {
             faults: NetworkFaults::default(),
             cuts: BTreeMap::new(),
             blocks_tcp: false,
+            without_udp: None,
             healed: Vec::new(),
             rough_until: None,
             damage: Damage::default(),
@@ -194,6 +197,9 @@ impl<N: Network> Faulty<N> {
 
 impl<N: Network> Network for Faulty<N> {
     fn transmit(&mut self, from: SocketAddr, to: SocketAddr, bytes: Vec<u8>, rng: &mut Rng) -> Vec<Copy> {
+        if self.without_udp.is_some_and(|addr| addr == from || addr == to) {
+            return Vec::new();
+        }
         let faults = &self.faults;
         let copies = if rng.f64() < faults.duplicate { 2 } else { 1 };
         self.damage.duplicated += copies - 1;

@@ -12,7 +12,6 @@ use crate::agreement::settling_bound;
 use crate::chaos::run;
 use crate::daemon::Signal;
 use crate::host::HostId;
-use crate::network::LinkFault;
 use crate::node::Node;
 use crate::pool::{Pool, Style, WEB_TAG};
 use crate::process::Pid;
@@ -234,9 +233,7 @@ impl Site {
     /// Cuts one balancer off from all members that run now.
     fn isolate_balancer(&mut self, length: Duration) {
         let inside = BTreeSet::from([self.world.hosts[self.rng.usize(BALANCERS)].addr]);
-        let outside: BTreeSet<_> = self.world.processes.iter().map(|process| process.addr).collect();
-        self.world.cut(LinkFault { from: inside.clone(), to: outside.clone(), loss: 1.0 }, length);
-        self.world.cut(LinkFault { from: outside, to: inside, loss: 1.0 }, length);
+        self.world.isolate(&inside, length);
     }
 
     fn play_round(&mut self) {

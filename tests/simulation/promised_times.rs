@@ -28,7 +28,7 @@ fn assert_within(limit: Duration, sizes: &[usize], mut test: impl FnMut(usize, u
 }
 
 /// Runs the simulation until a condition holds, and returns the time that this took.
-fn time_until(world: &mut World, mut holds: impl FnMut(&World) -> bool) -> Duration {
+pub(crate) fn time_until(world: &mut World, mut holds: impl FnMut(&World) -> bool) -> Duration {
     let start = world.now;
     while !holds(world) {
         assert!(world.now.since(start) < S(60), "the condition does not hold after a minute");

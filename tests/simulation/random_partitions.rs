@@ -69,13 +69,7 @@ fn queries_sent_during_partition_reach_all_members_after_it() {
         let mut world = cluster(N, seed, Config::for_profile(Profile::Lan));
         world.delivery_log = Some(DeliveryLog::default());
         (0..N).for_each(|pid| prepare(&mut world, pid));
-        let addrs: Vec<SocketAddr> = world.processes.iter().map(|process| process.addr).collect();
-        let (left, right) = addrs.split_at(N / 2);
-        for (from, to) in [(left, right), (right, left)] {
-            let from = from.iter().copied().collect();
-            let to = to.iter().copied().collect();
-            world.cut(LinkFault { from, to, loss: 1.0 }, LENGTH);
-        }
+        world.isolate(&world.processes[..N / 2].iter().map(|process| process.addr).collect(), LENGTH);
         world.run_for(LENGTH / 2);
         for pid in [0, N - 1] {
             let timeout = Some(Duration::from_secs(40));

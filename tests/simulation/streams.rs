@@ -1,9 +1,9 @@
 //! Simulated TCP connections, which can be refused, slow or broken. Requests and replies are encoded as in the agent.
 
 use crate::insiders::InterceptedPacket;
+use crate::links::StreamPhase;
 use crate::process::Pid;
 use crate::world::{Event, Via, World};
-use serf::model::Moment;
 use serf::node::stream_protocol::{DeltaSessionId, JoinId, StreamFailure, StreamId, StreamPurpose};
 use serf::wire::Dialect;
 use serf::wire::delta::DeltaMessage;
@@ -113,20 +113,28 @@ impl World {
         self.chronicle_sent_message(opener, id, request);
         let patience = self.now + self.config.tcp_timeout;
         self.calendar.enter(patience, Event::Stream(StreamEvent::Fails { id, after: 0 }));
-        if let Some(arrival) = self.travel(from, to, bytes.len(), 3) {
-            let request = StreamEvent::Request { id, at: to, from, bytes };
-            self.calendar.enter(arrival, Event::Stream(request));
-        }
+        self.travel((from, to), StreamPhase::Opening, StreamEvent::Request { id, at: to, from, bytes });
     }
 
-    /// Returns the arrival time of a message, or `None` if the connection breaks. `crossings` is the number of one-way
-    /// trips: three for a request, because the TCP handshake comes first.
-    fn travel(&mut self, from: SocketAddr, to: SocketAddr, len: usize, crossings: u32) -> Option<Moment> {
-        let mut time = Duration::from_secs_f64(len as f64 / BANDWIDTH);
+    /// Schedules the arrival of a request or a reply, unless the connection breaks.
+    fn travel(&mut self, (from, to): (SocketAddr, SocketAddr), phase: StreamPhase, message: StreamEvent) {
+        let (StreamEvent::Request { id, bytes, .. } | StreamEvent::Reply { id, bytes }) = &message else {
+            unreachable!("{message:?} is no message");
+        };
+        // The handshake of TCP takes two one-way trips.
+        let crossings = if phase == StreamPhase::Opening { 3 } else { 1 };
+        let mut time = Duration::from_secs_f64(bytes.len() as f64 / BANDWIDTH);
         for _ in 0..crossings {
-            time += self.network.segment(from, to, &mut self.rng)? + self.network.inner.distance(from, to);
+            let Some(wait) = self.network.segment(from, to, &mut self.rng) else { return };
+            time += wait + self.network.inner.distance(from, to);
         }
-        Some(self.now + time)
+        self.route_stream_message(
+            (*id, phase),
+            (from, to),
+            bytes.len(),
+            self.now + time,
+            Event::Stream(message),
+        );
     }
 
     pub(crate) fn stream(&mut self, event: StreamEvent) {
@@ -193,9 +201,7 @@ impl World {
             self.chronicle_sent_message(sender, id, message);
         }
         let bytes = stream::encode(Dialect::Native, message);
-        if let Some(arrival) = self.travel(to, from, bytes.len(), 1) {
-            self.calendar.enter(arrival, Event::Stream(StreamEvent::Reply { id, bytes }));
-        }
+        self.travel((to, from), StreamPhase::Established, StreamEvent::Reply { id, bytes });
     }
 
     /// Sends a message of a delta sync.
@@ -229,14 +235,12 @@ impl World {
             let patience = self.now + self.config.tcp_timeout;
             self.calendar.enter(patience, Event::Stream(StreamEvent::Fails { id, after: messages }));
         }
-        if let Some(arrival) = self.travel(here, there, bytes.len(), 1) {
-            let event = if opener == sender {
-                StreamEvent::Request { id, at: to, from, bytes }
-            } else {
-                StreamEvent::Reply { id, bytes }
-            };
-            self.calendar.enter(arrival, Event::Stream(event));
-        }
+        let event = if opener == sender {
+            StreamEvent::Request { id, at: to, from, bytes }
+        } else {
+            StreamEvent::Reply { id, bytes }
+        };
+        self.travel((here, there), StreamPhase::Established, event);
     }
 
     /// Closes the stream of a delta sync.

@@ -7,6 +7,7 @@ use crate::chronicle::{Chronicle, Entry};
 use crate::delivery_checks::{DeliveryLog, SentEvent};
 use crate::host::{Fact, Host, HostId};
 use crate::insiders::{InsiderAddresses, InterceptedPacket};
+use crate::links::{Link, Transit};
 use crate::membership_checks;
 use crate::network::{Faulty, Lan, LinkFault, Network, NetworkFaults};
 use crate::node::Node;
@@ -81,6 +82,8 @@ pub(crate) type DatagramRewriter = fn(Vec<u8>, &mut Rng) -> Vec<u8>;
 pub(crate) enum Event {
     /// A datagram arrives at an address.
     Arrives { from: SocketAddr, to: SocketAddr, bytes: Vec<u8> },
+    /// A packet reaches the queue of a link.
+    Hop(Box<Transit>),
     /// A timer of a process expires.
     Wakes(Pid),
     /// A script of a host ends, or a timer of its scripts expires.
@@ -112,6 +115,8 @@ pub(crate) struct World {
     /// Journal of the hosts, if enabled.
     pub journal: Option<Vec<(Moment, HostId, Fact)>>,
     pub network: Faulty<Lan>,
+    /// Links with a limited rate. Their delays add to those of the network.
+    pub links: Vec<Link>,
     /// Number of occurrences of each kind of event in this run.
     pub tally: Tally,
     /// Random number generator of the simulation. Each node has a generator of its own, seeded from this one.
@@ -157,6 +162,7 @@ impl World {
             hosts: Vec::new(),
             journal: None,
             network: Faulty::new(Lan::default()),
+            links: Vec::new(),
             tally: Tally::default(),
             rng: Rng::with_seed(seed),
             log: None,
@@ -342,6 +348,13 @@ impl World {
         self.tally.count("cuts");
     }
 
+    /// Separates some addresses from all others for some time, in both directions.
+    pub(crate) fn isolate(&mut self, group: &BTreeSet<SocketAddr>, length: Duration) {
+        let others = &self.addresses - group;
+        self.cut(LinkFault { from: group.clone(), to: others.clone(), loss: 1.0 }, length);
+        self.cut(LinkFault { from: others, to: group.clone(), loss: 1.0 }, length);
+    }
+
     /// Applies network faults to all datagrams for some time.
     pub(crate) fn inject_faults(&mut self, faults: NetworkFaults, length: Duration) {
         self.trace(|| format!("faults for {length:?}: {faults:?}"));
@@ -381,7 +394,9 @@ impl World {
         self.tally.add("bytes sent in datagrams", bytes.len() as u64);
         for copy in self.network.transmit(from, to, bytes, &mut self.rng) {
             self.record_delay(&copy.bytes, copy.after);
-            self.calendar.enter(self.now + copy.after, Event::Arrives { from, to, bytes: copy.bytes });
+            let len = copy.bytes.len();
+            let arrival = Event::Arrives { from, to, bytes: copy.bytes };
+            self.route_datagram((from, to), len, self.now + copy.after, arrival);
         }
     }
 
@@ -403,6 +418,7 @@ impl World {
     fn happen(&mut self, event: Event) {
         match event {
             Event::Arrives { from, to, bytes } => self.arrive(from, to, bytes),
+            Event::Hop(transit) => self.take_hop(*transit),
             Event::Wakes(pid) => {
                 let process = &mut self.processes[pid];
                 if process.node.is_some() && !process.paused && process.wakes_at == self.now {

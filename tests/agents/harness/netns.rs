@@ -225,6 +225,30 @@ impl Hosts {
         self.set_link("up");
     }
 
+    /// Limits the link between the switches to a rate in each direction, with a queue of 1.5 seconds.
+    pub(crate) fn limit_link(&self, kbit: u64) {
+        for end in ["cable", "plug"] {
+            self.control_traffic(&format!(
+                "qdisc add dev {end} root tbf rate {kbit}kbit burst 3000 latency 1.5s"
+            ));
+        }
+    }
+
+    /// Returns the number of bytes that have passed from left to right since [`Hosts::limit_link`].
+    pub(crate) fn bytes_on_limited_link(&self) -> u64 {
+        let statistics = self.control_traffic("-s qdisc show dev cable");
+        let sent = statistics.split_whitespace().skip_while(|word| *word != "Sent").nth(1);
+        sent.and_then(|bytes| bytes.parse().ok()).unwrap_or_else(|| panic!("no statistics in: {statistics}"))
+    }
+
+    /// Runs `tc` with these arguments beside the switches, and returns its output.
+    fn control_traffic(&self, line: &str) -> String {
+        let switches = self.switches();
+        let words: Vec<&str> =
+            ["netns", "exec", &switches, "tc"].into_iter().chain(line.split(' ')).collect();
+        ip(&words).unwrap_or_else(|why| panic!("{why}"))
+    }
+
     fn set_link(&self, state: &str) {
         let done = in_namespace(&self.switches(), &format!("link set cable {state}"));
         done.unwrap_or_else(|why| panic!("the link between the switches cannot be set {state}: {why}"));
