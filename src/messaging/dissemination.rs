@@ -14,6 +14,7 @@
 //! | `pacing` | schedules and rate limits |
 //! | `query_age`, `received_age` | the time that a query has left when it is resent |
 //! | `repair` | announcements, requests and retries; copies for members without tree broadcast |
+//! | `retries` | which broadcast gets which retries |
 //!
 //! A member forwards each broadcast only once, within [`FORWARD_WINDOW`] of its first receipt, and only if the
 //! broadcast came from a member and is valid. A forged or repeated datagram is therefore forwarded to at most eight
@@ -23,6 +24,7 @@ mod pacing;
 mod query_age;
 mod received_age;
 mod repair;
+mod retries;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -89,6 +89,20 @@ fn membership_messages_stay_quick_when_a_fifth_of_the_datagrams_is_lost() {
     assert!(waited / CHANGES < MS(100), "{:?} on average", waited / CHANGES);
 }
 
+/// Probes and their digests are rare with a long detection time, so only the late retries deliver the tag this soon.
+#[test]
+fn tag_that_changes_during_a_short_outage_arrives_soon_after_it() {
+    for seed in 0..by_effort(5, 50) {
+        for outage in [MS(500), MS(1500), MS(3000)] {
+            let mut world = cluster_at_sites(6, seed, lan().with_detection_time(S(30)), Sites::default());
+            world.isolate(&[world.processes[0].addr].into(), outage);
+            change_tag(&mut world, 0);
+            world.run_for(outage + S(2));
+            assert_eq!(world.agreement(), Ok(()), "seed {seed}, {outage:?}");
+        }
+    }
+}
+
 #[test]
 fn distance_alone_causes_no_retries() {
     const N: usize = 6;

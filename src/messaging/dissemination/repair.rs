@@ -6,16 +6,11 @@
 //! reaches one more member on the ring. The origin of a broadcast takes part in repair too: if all its datagrams were
 //! lost, no other member could resend the broadcast.
 //!
-//! Under overload, confirmations arrive late and look like lost datagrams. Overload also causes membership messages.
-//! A membership message therefore gets at most [`MAX_MEMBERSHIP_RETRIES`] under a shared rate limit (`pacing`). Two
-//! kinds are exempt from both limits: a leave, which overload does not cause, and a refutation in a small cluster,
-//! because its loss causes a false failure. Under a heavy load, only a message whose caller waits for it is retried.
-//! Gossip and the digests of the table also deliver membership messages.
-//!
 //! HashiCorp agents do not support tree broadcast. Instead, three members that do support it send each HashiCorp agent
 //! every event, query and intent in HashiCorp's dialect, and a second copy a little later.
 
 use super::query_age::Transmission;
+use super::retries::{MAX_NEIGHBOURS_PER_SIDE, Retry, RetryClass, first_retry_delay, permitted_retry};
 use super::store::{Confirmer, LamportKind, ReceivedVia, StoredBroadcast, is_far_behind};
 use super::{DisseminationContext, Disseminator, finish_datagram, send_broadcasts};
 use crate::membership::{Direction, Members, REPAIR_RING, Row, neighbours, ring_position};
@@ -30,20 +25,6 @@ use crate::wire::{Dialect, encode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Delay after each attempt to send a broadcast to a neighbour, in milliseconds. Repair ends after the last delay. From
-/// then on, only the digests in pings and acks can reveal that the neighbour lacks the broadcast.
-const RETRY_DELAYS_MS: [u64; 8] = [50, 50, 100, 200, 400, 800, 1600, 3200];
-/// Maximum delay before the first retry, which also waits for the neighbour's last round trip.
-const MAX_FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Maximum number of retries on each side for a membership message that is not exempt from the limits.
-/// With fewer retries, a lossy network would delay some of these messages by many seconds.
-const MAX_MEMBERSHIP_RETRIES: u8 = 2;
-/// Maximum number of members on the ring with which refutations keep all their retries. A small cluster accepts more
-/// traffic under overload to prevent false failures. With more members, packet loss soon causes a heavy load, which ends
-/// the retries anyway.
-const MAX_MEMBERS_FOR_REFUTATION_RETRIES: usize = 100;
-/// Maximum number of neighbours on each side to which a broadcast is resent.
-const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
 /// Maximum number of broadcasts that one repair tick announces or retries. The rest wait for the next tick, so that the
 /// thread can respond to pings in between.
 const MAX_PER_TICK: usize = MAX_IDS;
@@ -139,9 +120,8 @@ impl Disseminator {
             if side < num_neighbour_sides(ctx.members) { nearest_neighbour(ctx.members, side) } else { None };
         let busy = self.load.is_heavy(ctx.now);
         let confirmer = neighbour.map(|row| Confirmer::new(&row.name));
-        let round_trip_ms = neighbour.map_or(0, |row| u64::from(row.probes.round_trip_ms));
-        let retry_at =
-            ctx.now + MAX_FIRST_RETRY_DELAY.min(Duration::from_millis(RETRY_DELAYS_MS[0] + round_trip_ms));
+        let round_trip_ms = neighbour.map_or(0, |row| row.probes.round_trip_ms);
+        let retry_at = ctx.now + first_retry_delay(Duration::from_millis(round_trip_ms.into()));
         let mut announced = Vec::new();
         for id in ids {
             let Some(item) = self.store.get_mut(*id) else { continue };
@@ -149,9 +129,8 @@ impl Disseminator {
                 item.repair_states[side].done = true;
                 continue;
             }
-            let is_skipped = busy && item.is_repaired_by_digests();
+            let is_skipped = busy && RetryClass::from_broadcast(item, ctx.members) != RetryClass::Essential;
             let confirmed = is_skipped || confirmer.is_none_or(|confirmer| item.is_confirmed_by(confirmer));
-            item.repair_states[side].attempts = 1;
             item.repair_states[side].done = confirmed;
             // Announce the id even if the neighbour is known to have the broadcast. The neighbour needs the
             // announcement as confirmation that this agent has the broadcast too.
@@ -188,37 +167,26 @@ impl Disseminator {
         resends: &mut BTreeMap<NodeName, BTreeSet<BroadcastId>>,
     ) {
         let Some(item) = self.store.get_mut(id) else { return };
-        let earlier_attempts = item.repair_states[side].attempts;
-        item.repair_states[side].attempts += 1;
-        let attempt = item.repair_states[side].attempts;
-        let delay = RETRY_DELAYS_MS.get(usize::from(attempt) - 1);
+        item.repair_states[side].retries += 1;
+        let number = item.repair_states[side].retries;
         let is_confirmed = |row: &&Row| item.is_confirmed_by(Confirmer::new(&row.name));
-        let is_done = neighbours.first().is_none_or(is_confirmed);
-        let is_needed = !is_done && item.is_worth_sending(ctx.clocks, ctx.now);
-        let is_allowed = |_: &_| {
-            if !item.is_repaired_by_digests() {
-                return true;
-            }
-            if self.load.is_heavy(ctx.now) {
-                return false;
-            }
-            let members = ctx.members.rings().len();
-            item.is_leave()
-                || members <= MAX_MEMBERS_FOR_REFUTATION_RETRIES && item.is_refutation(ctx.members)
-                || earlier_attempts <= MAX_MEMBERSHIP_RETRIES && self.load.try_retry(members, ctx.now)
-        };
-        let Some(delay) = delay.filter(|_| is_needed).filter(is_allowed) else {
+        let is_needed =
+            !neighbours.first().is_none_or(is_confirmed) && item.is_worth_sending(ctx.clocks, ctx.now);
+        let class = RetryClass::from_broadcast(item, ctx.members);
+        let members = ctx.members.rings().len();
+        let retry =
+            if is_needed { permitted_retry(class, number, members, &mut self.load, ctx.now) } else { None };
+        let Some(Retry { num_targets, delay }) = retry else {
             item.repair_states[side].done = true;
             return;
         };
-        let num_targets = usize::from(attempt).saturating_sub(1).clamp(1, MAX_NEIGHBOURS_PER_SIDE);
         for row in neighbours.iter().take(num_targets) {
             if is_confirmed(row) {
                 break;
             }
             resends.entry(row.name.clone()).or_default().insert(id);
         }
-        let retry_at = ctx.now + Duration::from_millis(*delay);
+        let retry_at = ctx.now + delay;
         item.repair_states[side].retry_at = Some(retry_at);
         self.repair_schedule.retries.insert((retry_at, id, side));
     }

@@ -1,6 +1,6 @@
 //! Storage of recent broadcasts, and of the ids of older ones.
 
-use crate::membership::{AliveCause, Members, REPAIR_RING, ring_position};
+use crate::membership::{REPAIR_RING, ring_position};
 use crate::messaging::NotifyId;
 use crate::messaging::events::user_events::{self, EVENT_SIZE_CEILING};
 use crate::model::{Footprint, LamportTime, Moment, NodeName};
@@ -79,8 +79,8 @@ impl Confirmer {
 /// Progress of repairing one broadcast with the neighbours on one side of the repair ring.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RepairState {
-    /// Number of attempts on this side of the ring so far. The initial announcement (IHAVE) counts as the first.
-    pub(super) attempts: u8,
+    /// Number of retries that have become due on this side of the ring.
+    pub(super) retries: u8,
     /// Whether repair has ended on this side, because the neighbour has confirmed the broadcast or no retry is left.
     pub(super) done: bool,
     /// Time of the next retry.
@@ -137,29 +137,6 @@ impl StoredBroadcast {
 
     pub(super) fn is_membership(&self) -> bool {
         matches!(self.message.message(), Message::Membership(_))
-    }
-
-    /// Returns whether repair may give up early. That applies to membership messages, because the membership digests
-    /// reveal when one is lost. The exception is a message whose confirmation a local caller is waiting for.
-    pub(super) fn is_repaired_by_digests(&self) -> bool {
-        self.is_membership() && self.notify_id.is_none()
-    }
-
-    pub(super) fn is_leave(&self) -> bool {
-        match self.message.message() {
-            Message::Membership(MembershipMessage::LeaveIntent(_)) => true,
-            Message::Membership(MembershipMessage::Dead(dead)) => dead.node == dead.from,
-            _ => false,
-        }
-    }
-
-    /// Returns whether the broadcast is an alive message that counts as a refutation. The member's row describes this
-    /// message, because a newer one would have replaced it in the store.
-    pub(super) fn is_refutation(&self, members: &Members) -> bool {
-        let Message::Membership(MembershipMessage::Alive(alive)) = self.message.message() else {
-            return false;
-        };
-        members.row(&alive.node).is_some_and(|row| row.alive_cause == AliveCause::Refutation)
     }
 
     pub(super) fn record_confirmation(&mut self, confirmer: Confirmer) {

@@ -1,6 +1,7 @@
 //! Tests of the repair: confirmations, retries and the comparison of digests.
 
 use super::*;
+use crate::membership::tests::{dead, suspect};
 use crate::model::Tags;
 
 #[test]
@@ -28,49 +29,84 @@ fn unconfirmed_broadcast_is_resent_to_more_and_more_neighbours() {
 }
 
 #[test]
-fn membership_message_gets_few_retries_unless_it_is_a_leave() {
-    let count_resends = |message: Message, notify_id| {
-        let mut w = TestDisseminator::with_many(50);
-        w.broadcast(message.clone(), notify_id);
-        w.run(MS(20_000)).iter().filter(|(_, (_, messages))| messages.contains(&message)).count()
-    };
-    assert_eq!(count_resends(alive("x", 1).into(), None), 6);
-    assert!(count_resends(leave("me", 2).into(), Some(1)) > 30);
-    assert!(count_resends(leave("x", 2).into(), None) > 30);
-    assert!(count_resends(event(1, "x"), None) > 30);
-}
-
-#[test]
-fn refutation_keeps_its_retries_in_a_small_cluster() {
-    type Step = fn(&mut TestMember);
-    fn tagged(incarnation: u32) -> Alive {
-        Alive { meta: new_tags().encode().unwrap(), ..alive("m9", incarnation) }
+fn each_kind_of_broadcast_gets_its_retries() {
+    /// Changes the table, and returns the message that follows from that.
+    type Origin = fn(&mut TestMember) -> Message;
+    fn alive_of(member: &TestMember, node: &str) -> Message {
+        member.members.row(name(node)).unwrap().alive_message().into()
     }
     fn new_tags() -> Tags {
         Tags::from_pairs(["role=new"]).unwrap()
     }
-    let accuse_me: Step = |m| m.suspect("me", 5, "m1");
-    let accuse_other: Step = |m| m.suspect("m9", 5, "m1");
-    let tag_me: Step =
-        |m| m.apply_rule(|members, now, effects| members.set_tags(new_tags(), now, effects).unwrap());
-    let tag_other: Step = |m| m.receive_message(tagged(6).into());
-    let raise_other: Step = |m| m.alive("m9", 6);
-    for (case, members, sender, steps, keeps_retries) in [
-        ("own refutation", 50, "me", vec![accuse_me], true),
-        ("own tags after a refutation", 50, "me", vec![accuse_me, tag_me], false),
-        ("refutation", 50, "m9", vec![accuse_other, raise_other], true),
-        ("refutation of an unknown accusation", 50, "m9", vec![raise_other], true),
-        ("tags", 50, "m9", vec![tag_other], false),
-        ("tags of a suspect", 50, "m9", vec![accuse_other, tag_other], true),
-        ("refutation in a large cluster", 150, "m9", vec![accuse_other, raise_other], false),
-    ] {
-        let mut w = TestDisseminator::with_many(members);
-        steps.iter().for_each(|step| step(&mut w.member));
-        let message = Message::from(w.member.members.row(name(sender)).unwrap().alive_message());
-        w.broadcast(message.clone(), None);
-        let resends =
-            w.run(MS(20_000)).iter().filter(|(_, (_, messages))| messages.contains(&message)).count();
-        assert!(if keeps_retries { resends > 30 } else { resends == 6 }, "{case}: {resends}");
+    const OWN_TAGS: Origin = |m| {
+        m.apply_rule(|members, now, effects| members.set_tags(new_tags(), now, effects).unwrap());
+        alive_of(m, "me")
+    };
+    const OWN_REFUTATION: Origin = |m| {
+        m.suspect("me", 5, "m1");
+        alive_of(m, "me")
+    };
+    const TAGS: Origin = |m| {
+        m.receive_message(Alive { meta: new_tags().encode().unwrap(), ..alive("m9", 6) }.into());
+        alive_of(m, "m9")
+    };
+    const SAME_TAGS: Origin = |m| {
+        m.alive("m9", 6);
+        alive_of(m, "m9")
+    };
+    let refutation: Origin = |m| {
+        m.suspect("m9", 5, "m1");
+        SAME_TAGS(m)
+    };
+    let tags_of_suspect: Origin = |m| {
+        m.suspect("m9", 5, "m1");
+        TAGS(m)
+    };
+    let own_tags_after_refutation: Origin = |m| {
+        OWN_REFUTATION(m);
+        OWN_TAGS(m)
+    };
+    // Each retry is its time after the announcement in milliseconds, and its number of receivers on both sides.
+    let all = &[(50, 2), (100, 4), (200, 6), (400, 8), (800, 8), (1600, 8), (3200, 8)][..];
+    let early = &all[..2];
+    let early_and_late = &[(50, 2), (100, 4), (1600, 2), (3200, 2)][..];
+    let none = &[][..];
+    let table: [(&str, usize, Origin, Option<NotifyId>, _, _); _] = [
+        // case, members, message, waiting caller, retries, retries under a heavy load
+        ("event", 50, |_| event(1, "x"), None, all, all),
+        ("own leave", 50, |_| leave("me", 2).into(), Some(1), all, all),
+        ("leave intent", 50, |_| leave("x", 2).into(), None, all, none),
+        ("leave", 150, |_| dead("m9", 2, "m9").into(), None, all, none),
+        ("failure", 50, |_| dead("m9", 2, "m1").into(), None, early, none),
+        ("suspicion", 50, |_| suspect("m9", 2, "m1").into(), None, early, none),
+        ("join", 50, |_| alive("x", 1).into(), None, early, none),
+        ("tags", 50, TAGS, None, early, none),
+        ("own tags", 50, OWN_TAGS, None, early_and_late, none),
+        ("own tags in a large cluster", 150, OWN_TAGS, None, early_and_late, none),
+        ("own tags after a refutation", 50, own_tags_after_refutation, None, early_and_late, none),
+        ("own refutation", 50, OWN_REFUTATION, None, all, none),
+        ("refutation", 50, refutation, None, all, none),
+        ("refutation of an unknown accusation", 50, SAME_TAGS, None, all, none),
+        ("tags of a suspect", 50, tags_of_suspect, None, all, none),
+        ("refutation in a large cluster", 150, refutation, None, early, none),
+    ];
+    for (case, members, origin, notify_id, usual, under_heavy_load) in table {
+        for (other_messages, expected) in [(0, usual), (1000, under_heavy_load)] {
+            let mut w = TestDisseminator::with_many(members);
+            (0..other_messages).for_each(|_| w.disseminator.load.record_message(members, w.member.now));
+            let message = origin(&mut w.member);
+            w.broadcast(message.clone(), notify_id);
+            let sent = w.run(MS(20_000));
+            let times_of = |wanted: &[Message]| -> Vec<Duration> {
+                sent.iter().filter(|(_, (_, messages))| messages == wanted).map(|(at, _)| *at).collect()
+            };
+            let announced_at = times_of(&[have(&message, false)])[0];
+            let retries: Vec<(u128, usize)> = times_of(&[have(&message, true), message])
+                .chunk_by(|a, b| a == b)
+                .map(|same| ((same[0] - announced_at).as_millis(), same.len()))
+                .collect();
+            assert_eq!(retries, expected, "{case}, after {other_messages} other messages");
+        }
     }
 }
 
