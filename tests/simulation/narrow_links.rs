@@ -1,8 +1,8 @@
-//! **If a link has eight times the rate that the idle cluster needs, and 2 kbit/s for each member behind any narrow
+//! **If a link has eight times the rate that the idle cluster needs, plus 2 kbit/s for each member behind another narrow
 //! link, the cluster is calm within two minutes after an outage.**
 //!
-//! The second condition matters where members have links of their own. Their idle traffic does not grow with the
-//! cluster, but each of them receives the accusations and refutations of all others.
+//! The idle traffic of a link does not grow with the cluster. But while other links are full, this link carries the
+//! accusations and refutations of their members too.
 //!
 //! `SERF_SIM_RUNS=500` runs 500 seeds.
 
@@ -24,7 +24,7 @@ const S: fn(u64) -> Duration = Duration::from_secs;
 
 /// Minimum ratio of a link's rate to its idle traffic.
 const HEADROOM: f64 = 8.0;
-/// Minimum rate of a link for each member behind any narrow link, in bytes per second.
+/// Additional rate of a link for each member behind another narrow link, in bytes per second.
 const RATE_PER_MEMBER: f64 = 250.0;
 const MAX_TIME_UNTIL_CALM: Duration = Duration::from_secs(120);
 /// Time for which the cluster has to stay calm.
@@ -82,9 +82,9 @@ impl Branches {
         let addrs: Vec<SocketAddr> = world.processes.iter().map(|process| process.addr).collect();
         world.links = addrs.chunks(branch_size).take(branches).map(link).collect();
         let idle = measure_traffic(&mut world, S(30));
-        let least = RATE_PER_MEMBER * (branches * branch_size) as f64;
+        let for_others = RATE_PER_MEMBER * ((branches - 1) * branch_size) as f64;
         for (link, idle) in world.links.iter_mut().zip(&idle) {
-            link.capacity = Capacity { bytes_per_second: least.max(HEADROOM * idle), max_delay };
+            link.capacity = Capacity { bytes_per_second: HEADROOM * idle + for_others, max_delay };
         }
         Branches { world, idle_traffic: idle.iter().sum() }
     }

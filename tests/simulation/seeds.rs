@@ -16,6 +16,7 @@ const FAILED_SEEDS: &[(&str, &[u64])] = &[
     ("leader::pair", &[100_117]),
     ("leader::pair::shortages", &[131, 483, 200_050, 700_082]),
     ("leader::random_faults", &[43, 45, 59, 77, 1763, 500_243]),
+    ("narrow_links::cluster_calms_down", &[216]),
     ("random_faults_in_small_clusters", &[4, 14, 106]),
     ("reachable_members_stay_alive_during_random_partitions", &[10, 110]),
     (

@@ -18,11 +18,6 @@ const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
 /// Time for which the load still counts as heavy after the rate was too high. Congestion itself lowers the rate of new
 /// messages, and would otherwise bring back tree broadcast and repair just when members have no time for them.
 const HEAVY_LOAD_AFTERMATH: Duration = Duration::from_secs(5);
-/// Maximum rate of retries of membership messages in the whole cluster, per second. Just below the rate of a heavy load,
-/// each message would otherwise get all its retries, for as long as the congestion lasts.
-const MAX_MEMBERSHIP_RETRIES_PER_SECOND: u32 = 500;
-/// Number of these retries that an agent may make at once after a pause.
-const MEMBERSHIP_RETRY_BURST: u32 = 32;
 /// Delay between receiving a broadcast and announcing its id to the neighbours on the repair ring, in milliseconds.
 const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
 /// Maximum time by which an announcement (IHAVE) is sent early if the agent is already awake. This saves a wake-up,
@@ -42,8 +37,6 @@ pub(super) struct MembershipLoad {
     since: Moment,
     count: usize,
     heavy_until: Moment,
-    /// Earliest time at which the rate limit permits the next retry.
-    retry_free_at: Moment,
 }
 
 impl MembershipLoad {
@@ -62,17 +55,6 @@ impl MembershipLoad {
     /// Returns whether there are too many membership messages for tree broadcast. Gossip carries them in that case.
     pub(super) fn is_heavy(&self, now: Moment) -> bool {
         now < self.heavy_until
-    }
-
-    /// Returns whether the rate limit for a cluster with this number of members permits a retry. If so, records it.
-    pub(super) fn try_retry(&mut self, members: usize, now: Moment) -> bool {
-        let is_allowed = now >= self.retry_free_at;
-        if is_allowed {
-            let spacing = Duration::from_secs(members as u64) / MAX_MEMBERSHIP_RETRIES_PER_SECOND;
-            let limit = BurstLimit { spacing, burst: MEMBERSHIP_RETRY_BURST };
-            self.retry_free_at = limit.next_allowed_at(self.retry_free_at, now);
-        }
-        is_allowed
     }
 }
 

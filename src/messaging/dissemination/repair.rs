@@ -175,7 +175,7 @@ impl Disseminator {
         let class = RetryClass::from_broadcast(item, ctx.members);
         let members = ctx.members.rings().len();
         let retry =
-            if is_needed { permitted_retry(class, number, members, &mut self.load, ctx.now) } else { None };
+            if is_needed { permitted_retry(class, number, members, &self.load, ctx.now) } else { None };
         let Some(Retry { num_targets, delay }) = retry else {
             item.repair_states[side].done = true;
             return;

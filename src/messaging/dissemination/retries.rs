@@ -15,7 +15,7 @@ use std::time::Duration;
 const DELAYS_MS: [u64; 8] = [50, 50, 100, 200, 400, 800, 1600, 3200];
 /// Maximum delay before the first retry, which also waits for the neighbour's last round trip.
 const MAX_FIRST_DELAY: Duration = Duration::from_millis(500);
-/// Number of retries that any membership message may get. With fewer, a lossy network would delay some of these
+/// Number of retries that any membership message gets. With fewer, a lossy network would delay some of these
 /// messages by many seconds.
 const EARLY_RETRIES: u8 = 2;
 /// Number of the first of the two late retries, which are due 1.6 and 3.2 seconds after the broadcast.
@@ -79,7 +79,7 @@ pub(super) fn permitted_retry(
     class: RetryClass,
     number: u8,
     members: usize,
-    load: &mut MembershipLoad,
+    load: &MembershipLoad,
     now: Moment,
 ) -> Option<Retry> {
     let delay = Duration::from_millis(*DELAYS_MS.get(usize::from(number))?);
@@ -89,7 +89,7 @@ pub(super) fn permitted_retry(
         _ if load.is_heavy(now) => return None,
         RetryClass::Leave => all_targets,
         RetryClass::Refutation if members <= MAX_MEMBERS_FOR_REFUTATION_RETRIES => all_targets,
-        _ if number <= EARLY_RETRIES && load.try_retry(members, now) => all_targets,
+        _ if number <= EARLY_RETRIES => all_targets,
         RetryClass::OwnChange => usize::from(number >= FIRST_LATE_RETRY),
         RetryClass::Refutation | RetryClass::Ordinary => return None,
     };

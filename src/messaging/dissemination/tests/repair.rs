@@ -111,9 +111,8 @@ fn each_kind_of_broadcast_gets_its_retries() {
 }
 
 #[test]
-fn only_a_large_cluster_limits_the_retries_below_a_heavy_load() {
-    // Without a limit, each of the 100 messages is resent six times.
-    for (members, expected) in [(10, 590..=600), (500, 32..=2 * (32 + 20))] {
+fn steady_membership_messages_below_a_heavy_load_get_only_their_early_retries() {
+    for members in [10, 500] {
         let mut w = TestDisseminator::with_many(members);
         let is_alive = |message: &&Message| matches!(message, Message::Membership(_));
         let mut resends = 0;
@@ -121,7 +120,7 @@ fn only_a_large_cluster_limits_the_retries_below_a_heavy_load() {
             w.broadcast(alive(&format!("x{number}"), 1).into(), None);
             resends += w.run(MS(200)).iter().flat_map(|(_, (_, messages))| messages).filter(is_alive).count();
         }
-        assert!(expected.contains(&resends), "{members} members: {resends}");
+        assert_eq!(resends, 100 * 6, "{members} members");
     }
 }
 
