@@ -17,10 +17,12 @@
 //! | --- | --- |
 //! | `round` | the kinds of probes, and the state of one probe |
 //! | `stalls` | the recent stalls of this process, and the caution that follows from them |
+//! | `recheck` | the ping that follows a refutation |
 //! | `relay` | the indirect pings that this agent sends for other members |
 //! | `digests` | the sync that follows if the digests in acks keep differing |
 
 mod digests;
+mod recheck;
 mod relay;
 mod round;
 mod stalls;
@@ -36,6 +38,7 @@ use crate::telemetry::{counters, metrics};
 use crate::wire::message::{Ack, IndirectPing, Message, Nack, Ping, Suspect};
 use digests::DigestMonitor;
 use fastrand::Rng;
+use recheck::Recheck;
 #[cfg(test)]
 pub(crate) use relay::MAX_INDIRECT_PINGS;
 use relay::Relay;
@@ -71,6 +74,7 @@ pub struct Prober {
     rounds: Vec<ProbeRound>,
     /// Member whose probe has caused a roll call that has not begun yet.
     roll_call_cause: Option<NodeName>,
+    recheck: Option<Recheck>,
     pub(super) relay: Relay,
     leave_verifier: LeaveVerifier,
     /// Whether the latest probe was meant for this agent's neighbour on the repair ring. Such probes alternate with
@@ -92,6 +96,7 @@ impl Prober {
             next_round: now + random_duration(members.config().probe_interval, rng),
             rounds: Vec::new(),
             roll_call_cause: None,
+            recheck: None,
             relay: Relay::default(),
             is_neighbours_turn: false,
             next_random_probe: now,
@@ -185,6 +190,9 @@ impl Prober {
                 self.fail_probe(&round, members, now, rng, effects);
             }
         }
+        if let Some(node) = members.refuting_neighbour.take() {
+            self.recheck = Recheck::start(node, self.relay.random_seq_no(rng), members, now, effects);
+        }
         if !self.has_roll_call()
             && let Some(cause) = self.roll_call_cause.take()
             && self.stalls.required_failure_evidence(now) == RequiredEvidence::None
@@ -244,8 +252,8 @@ impl Prober {
         }
         self.is_neighbours_turn = !self.is_neighbours_turn && members.all_support_tree_broadcast();
         // Each member is probed at least once in two probe intervals, as long as its predecessor on the ring is running.
-        let neighbour = members.ring_successors().find(|row| row.is_alive());
-        let neighbour = neighbour.filter(|_| self.is_neighbours_turn).map(|row| row.name.clone());
+        let neighbour =
+            members.probed_neighbour().filter(|_| self.is_neighbours_turn).map(|row| row.name.clone());
         if neighbour.is_none() {
             self.next_random_probe = now + MIN_RANDOM_PROBE_INTERVAL;
         } else if self.next_round < self.next_random_probe && !members.needs_random_probe() {
@@ -498,6 +506,14 @@ impl Prober {
         effects: &mut Effects,
     ) -> Option<ProbeOutcome> {
         if self.relay.forward_ack(&msg, from, members, effects) {
+            return None;
+        }
+        if let Some(Recheck { node, .. }) =
+            self.recheck.take_if(|it| it.is_passed_by(&msg, from, members, now))
+        {
+            members.update_probe_record(&node, |r| r.patience_period.end());
+            // A probe from before the refutation would hold up the next one for as long as the patience allowed.
+            self.rounds.retain(|round| round.node != node);
             return None;
         }
         let is_acked =

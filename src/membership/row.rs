@@ -36,7 +36,7 @@ pub enum AliveCause {
     /// The member is new, returns after a leave, or has other tags or versions than before.
     Change,
     /// The member contradicts a suspicion or a failure. A member that misses this message may report a false failure.
-    /// A quick restart after a crash looks the same to other members.
+    /// A quick restart after a crash looks the same to other members, and gets the same retries and patience.
     Refutation,
 }
 

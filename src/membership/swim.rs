@@ -214,6 +214,12 @@ impl Members {
             let join = returns.then_some(MemberEventKind::Join);
             join.or(differs.then_some(MemberEventKind::Update))
         });
+        if self
+            .probed_neighbour()
+            .is_some_and(|row| row.name == msg.node && row.alive_cause == AliveCause::Refutation)
+        {
+            self.refuting_neighbour = Some(msg.node.clone());
+        }
         self.rebroadcast(msg, rebroadcast, effects);
     }
 

@@ -89,6 +89,8 @@ pub struct Members {
     pub has_joined: bool,
     /// Errors of the last join, if this agent was still alone after it. Only `serf status` reads them.
     pub join_error: Option<String>,
+    /// This agent's neighbour on the repair ring, if it has just refuted and has not been pinged since.
+    pub(super) refuting_neighbour: Option<NodeName>,
     /// Number of members that could confirm a suspicion, as all suspicions have stored it.
     pub(super) witnesses: u32,
     /// State of this agent's network coordinate. `None` if coordinates are disabled.
@@ -140,6 +142,7 @@ impl Members {
             silence: None,
             has_joined: false,
             join_error: None,
+            refuting_neighbour: None,
             witnesses: 0,
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
             change_log: None,

@@ -106,3 +106,28 @@ fn failure_after_other_trouble_is_reported_in_time() {
 fn failure_after_other_trouble_among_100_members_is_reported_in_time() {
     assert_limits(100, by_effort(1, 3));
 }
+
+/// Each return starts the patience again, so it has to end within the moment in which the member is reachable.
+#[test]
+fn member_that_is_down_most_of_the_time_is_reported_in_each_outage() {
+    type Outage = fn(&mut World, Duration);
+    let link_down: Outage = |world, length| world.isolate(&BTreeSet::from([world.processes[0].addr]), length);
+    let stall: Outage = |world, length| world.pause(0, length);
+    for (name, outage, gap) in [("link", link_down, S(1)), ("stall", stall, S(1) / 2)] {
+        let mut unreported = 0;
+        let mut outages = 0;
+        for (n, seed) in [6, 20].into_iter().flat_map(|n| (0..by_effort(2, 20)).map(move |seed| (n, seed))) {
+            let mut world = cluster(n, seed, lan());
+            world.expects_false_failures = true;
+            for _ in 0..5 {
+                outage(&mut world, S(10));
+                world.run_for(S(10) - S(1) / 100);
+                let row = world.node(1).members().row(&world.processes[0].name);
+                unreported += u32::from(row.is_some_and(|row| row.status() != Status::Failed));
+                outages += 1;
+                world.run_for(gap);
+            }
+        }
+        assert_eq!(unreported, 0, "{name}: of {outages} outages");
+    }
+}

@@ -298,6 +298,11 @@ impl Members {
         neighbours(self.rings().repair_ring(), at, Direction::Forward).filter_map(|(_, name)| self.row(name))
     }
 
+    /// Returns the member that this agent probes most often: the next one on the repair ring that is not a suspect.
+    pub(in crate::membership) fn probed_neighbour(&self) -> Option<&Row> {
+        self.ring_successors().find(|row| row.is_alive())
+    }
+
     /// Returns whether the table has many members, but few hosts that have responded to a ping. This can be a sign of a
     /// Sybil attack.
     pub(in crate::membership) fn has_few_responsive_hosts(&self) -> bool {

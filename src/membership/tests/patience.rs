@@ -97,6 +97,23 @@ fn patient_probe_holds_up_the_next_one_and_starts_no_roll_call() {
 }
 
 #[test]
+fn ack_for_the_ping_after_a_refutation_ends_the_patience_only_if_it_is_in_time() {
+    for (delay, expected) in [(MS(400), S(1)), (MS(600), S(8))] {
+        let mut b = TestMember::with_many(1);
+        REFUTE(&mut b);
+        b.clear_effects();
+        b.wake_at(b.now);
+        let Message::Probe(ProbeMessage::Ping(ping)) = b.effects.transmits[0].messages[0].clone() else {
+            panic!("no ping follows the refutation");
+        };
+        b.now += delay;
+        b.ack("m0", ping.seq_no);
+        probe_m0(&mut b);
+        assert_eq!(time_until_suspected(&mut b), expected, "{delay:?}");
+    }
+}
+
+#[test]
 fn refused_connection_cuts_a_patient_probe_short() {
     let mut b = TestMember::with_many(1);
     REFUTE(&mut b);
