@@ -7,6 +7,8 @@
 //! The full queue of a narrow link makes the round trip longer than a probe. Without this rule, each probe across the
 //! link would cause a roll call, suspicions and refutations, and their broadcasts would keep the queue full. The local
 //! health does not prevent that, because probes within a site still succeed.
+//!
+//! Each agent has its own patience. `probe/recheck` ends that of the member's neighbour early if no link is full.
 
 use super::config::Config;
 use crate::model::Moment;
