@@ -5,7 +5,7 @@
 //! host refuses the TCP connection, other members receive requests for indirect pings. If no ack arrives within the
 //! probe interval (scaled by the local health), the member becomes a suspect. If this agent has stalled recently, a
 //! second, longer probe may have to fail first. A distant member gets more time for its ack, according to its last
-//! round trip. So does a member that has recently proved an accusation wrong (`patience`).
+//! round trip. A member that has recently refuted a suspicion gets a longer probe (`patience`).
 //!
 //! Each nack confirms the suspicion, because it shows that another member received no ack either. A single failed probe
 //! can therefore reduce the suspicion timeout to its minimum. A refused TCP connection reduces the timeout further.

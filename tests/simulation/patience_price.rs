@@ -26,7 +26,7 @@ struct Case {
     pause: Duration,
     failing: Range<Pid>,
     failure: Failure,
-    /// Member whose firewall drops all datagrams. Its patience never ends by an ack.
+    /// Member whose firewall drops all datagrams. No ack ends its longer timeouts.
     without_udp: Option<Pid>,
     /// Maximum time until all others have reported the failure.
     limit: Duration,
@@ -107,7 +107,8 @@ fn failure_after_other_trouble_among_100_members_is_reported_in_time() {
     assert_limits(100, by_effort(1, 3));
 }
 
-/// Each return starts the patience again, so it has to end within the moment in which the member is reachable.
+/// A member gets longer timeouts after every return. They have to end in the short time for which it is reachable, or
+/// its next outage would be over before the report.
 #[test]
 fn member_that_is_down_most_of_the_time_is_reported_in_each_outage() {
     type Outage = fn(&mut World, Duration);

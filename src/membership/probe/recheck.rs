@@ -1,8 +1,10 @@
 //! The ping that a member gets from its neighbour on the repair ring as soon as it has refuted.
 //!
-//! An ack in time shows that no link is full, and ends the neighbour's patience. Without this ping, a member that is
-//! reachable only for a moment between its outages would hardly ever ack a probe, and would never be reported. A missing
-//! ack has no effect, because the ping would otherwise cause the next accusation on a full link.
+//! An ack within the probe timeout shows that the way to the member is free, so the neighbour returns to the usual
+//! timeouts. Without this ping, a member that is reachable only for a moment between its outages would rarely ack a
+//! probe, and many of its outages would go unreported.
+//!
+//! A missing ack has no effect. Otherwise, on a full link, each refutation would cause the next suspicion.
 
 use crate::membership::effects::Effects;
 use crate::membership::table::Members;
@@ -10,6 +12,7 @@ use crate::model::{Moment, NodeName};
 use crate::wire::message::{Ack, Message, Ping};
 use std::net::SocketAddr;
 
+/// Ping that is waiting for its ack.
 #[derive(Debug)]
 pub(super) struct Recheck {
     pub node: NodeName,
@@ -18,7 +21,7 @@ pub(super) struct Recheck {
 }
 
 impl Recheck {
-    /// Sends the ping to a member.
+    /// Sends the ping to a member. Returns `None` if the member has been removed.
     pub(super) fn start(
         node: NodeName,
         seq_no: u32,
@@ -31,6 +34,7 @@ impl Recheck {
         Some(Recheck { node, seq_no, deadline: now + members.config().probe_timeout })
     }
 
+    /// Returns whether this is the member's ack for the ping, and has arrived in time.
     pub(super) fn is_passed_by(&self, ack: &Ack, from: SocketAddr, members: &Members, now: Moment) -> bool {
         ack.seq_no == self.seq_no && now < self.deadline && members.is_plausible_sender(&self.node, from)
     }

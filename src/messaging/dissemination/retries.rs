@@ -15,8 +15,8 @@ use std::time::Duration;
 const DELAYS_MS: [u64; 8] = [50, 50, 100, 200, 400, 800, 1600, 3200];
 /// Maximum delay before the first retry, which also waits for the neighbour's last round trip.
 const MAX_FIRST_DELAY: Duration = Duration::from_millis(500);
-/// Number of retries that any membership message gets. With fewer, a lossy network would delay some of these
-/// messages by many seconds.
+/// Number of retries that any membership message gets, unless the load is heavy. With fewer, a lossy network would
+/// delay some of these messages by many seconds.
 const EARLY_RETRIES: u8 = 2;
 /// Number of the first of the two late retries, which are due 1.6 and 3.2 seconds after the broadcast.
 const FIRST_LATE_RETRY: u8 = 6;
@@ -60,12 +60,12 @@ impl RetryClass {
     }
 }
 
-/// One step of the repair on one side of the ring.
+/// Retry of a broadcast on one side of the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Retry {
     /// Number of neighbours that get the broadcast, beginning with the nearest. Zero if this retry is left out.
     pub(super) num_targets: usize,
-    /// Time until the next step.
+    /// Time until the next retry.
     pub(super) delay: Duration,
 }
 
