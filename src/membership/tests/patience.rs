@@ -20,6 +20,16 @@ fn probe_m0(b: &mut TestMember) -> u32 {
     }
 }
 
+/// Runs the tick after a refutation, and returns the sequence number of its first ping.
+fn recheck(b: &mut TestMember) -> u32 {
+    b.clear_effects();
+    b.wake_at(b.now);
+    let Message::Probe(ProbeMessage::Ping(ping)) = &b.effects.transmits[0].messages[0] else {
+        panic!("no ping follows the refutation");
+    };
+    ping.seq_no
+}
+
 /// Returns the time until the running probe of `m0` has made it a suspect.
 fn time_until_suspected(b: &mut TestMember) -> Duration {
     let start = b.now;
@@ -101,16 +111,26 @@ fn ack_for_the_ping_after_a_refutation_ends_the_patience_only_if_it_is_in_time()
     for (delay, expected) in [(MS(400), S(1)), (MS(600), S(8))] {
         let mut b = TestMember::with_many(1);
         REFUTE(&mut b);
-        b.clear_effects();
-        b.wake_at(b.now);
-        let Message::Probe(ProbeMessage::Ping(ping)) = b.effects.transmits[0].messages[0].clone() else {
-            panic!("no ping follows the refutation");
-        };
+        let seq_no = recheck(&mut b);
         b.now += delay;
-        b.ack("m0", ping.seq_no);
+        b.ack("m0", seq_no);
         probe_m0(&mut b);
         assert_eq!(time_until_suspected(&mut b), expected, "{delay:?}");
     }
+}
+
+#[test]
+fn ack_for_the_ping_after_a_refutation_ends_a_patient_probe_from_before() {
+    let mut b = TestMember::with_many(1);
+    REFUTE(&mut b);
+    probe_m0(&mut b);
+    b.run(S(2));
+    b.alive("m0", 3);
+    let seq_no = recheck(&mut b);
+    b.ack("m0", seq_no);
+    let acked_at = b.now;
+    probe_m0(&mut b);
+    assert_eq!(b.now, acked_at);
 }
 
 #[test]
