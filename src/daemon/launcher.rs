@@ -1,8 +1,11 @@
 //! The threads `serf-launch`, which start processes for `serf-handlers`, because `execve` waits for the disk.
 //!
 //! One thread does the tasks in their order. It starts with the first script in the configuration, so that a launch
-//! needs only one free entry in the process table. If a task hangs, further threads take over the waiting tasks, and end
-//! with them. The queue needs no limit, because each caller has only one unfinished task for each of its scripts.
+//! needs only one free entry in the process table. If a task hangs, further threads take over the waiting tasks. The
+//! queue needs no limit, because each caller has only one unfinished task for each of its scripts.
+//!
+//! A further thread then sleeps until it is needed again. It must not end, because Linux sends the parent-death signal
+//! (`setpriv --pdeathsig`, `bwrap --die-with-parent`) when the thread ends that has created a process.
 
 use crate::model::{Lock, Moment};
 use crate::system::clock::Clock;
@@ -19,7 +22,7 @@ const THREAD_NAME: &str = "serf-launch";
 /// Name of a thread while it launches a script, and therefore of the script's process until its `execve` has succeeded.
 const SCRIPT_NAME: &str = "serf-script";
 
-/// Time for which tasks wait before a further thread starts.
+/// Time for which tasks wait before a further thread takes them.
 ///
 /// A new process has copies of all the agent's files until its `execve` has succeeded. If launches ran in parallel from
 /// the start, a hanging launch would often keep the pipes of another script open.
@@ -60,7 +63,9 @@ pub(super) struct Launcher {
     waiting: Receiver<Task>,
     progress: Arc<Progress>,
     has_first_thread: bool,
-    /// Time at which a further thread starts, if tasks are still waiting.
+    /// Channel on which the further threads sleep. It has no buffer, so sending succeeds only if a thread is asleep.
+    wake_ups: (Sender<()>, Receiver<()>),
+    /// Time at which a further thread is woken or started, if tasks are still waiting.
     next_thread: Moment,
     clock: Clock,
 }
@@ -75,6 +80,7 @@ impl Launcher {
             waiting,
             progress: Arc::new(progress),
             has_first_thread: false,
+            wake_ups: crossbeam_channel::bounded(0),
             next_thread: Moment::NEVER,
             clock,
         }
@@ -138,18 +144,34 @@ impl Launcher {
         self.next_thread
     }
 
-    /// Starts a further thread if tasks have been waiting for too long.
+    /// Wakes or starts a further thread if tasks have been waiting for too long.
     pub(super) fn poll(&mut self, now: Moment) {
         if self.waiting.is_empty() {
             self.next_thread = Moment::NEVER;
         } else if now >= self.next_thread {
-            let has_started = self.spawn_thread(|waiting| waiting.try_recv().ok()).is_ok();
-            self.next_thread = now + if has_started { MAX_WAIT } else { THREAD_RETRY_INTERVAL };
+            let has_thread = self.wake_ups.0.try_send(()).is_ok() || self.spawn_further_thread().is_ok();
+            self.next_thread = now + if has_thread { MAX_WAIT } else { THREAD_RETRY_INTERVAL };
         }
     }
 
+    /// Starts a thread that does all waiting tasks, now and after each wake-up.
+    fn spawn_further_thread(&self) -> io::Result<()> {
+        let wake_ups = self.wake_ups.1.clone();
+        self.spawn_thread(move |waiting| {
+            loop {
+                match waiting.try_recv() {
+                    Ok(task) => return Some(task),
+                    Err(_) => wake_ups.recv().ok()?,
+                }
+            }
+        })
+    }
+
     /// Starts a thread that does tasks for as long as `next_task` returns one.
-    fn spawn_thread(&self, next_task: fn(&Receiver<Task>) -> Option<Task>) -> io::Result<()> {
+    fn spawn_thread(
+        &self,
+        next_task: impl Fn(&Receiver<Task>) -> Option<Task> + Send + 'static,
+    ) -> io::Result<()> {
         let waiting = self.waiting.clone();
         let progress = Arc::clone(&self.progress);
         let work = move || std::iter::from_fn(|| next_task(&waiting)).for_each(|task| progress.run(task));

@@ -73,8 +73,8 @@ impl HandlerQueues {
         }
     }
 
-    /// Replaces the handlers. Unchanged handlers keep their queued events. The events of removed handlers are dropped,
-    /// and their launches are abandoned. Their running scripts may finish.
+    /// Replaces the handlers. Unchanged handlers keep their queued events. The queued events of removed handlers are
+    /// dropped. Their scripts may finish, also those that are being launched, which may already have begun.
     pub(super) fn configure(&mut self, scripts: &[EventScript], actions: &mut Vec<Action>) {
         let mut before = std::mem::take(&mut self.queues);
         for script in scripts {
@@ -101,7 +101,6 @@ impl HandlerQueues {
 
     /// Drops all events of a queue, and records that its script does not respond to them.
     fn clear_queue(&mut self, queue: &mut Queue, names: &mut EventNames, actions: &mut Vec<Action>) {
-        queue.abandon_launch(actions);
         while let Some(QueuedEvent { position, event, .. }) = queue.remove(0) {
             self.unreported.record_dequeued(position, &event);
             self.dropped += 1;
@@ -114,7 +113,10 @@ impl HandlerQueues {
     pub(super) fn drop_queued_events(&mut self, actions: &mut Vec<Action>) {
         let mut names = EventNames::default();
         let mut queues = std::mem::take(&mut self.queues);
-        queues.iter_mut().for_each(|queue| self.clear_queue(queue, &mut names, actions));
+        for queue in &mut queues {
+            queue.abandon_launch(actions);
+            self.clear_queue(queue, &mut names, actions);
+        }
         self.queues = queues;
         self.drop_log.flush();
         names.log(
@@ -378,7 +380,7 @@ impl HandlerQueues {
 
     /// Records that the process of a handler could not be created. If the error is temporary, the event is put back at
     /// the front of the queue. A query is not put back, because its sender notices the missing response and can repeat
-    /// it.
+    /// it. A handler that a reload has removed is not tried again.
     pub(super) fn fail_start(
         &mut self,
         id: usize,
@@ -395,7 +397,7 @@ impl HandlerQueues {
         }
         let script = &queue.script.script;
         let why = &error.message;
-        if error.kind == StartErrorKind::Temporary && !queued.is_query() {
+        if error.kind == StartErrorKind::Temporary && !queued.is_query() && !queue.is_removed {
             if let Some(passed) = self.warning_limit.allow(id, "retry", now) {
                 log::error!(
                     target: "agent",
@@ -412,6 +414,7 @@ impl HandlerQueues {
             self.drop_log.add(DropReason::CannotStart(script.clone()), &queued.event);
             self.responses.record(position, id, None, actions);
         }
+        self.forget_removed_handlers();
     }
 
     /// Records that a handler has ended. If the event is a query and the handler has succeeded, its output is the
@@ -424,6 +427,11 @@ impl HandlerQueues {
                 Some(outcome.output).filter(|output| outcome.result == JobResult::Ok && !output.is_empty());
             self.responses.record(queued.position, id, response, actions);
         }
+        self.forget_removed_handlers();
+    }
+
+    /// Deletes the queues of removed handlers whose scripts have ended.
+    fn forget_removed_handlers(&mut self) {
         self.queues.retain(|queue| queue.is_running() || !queue.is_removed);
     }
 }

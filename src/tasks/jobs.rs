@@ -42,8 +42,6 @@ enum NextStep {
 enum LaunchStage {
     /// No handler of the job has a process yet.
     Launching,
-    /// The launches are being abandoned, because the caller has withdrawn the job.
-    Withdrawn,
     /// A handler has a process. The value is the time by which its launch has moved the deadline.
     Launched(Duration),
 }
@@ -154,15 +152,11 @@ impl ScriptJobs {
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }
 
+    /// Ends a job that still waits. A job whose handlers are being launched goes on, because they may already have begun.
     pub(super) fn withdraw(&mut self, id: JobId, actions: &mut Vec<Action>) {
         if let Some(at) = self.waiting.iter().position(|job| job.id == id) {
-            self.end_waiting_job(at, withdrawn_outcome(), actions);
-        }
-        if let Some(job) = self.running.iter_mut().find(|job| job.record.id == id)
-            && job.stage == LaunchStage::Launching
-        {
-            job.stage = LaunchStage::Withdrawn;
-            actions.extend((0..job.outcomes.len()).map(|part| Action::Interrupt(ScriptId::Job(id, part))));
+            let outcome = JobResult::Skipped.with_message("withdrawn before the script started");
+            self.end_waiting_job(at, outcome, actions);
         }
     }
 
@@ -337,8 +331,7 @@ impl ScriptJobs {
             return;
         };
         if let Some(place) = job.outcomes.get_mut(part) {
-            *place =
-                Some(if job.stage == LaunchStage::Withdrawn { withdrawn_outcome() } else { end.outcome });
+            *place = Some(end.outcome);
         }
         if !end.has_not_started {
             job.replaced_drains = None;
@@ -407,10 +400,6 @@ impl ScriptJobs {
         let checks = self.check_jobs.iter().map(|job| job.deadline);
         self.waiting.iter().map(|job| self.deadline_of(job)).chain(checks).min().unwrap_or(Moment::NEVER)
     }
-}
-
-fn withdrawn_outcome() -> JobOutcome {
-    JobResult::Skipped.with_message("withdrawn before the script started")
 }
 
 /// Returns the worse outcome of two handlers, or the first if they are equally bad, with the output of both.

@@ -74,18 +74,26 @@ fn launch_that_hangs_delays_no_other_script() {
 }
 
 #[test]
-fn script_that_is_no_longer_wanted_after_its_launch_is_ended() {
-    const SCRIPT: &str = "sleep 4321";
+fn reload_and_ctrl_c_end_the_launch_of_a_check_but_not_of_a_handler_or_job() {
+    const SCRIPT: &str = "sleep 2; touch /run/finished";
     const REMOVE: &str = "echo {} > /etc/serf/scripts.json; kill -HUP $(cat /run/serf.pid)";
     const RELOADED: &str = "grep 'Reloaded configuration' /run/log && ! serf info | grep ^checks:";
     let handler = r#"{"event_handlers": ["user,query:job=SCRIPT"]}"#;
-    let check = r#"{"checks": {"web": {"script": "test ! -e /run/go || SCRIPT", "interval": "1s", "timeout": "10m"}}}"#;
+    let check = r#"{"checks": {"web": {"script": "test -e /run/go || exit 0; SCRIPT", "interval": "1s", "timeout": "10m"}}}"#;
     let run = "serf run -timeout=10m job > /run/result 2>&1 & echo $! > /run/run.pid";
-    // The configuration, the program that hangs, the step that launches it, the interruption, and the sign of its effect.
-    for (config, program, launch, interrupt, sign) in [
-        (handler, "/bin/sh", "serf event -coalesce=false x", REMOVE, "grep 'Dropped 1 user event' /run/log"),
-        (check, "/bin/sh", "touch /run/go", REMOVE, RELOADED),
-        (handler, "/proc/self/exe", run, "kill -TERM $(cat /run/run.pid)", "serf jobs | grep skipped"),
+    // The configuration, the program that hangs, the step that launches it, the interruption, the sign of its effect,
+    // and whether the script finishes.
+    for (config, program, launch, interrupt, sign, finishes) in [
+        (handler, "/bin/sh", "serf event -coalesce=false x", REMOVE, RELOADED, true),
+        (check, "/bin/sh", "touch /run/go", REMOVE, RELOADED, false),
+        (
+            handler,
+            "/proc/self/exe",
+            run,
+            "kill -TERM $(cat /run/run.pid)",
+            "grep 'n1: lost' /run/result",
+            true,
+        ),
     ] {
         let Some((n1, _hosts)) = start_agent("", &config.replace("SCRIPT", SCRIPT)) else { return };
         n1.run(&delay_launches(program, "1000s"));
@@ -95,8 +103,31 @@ fn script_that_is_no_longer_wanted_after_its_launch_is_ended() {
         await_success(&n1, sign);
         n1.run(LAUNCH_HANGS);
         n1.run(END_DELAY);
-        await_success(&n1, "! pgrep -P $(cat /run/serf.pid) && ! pgrep -xf 'sleep 432[1]'");
+        await_success(&n1, "! pgrep -P $(cat /run/serf.pid) && ! pgrep -xf 'sleep [2]'");
+        assert_eq!(n1.try_run("test -e /run/finished").is_ok(), finishes, "{launch}");
+        n1.run("! grep -e skipped -e 'Dropped 1' /run/log");
     }
+}
+
+/// Linux sends a script its parent-death signal when the thread ends that has launched it.
+#[test]
+fn further_launch_thread_stays_and_is_used_again() {
+    let config = r#"{"event_handlers": ["query:job=true",
+        "user=exec setpriv --pdeathsig KILL sh -c 'sleep 1; echo >> /run/finished'"]}"#;
+    let (Some(_), Some((n1, _hosts))) = (tool("setpriv"), start_agent("", config)) else { return };
+    // The launch of the job's keeper blocks the first thread.
+    n1.run(&delay_launches("/proc/self/exe", "1000s"));
+    n1.run("serf run -timeout=10m job > /run/result 2>&1 &");
+    await_success(&n1, "grep execve /run/trace");
+    let count_threads = "grep -lx serf-launch /proc/$(cat /run/serf.pid)/task/*/comm | wc -l";
+    for number in 1..=5 {
+        n1.run("serf event -coalesce=false x");
+        await_success(&n1, &format!("test $(wc -l < /run/finished) = {number}"));
+    }
+    // A busy machine can need more than one further thread.
+    let threads: usize = n1.run(count_threads).trim().parse().unwrap();
+    assert!((1..5).contains(&threads), "{threads} idle threads");
+    n1.run(END_DELAY);
 }
 
 #[test]

@@ -56,8 +56,8 @@ fn abandoned_launch_blocks_the_next_one_only_after_its_limit() {
 }
 
 #[test]
-fn reload_abandons_the_launch_of_a_removed_handler_but_not_its_running_script() {
-    for (is_launched, actions, dropped) in [(false, "interrupt", 1), (true, "", 0)] {
+fn reload_lets_the_launch_and_the_script_of_a_removed_handler_finish() {
+    for is_launched in [false, true] {
         let mut bench = Bench::new(add_handler);
         bench.send("a", 0);
         assert_eq!(bench.tick(), "a");
@@ -65,6 +65,20 @@ fn reload_abandons_the_launch_of_a_removed_handler_but_not_its_running_script() 
             bench.confirm_launch();
         }
         bench.reload(|config| config.handlers.clear());
-        assert_eq!((bench.tick(), bench.scripts.take_dropped_count()), (actions.into(), dropped));
+        assert_eq!((bench.tick(), bench.scripts.take_dropped_count()), ("".into(), 0));
+        assert_eq!(bench.exit(0), "");
+    }
+}
+
+#[test]
+fn failed_launch_is_repeated_unless_a_reload_has_removed_the_handler() {
+    for (is_removed, expected) in [(false, "a"), (true, "")] {
+        let mut bench = Bench::new(add_handler);
+        bench.send("a", 0);
+        assert_eq!(bench.tick(), "a");
+        bench.reload(|config| config.handlers.retain(|_| !is_removed));
+        bench.fail_start(StartErrorKind::Temporary);
+        bench.now += S(10);
+        assert_eq!(bench.tick(), expected);
     }
 }
