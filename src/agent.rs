@@ -41,7 +41,7 @@ pub(crate) use keys::KeyringStore;
 pub(crate) use net::bind::{AddressNeeded, Endpoints, missing_address_error};
 pub(crate) use net::host::{Host, InterfaceAddr};
 pub(crate) use net::mdns::check_cluster_name;
-pub(crate) use net::resolve::{look_up_host, resolve_addr};
+pub(crate) use net::resolve::{is_in_hosts_file, look_up_host, resolve_addr};
 pub(crate) use running::RunningMember;
 pub(crate) use snapshot::{Snapshot, find_snapshot_holder, is_snapshot_in_use, open_if_locked};
 pub(crate) use start::PreparedMember;

@@ -88,12 +88,19 @@ pub(crate) fn look_up_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
     if !cfg!(target_env = "musl") || !is_name {
         return config::resolve_host(host, port);
     }
-    let file = std::fs::read("/etc/hosts").unwrap_or_default();
-    let listed = find_in_hosts_file(&String::from_utf8_lossy(&file), host, port);
+    let listed = find_in_hosts_file(&read_hosts_file(), host, port);
     if !listed.is_empty() {
         return Ok(listed);
     }
     srv_lookup::look_up_host(host, port).or_else(|why| getent::look_up_host(host, port).ok_or(why))
+}
+
+pub(crate) fn is_in_hosts_file(host: &str) -> bool {
+    !find_in_hosts_file(&read_hosts_file(), host, 0).is_empty()
+}
+
+fn read_hosts_file() -> String {
+    String::from_utf8_lossy(&std::fs::read("/etc/hosts").unwrap_or_default()).into_owned()
 }
 
 /// Returns the addresses of the lines of a hosts file that name a host.

@@ -43,7 +43,9 @@ enum Reply {
     Targets(Vec<SrvTarget>),
     /// The reply does not fit into a datagram, or exceeds the maximum size.
     Truncated,
-    /// The reply is an error, a referral or malformed. The text describes the problem.
+    /// The reply has an error code, such as SERVFAIL or REFUSED.
+    ErrorCode(u8),
+    /// The reply is a referral or malformed. The text describes the problem.
     Failed(String),
 }
 
@@ -144,6 +146,9 @@ fn query_candidate_names(
 
 /// Queries one name server after the other until one replies. Later queries of the same lookup begin with the server
 /// that has replied, so that a lookup waits only once for a server that is down.
+///
+/// A name without a dot counts as denied if all servers reply with an error code, because systemd-resolved and others
+/// refuse such names instead of denying them.
 fn query_servers(
     conf: &mut ResolvConf,
     name: &str,
@@ -152,10 +157,11 @@ fn query_servers(
     rng: &mut Rng,
 ) -> Result<Vec<SrvTarget>, Problem> {
     let mut error = Problem::from("no time is left to ask a name server");
+    let mut has_only_error_codes = true;
     for (index, server) in (0..conf.attempts).flat_map(|_| conf.servers.iter().enumerate()) {
         let now = Instant::now();
         if now >= deadline {
-            break;
+            return Err(error);
         }
         let until = deadline.min(now + conf.timeout);
         let query = Query::new(name, kind, rng);
@@ -164,17 +170,19 @@ fn query_servers(
             Ok(Reply::Truncated) => query.send_over_tcp(*server, deadline.min(Instant::now() + conf.timeout)),
             reply => reply,
         };
+        has_only_error_codes &= matches!(reply, Ok(Reply::ErrorCode(_)));
         error = match reply {
             Ok(Reply::Targets(targets)) => {
                 conf.servers.rotate_left(index);
                 return Ok(targets);
             }
+            Ok(Reply::ErrorCode(code)) => problem!("name server {server}: it fails with code {code}"),
             Ok(Reply::Failed(why)) => problem!("name server {server}: {why}"),
             Ok(Reply::Truncated) => problem!("name server {server}: its reply is too long"),
             Err(why) => problem!("name server {server}: {why}"),
         };
     }
-    Err(error)
+    if has_only_error_codes && !name.contains('.') { Ok(Vec::new()) } else { Err(error) }
 }
 
 struct Query {
@@ -256,7 +264,7 @@ impl Query {
                     addrs.map(|ip| SrvTarget { addrs: vec![ip], ..SrvTarget::default() }).collect()
                 }
             }),
-            code => Reply::Failed(format!("it fails with code {}", code as u8)),
+            code => Reply::ErrorCode(code as u8),
         })
     }
 }

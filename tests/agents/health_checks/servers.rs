@@ -116,6 +116,11 @@ fn name_is_resolved_for_each_attempt_and_all_its_addresses_are_tried() {
     wait_for_reason(&agent, "c0", "critical: connection refused (127.0.0.8:80)");
     machine.write("etc/hosts", "127.0.0.7 APP");
     wait_for_reason(&agent, "c0", "critical: cannot connect: no response within 1s (127.0.0.7:80)");
+    // No name server answers on this host.
+    machine.write("etc/hosts", "127.0.0.9 app");
+    wait_for_reason(&agent, "c0", "passing");
+    machine.write("etc/hosts", "");
+    wait_for_reason(&agent, "c0", "critical: cannot resolve 'app'");
 }
 
 #[test]
@@ -145,6 +150,12 @@ fn check_outlasts_its_name_servers_until_they_deny_the_name() {
             machine.try_run("serf members | grep c0=passing").map(drop)
         });
     }
+    assert_eq!(
+        agent.log_count("Checks use its last addresses until a name server answers"),
+        1,
+        "{}",
+        agent.log()
+    );
     machine.run(NAME_SERVER);
     wait_for_reason(&agent, "c0", "critical: cannot resolve 'app.test'");
 }

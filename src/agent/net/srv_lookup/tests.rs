@@ -254,3 +254,29 @@ fn a_lookup_waits_once_for_a_name_server_that_is_down() {
     let queries = std::iter::from_fn(|| silent.recv(&mut [0; 512]).ok()).count();
     assert_eq!(queries, 1);
 }
+
+#[test]
+fn error_code_is_a_denial_only_for_a_name_without_a_dot_and_from_all_servers() {
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let failing = socket.local_addr().unwrap();
+    thread::spawn(move || {
+        let mut query = [0; 512];
+        while let Ok((len, from)) = socket.recv_from(&mut query) {
+            let mut reply = Packet::parse(&query[..len]).unwrap().into_reply();
+            *reply.rcode_mut() = RCODE::ServerFailure;
+            socket.send_to(&reply.build_bytes_vec().unwrap(), from).unwrap();
+        }
+    });
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    for (name, search, servers, is_denied) in [
+        ("db", "", vec![failing], true),
+        ("db.example.com", "", vec![failing], false),
+        ("db", "search example.com", vec![failing], false),
+        ("db", "", vec![silent.local_addr().unwrap(), failing], false),
+    ] {
+        let mut conf = ResolvConf::parse(&format!("options timeout:1 attempts:1\n{search}"), "");
+        conf.servers = servers;
+        let found = query_host_addresses(conf, name, 1);
+        assert_eq!(found.as_ref().is_ok_and(Vec::is_empty), is_denied, "{name}, {search}: {found:?}");
+    }
+}

@@ -2,9 +2,10 @@
 //! attempt. The next attempt then waits for the same lookup, so that a silent name server cannot make threads pile up.
 //!
 //! The checks of all hosts share their name servers, and must not fail together with them. So an attempt falls back to
-//! the last addresses of its server if the lookup is slow, or if no name server has answered.
+//! the last addresses of its server if the lookup is slow, or if no name server has answered. Addresses from
+//! `/etc/hosts` last only until a lookup finds the name gone from that file.
 
-use crate::agent::look_up_host;
+use crate::agent::{is_in_hosts_file, look_up_host};
 use crate::channel::Mailbox;
 use crate::config::NO_ANSWER;
 use crate::model::{HostPort, Lock, Moment, Problem, problem};
@@ -18,9 +19,26 @@ use std::time::Duration;
 /// Maximum time for which an attempt waits for a lookup, if earlier addresses are known.
 const MAX_PATIENCE: Duration = Duration::from_secs(1);
 
+/// Place in which a lookup finds a name, or fails to find it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    HostsFile,
+    NameServers,
+}
+
+/// Result of the last successful lookup of a server.
+struct KnownServer {
+    server: HostPort,
+    source: Source,
+    addresses: Vec<SocketAddr>,
+    /// Whether the log says that these addresses are used without an answer of the name servers.
+    has_warned: bool,
+}
+
 struct Answer {
     check: ScriptId,
     server: HostPort,
+    source: Source,
     addresses: io::Result<Vec<SocketAddr>>,
 }
 
@@ -31,8 +49,7 @@ pub(super) struct Lookups {
     inbox: Arc<Lock<Vec<Answer>>>,
     /// Answers for the current poll.
     answers: Vec<Answer>,
-    /// Last addresses of each server.
-    known: Vec<(HostPort, Vec<SocketAddr>)>,
+    known: Vec<KnownServer>,
     mailbox: Mailbox<ScriptInput>,
 }
 
@@ -45,20 +62,15 @@ impl Lookups {
     pub(super) fn collect_results(&mut self) {
         self.answers = std::mem::take(&mut *self.inbox.lock());
         self.busy.retain(|(check, _)| self.answers.iter().all(|answer| answer.check != *check));
-        for Answer { server, addresses, .. } in &self.answers {
-            if !addresses.as_ref().is_err_and(|why| why.kind() == NO_ANSWER) {
-                self.known.retain(|(known, _)| known != server);
-                self.known.extend(addresses.iter().map(|new| (server.clone(), new.clone())));
-            }
-        }
+        self.answers.iter().for_each(|answer| update_known_servers(&mut self.known, answer));
     }
 
     pub(super) fn retain_servers(&mut self, is_checked: impl Fn(&HostPort) -> bool) {
-        self.known.retain(|(server, _)| is_checked(server));
+        self.known.retain(|known| is_checked(&known.server));
     }
 
     fn last_addresses(&self, server: &HostPort) -> Option<&Vec<SocketAddr>> {
-        self.known.iter().find(|(known, _)| known == server).map(|(_, addresses)| addresses)
+        self.known.iter().find(|known| known.server == *server).map(|known| &known.addresses)
     }
 
     /// Returns the time at which an attempt stops waiting for its lookup, and uses the last addresses.
@@ -99,11 +111,35 @@ impl Lookups {
         let inbox = Arc::clone(&self.inbox);
         let mailbox = self.mailbox.clone();
         spawn_named("serf-check-dns", move || {
+            let source = if is_in_hosts_file(&server.host) { Source::HostsFile } else { Source::NameServers };
             let addresses = look_up_host(&server.host, server.port);
-            inbox.lock().push(Answer { check, server, addresses });
+            inbox.lock().push(Answer { check, server, source, addresses });
             mailbox.wake();
         })?;
         self.busy.push((id.clone(), now));
         Ok(())
+    }
+}
+
+/// Replaces or discards the addresses of a server, unless they came from name servers that now give no answer.
+fn update_known_servers(known: &mut Vec<KnownServer>, Answer { server, source, addresses, .. }: &Answer) {
+    if let Err(why) = addresses
+        && why.kind() == NO_ANSWER
+        && let Some(last) =
+            known.iter_mut().find(|it| it.server == *server && it.source == Source::NameServers)
+    {
+        if !std::mem::replace(&mut last.has_warned, true) {
+            log::warn!(
+                target: "agent",
+                "Cannot resolve '{}': {why}. Checks use its last addresses until a name server answers",
+                server.host
+            );
+        }
+        return;
+    }
+    known.retain(|it| it.server != *server);
+    if let Ok(addresses) = addresses {
+        let addresses = addresses.clone();
+        known.push(KnownServer { server: server.clone(), source: *source, addresses, has_warned: false });
     }
 }
