@@ -1,8 +1,11 @@
 //! Event handlers that never end and clients that never read. They only lose their own events, each lost event is
 //! counted, and other consumers are not affected.
 
+use crate::harness::netns::Hosts;
 use crate::harness::notes::note;
+use crate::harness::peers::tool;
 use crate::harness::rpc::{Listener, client, counter};
+use crate::harness::virtual_host::{Machine, boot};
 use crate::harness::{
     Agent, Network, Scratch, Signal, check_exact_members, is_long_run, poll_until, soon, wait_until, within,
 };
@@ -63,6 +66,28 @@ fn read_waiting_records(client: &mut Client) -> (BTreeMap<u64, Vec<Vec<u8>>>, us
 /// Returns a numbered payload of 300 bytes.
 fn payload(n: usize) -> Vec<u8> {
     format!("{n:0>300}").into_bytes()
+}
+
+#[test]
+fn connection_of_a_vanished_client_is_closed() {
+    let (Some(hosts), Some(_)) = (Hosts::claim(2), tool("ss")) else { return };
+    let [server, remote]: [Machine; 2] = boot(&hosts);
+    server.write("etc/serf/auth.json", r#"{"rpc_auth": "secret"}"#);
+    server.run(
+        "for setting in time intvl probes; do echo 2 > /proc/sys/net/ipv4/tcp_keepalive_$setting; done
+         serf agent -rpc-addr=0.0.0.0:7373 -config-dir=/etc/serf > /run/log 2>&1 &",
+    );
+    let flags = format!("-rpc-addr={}:7373 -rpc-auth=secret", hosts.ip(1));
+    wait_until(soon(), "the agent replies", || remote.try_run(&format!("serf members {flags}")));
+    remote.run(&format!("serf members -watch {flags} > /run/watch 2>&1 &"));
+    wait_until(soon(), "the client has subscribed", || remote.try_run("test -s /run/watch"));
+    let is_connected = "ss -Ht state established 'sport = 7373' | grep .";
+    // A connection with unacknowledged data would end without keep-alive probes too.
+    wait_until(soon(), "the connection is idle", || {
+        server.try_run(&format!("{is_connected} | grep '^0 *0 '"))
+    });
+    remote.run("ip link set eth0 down");
+    wait_until(within(60), "the connection is closed", || server.try_run(&format!("! {is_connected}")));
 }
 
 #[test]

@@ -48,6 +48,9 @@ impl Listener {
                 // Disable Nagle's algorithm, because clients wait for the small replies. If this fails, replies are
                 // only slower.
                 let _ = socket.set_nodelay(true);
+                // An RPC connection may be idle for ever. Without keep-alive probes, clients whose hosts have vanished
+                // would in time take all places.
+                let _ = rustix::net::sockopt::set_socket_keepalive(&socket, true);
                 Ok((Box::new(socket), canonical_addr(peer).to_string()))
             }
             Listener::Unix(listener, path) => {
