@@ -21,7 +21,8 @@
 //! | resolving the names in checks | `serf-check-dns` |
 //!
 //! The thread itself reads only `/proc` and, under systemd, `/run`. It still stands still if its own code or memory has
-//! to be read back from the disk; `election/stall.rs` has the rule for that.
+//! to be read back from the disk, or while a `fork` in `serf-launch` is slow, because musl holds the lock of its
+//! allocator during that call. `election/stall.rs` has the rule for such stalls.
 //!
 //! [`ExecutorSender`] sends an event to the thread, whose state is [`ExecutorActor`]. [`Scripts`] decides when each
 //! script runs. The thread also holds the floating addresses of elections, through `daemon/floating.rs`.
