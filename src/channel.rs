@@ -13,6 +13,7 @@ use crate::model::Moment;
 use crossbeam_channel::{RecvTimeoutError, TryRecvError, TrySendError, unbounded};
 #[cfg(not(target_has_atomic = "64"))]
 use portable_atomic::AtomicU64;
+use rustix::time::{ClockId, clock_gettime};
 #[cfg(target_has_atomic = "64")]
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -169,8 +170,8 @@ struct Parking {
     woken: AtomicBool,
     /// The sleeping thread. Set when it waits for the first time.
     thread: OnceLock<Thread>,
-    /// Deadline of the current wait, in nanoseconds of the agent's clock, or 0 while the thread is running. If it is 0,
-    /// senders always wake the thread, because the thread may already have checked its channel.
+    /// End of the current wait according to [`sleep_clock_after`], or 0 while the thread is running. If it is 0, senders
+    /// always wake the thread, because the thread may already have checked its channel.
     waits_until: AtomicU64,
 }
 
@@ -185,10 +186,19 @@ impl Parking {
         }
     }
 
-    /// Returns whether the thread will check its messages by the time `latest` without being woken.
-    fn is_due_to_wake_by(&self, latest: Moment) -> bool {
-        (1..=latest.as_nanos()).contains(&self.waits_until.load(Ordering::SeqCst))
+    /// Returns whether the thread will check its messages within `delay` without being woken.
+    fn is_due_to_wake_within(&self, delay: Duration) -> bool {
+        (1..=sleep_clock_after(delay)).contains(&self.waits_until.load(Ordering::SeqCst))
     }
+}
+
+/// Returns the time at which a sleep of this duration ends, in nanoseconds of the clock that times the sleep.
+///
+/// That clock stops while the host is suspended, but the agent's clock does not. After a suspend, a deadline on the
+/// agent's clock can therefore have passed although the thread will sleep for much longer.
+fn sleep_clock_after(duration: Duration) -> u64 {
+    let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+    u64::try_from(now.saturating_add(duration).as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -288,19 +298,15 @@ impl<T> Mailbox<T> {
         sent
     }
 
-    /// Sends a message that the thread has to process by the time `latest`. See [`Mailbox::send_all_with_deadline`].
-    pub(crate) fn send_with_deadline(&self, message: T, latest: Moment) -> Result<(), T> {
-        self.send_all_with_deadline([message], latest).pop().map_or(Ok(()), Err)
+    /// Sends a message that the thread has to process within `delay`. See [`Mailbox::send_all_within`].
+    pub(crate) fn send_within(&self, message: T, delay: Duration) -> Result<(), T> {
+        self.send_all_within([message], delay).pop().map_or(Ok(()), Err)
     }
 
-    /// Sends messages that the thread has to process by the time `latest`. Returns the messages for which the channel
-    /// has no room. The thread is woken at most once. If it is due to wake up by `latest` anyway, it is woken early
-    /// only if many messages are queued.
-    pub(crate) fn send_all_with_deadline(
-        &self,
-        messages: impl IntoIterator<Item = T>,
-        latest: Moment,
-    ) -> Vec<T> {
+    /// Sends messages that the thread has to process within `delay`. Returns the messages for which the channel has no
+    /// room. The thread is woken at most once. If it is due to wake up in time anyway, it is woken early only if many
+    /// messages are queued.
+    pub(crate) fn send_all_within(&self, messages: impl IntoIterator<Item = T>, delay: Duration) -> Vec<T> {
         let mut messages = messages.into_iter().peekable();
         if messages.peek().is_none() {
             return Vec::new();
@@ -310,14 +316,14 @@ impl<T> Mailbox<T> {
         if self.sender.is_half_full() || self.sender.len() >= WAKE_THRESHOLD {
             self.wake();
         } else {
-            self.ensure_awake_by(latest);
+            self.ensure_awake_within(delay);
         }
         dropped
     }
 
-    /// Wakes the thread unless it wakes up by the time `latest` anyway.
-    pub(crate) fn ensure_awake_by(&self, latest: Moment) {
-        if !matches!(&self.waker, Waker::Park(parking) if parking.is_due_to_wake_by(latest)) {
+    /// Wakes the thread unless it wakes up within `delay` anyway.
+    pub(crate) fn ensure_awake_within(&self, delay: Duration) {
+        if !matches!(&self.waker, Waker::Park(parking) if parking.is_due_to_wake_within(delay)) {
             self.wake();
         }
     }
@@ -358,7 +364,7 @@ impl<T> ParkedReceiver<T> {
     pub(crate) fn wait(&self, deadline: Moment, until: impl Fn(Moment) -> Option<Duration>) {
         let Parking { woken, thread, waits_until } = &*self.parking;
         thread.get_or_init(thread::current);
-        waits_until.store(deadline.as_nanos(), Ordering::SeqCst);
+        waits_until.store(until(deadline).map_or(u64::MAX, sleep_clock_after), Ordering::SeqCst);
         // Reset the flag before checking the messages, so that a message that arrives in between is not missed. The
         // loop is necessary because `park` can return spuriously.
         while !woken.swap(false, Ordering::SeqCst) && self.messages.is_empty() {
@@ -488,7 +494,7 @@ mod tests {
         messages.wait(Moment::NEVER, |_| None);
         assert_eq!((messages.next(), messages.next()), (Some(2), None));
         assert_eq!(
-            mailbox.send_all_with_deadline([4, 5, 6], Moment::ZERO),
+            mailbox.send_all_within([4, 5, 6], Duration::ZERO),
             [6],
             "the channel has room for two messages"
         );
@@ -497,25 +503,40 @@ mod tests {
     }
 
     #[test]
-    fn send_by_does_not_wake_thread_that_wakes_up_in_time() {
+    fn sender_does_not_wake_thread_that_wakes_up_in_time() {
         let (mailbox, messages) = Mailbox::with_parking(bounded(4));
         let parking = Arc::clone(&messages.parking);
-        let soon = Moment::ZERO + Duration::from_secs(1000);
+        let soon = Duration::from_secs(1000);
         let woken = || parking.is_woken();
-        mailbox.send_with_deadline(1, soon).unwrap();
+        mailbox.send_within(1, soon).unwrap();
         assert!(woken(), "a running thread may already have checked its messages");
-        for (waits_until, latest, expected) in
-            [(Moment::NEVER, soon, true), (soon, soon, false), (soon, Moment::ZERO, true)]
+        for (sleep, delay, expected) in
+            [(Duration::MAX, soon, true), (soon, soon, false), (soon, Duration::ZERO, true)]
         {
             parking.clear_woken_flag();
-            parking.waits_until.store(waits_until.as_nanos(), Ordering::SeqCst);
-            mailbox.ensure_awake_by(latest);
-            assert_eq!(woken(), expected, "until {waits_until}, by {latest}");
+            parking.waits_until.store(sleep_clock_after(sleep), Ordering::SeqCst);
+            mailbox.ensure_awake_within(delay);
+            assert_eq!(woken(), expected, "sleeps for {sleep:?}, needed within {delay:?}");
         }
         parking.clear_woken_flag();
-        parking.waits_until.store(soon.as_nanos(), Ordering::SeqCst);
-        mailbox.send_with_deadline(2, soon).unwrap();
+        parking.waits_until.store(sleep_clock_after(soon), Ordering::SeqCst);
+        mailbox.send_within(2, soon).unwrap();
         assert!(woken(), "the channel is half full");
+    }
+
+    #[test]
+    fn sleeping_thread_is_woken_although_its_deadline_has_passed_in_a_suspend() {
+        let (mailbox, messages) = Mailbox::<()>::with_parking(bounded(4));
+        let parking = Arc::clone(&messages.parking);
+        let long_ago = Moment::ZERO + Duration::from_nanos(1);
+        let sleeper = thread::Builder::new()
+            .spawn(move || messages.wait(long_ago, |_| Some(Duration::from_secs(3600))));
+        while parking.waits_until.load(Ordering::SeqCst) == 0 {
+            thread::yield_now();
+        }
+        assert!(!parking.is_due_to_wake_within(Duration::from_secs(1)));
+        mailbox.ensure_awake_within(Duration::from_secs(1));
+        sleeper.unwrap().join().unwrap();
     }
 
     #[test]

@@ -21,6 +21,7 @@ use std::sync::OnceLock;
 #[cfg(target_has_atomic = "64")]
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 /// Number of queued broadcasts at which `serf-probe` is woken even if a tree broadcast is already scheduled. The queued
 /// broadcasts have to fit into one batch of that thread, or some would miss the next tree broadcast.
@@ -90,7 +91,7 @@ impl SharedState {
         }
         match fetch_events {
             FetchUrgency::Nothing => {}
-            FetchUrgency::Soon => self.channels.events.ensure_awake_by(self.now() + EVENT_FETCH_INTERVAL),
+            FetchUrgency::Soon => self.channels.events.ensure_awake_within(EVENT_FETCH_INTERVAL),
             FetchUrgency::Now => self.channels.events.wake(),
         }
     }
@@ -133,10 +134,8 @@ impl SharedState {
         }
         let can_wait = |input: &EventInput| matches!(input, EventInput::UserEvent(..));
         let can_wait = inputs.iter().all(can_wait) && !self.user_events.has_receivers();
-        let latest = if can_wait { self.now() + EVENT_FETCH_INTERVAL } else { self.now() };
-        for dropped in
-            self.channels.events.send_all_with_deadline(inputs.into_iter().map(ToEvents::Input), latest)
-        {
+        let delay = if can_wait { EVENT_FETCH_INTERVAL } else { Duration::ZERO };
+        for dropped in self.channels.events.send_all_within(inputs.into_iter().map(ToEvents::Input), delay) {
             counters::MESSAGES_DROPPED.inc();
             if let ToEvents::Input(EventInput::UserEvent(event, _)) = dropped {
                 self.user_events.remove_undelivered_event(&event);

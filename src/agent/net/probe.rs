@@ -248,9 +248,7 @@ impl ProbeActor {
         shared.sender.send_all(&datagrams);
         shared.send_event_inputs(event_inputs);
         let count = gossip.len();
-        if count > 0
-            && shared.channels.gossip.send_with_deadline(gossip, shared.now() + gossip_delay).is_err()
-        {
+        if count > 0 && shared.channels.gossip.send_within(gossip, gossip_delay).is_err() {
             counters::BROADCASTS_DROPPED.add(count);
         }
         finished_broadcasts.into_iter().for_each(|id| shared.channels.report_broadcast_finished(id));

@@ -39,7 +39,7 @@ impl SnapshotSender {
         let time = self.table.read().members.lamport_time();
         let now = self.clock.now();
         self.lock().record_change(line, time, now);
-        self.thread.ensure_awake_by(now + UPDATE_DELAY);
+        self.thread.ensure_awake_within(UPDATE_DELAY);
     }
 
     /// Records the progress of user events in the queues of the event handlers. `serf-snapshot` writes it at once,
