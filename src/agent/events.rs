@@ -14,6 +14,7 @@ use crate::node::inputs::{EventInput, RequestId};
 use crate::node::output::EventOutput;
 use crate::node::snapshot::Line;
 use crate::system::thread::{Actor, StopFlag};
+use crate::telemetry::wall_clock;
 use fastrand::Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -158,9 +159,13 @@ impl EventActor {
         {
             let table = self.shared.table.read();
             let now = self.shared.now();
+            let date = wall_clock::unix_time();
             let members = &table.members;
             let rng = &mut self.rng;
-            step(&mut self.event_protocol, &mut EventContext { members, now, rng, output: &mut output });
+            step(
+                &mut self.event_protocol,
+                &mut EventContext { members, now, date, rng, output: &mut output },
+            );
         }
         self.execute_output(output);
     }

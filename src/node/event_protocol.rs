@@ -69,6 +69,8 @@ pub struct EventSettings {
 pub struct EventContext<'a> {
     pub members: &'a Members,
     pub now: Moment,
+    /// Unix time of the system clock. It only dates the records of `serf jobs`.
+    pub date: Duration,
     pub rng: &'a mut Rng,
     pub output: &'a mut EventOutput,
 }

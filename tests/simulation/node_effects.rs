@@ -57,7 +57,8 @@ impl Node {
         let mut output = EventOutput::default();
         let members = &self.table.members;
         let rng = &mut self.rngs.events;
-        step(&mut self.event_protocol, &mut EventContext { members, now, rng, output: &mut output });
+        let date = members.system_time(now);
+        step(&mut self.event_protocol, &mut EventContext { members, now, date, rng, output: &mut output });
         self.deliver_event_output(output, now, out);
     }
 

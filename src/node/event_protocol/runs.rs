@@ -33,13 +33,7 @@ impl EventProtocol {
         };
         if let Ok(rollout) = &rollout {
             let caller = ctx.members.local_name().into();
-            self.runs.history.begin_run(
-                rollout.id(),
-                params,
-                caller,
-                ctx.members.system_time(ctx.now),
-                ctx.now,
-            );
+            self.runs.history.begin_run(rollout.id(), params, caller, ctx.date, ctx.now);
         }
         let targets = rollout
             .as_ref()
@@ -139,12 +133,7 @@ impl EventProtocol {
     fn apply_job_output(&mut self, output: JobOutput, ctx: &mut EventContext) {
         ctx.output.job_events.extend(output.events);
         for note in output.notes {
-            self.runs.history.record_job(
-                note,
-                ctx.members.local_name(),
-                ctx.members.system_time(ctx.now),
-                ctx.now,
-            );
+            self.runs.history.record_job(note, ctx.members.local_name(), ctx.date, ctx.now);
         }
         for response in output.responses {
             self.send_job_response(response, ctx);

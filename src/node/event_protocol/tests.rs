@@ -7,8 +7,11 @@ use crate::messaging::dissemination::ReceivedPacket;
 use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
 use crate::messaging::{QueryParams, QueryProgress};
+use crate::model::{HistoryStorage, MemberHistory};
 use crate::model::{MemberEventKind, decode_utf8_lossy};
 use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
+use crate::runs::RunParams;
+use crate::runs::history::payload::decode_file;
 use crate::wire::message::SerfMessage;
 use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind, Source};
 use crate::wire::seal::{Key, Keyring};
@@ -22,6 +25,7 @@ const CLIENT: RequestId = RequestId(7);
 struct TestEventProtocol {
     member: TestMember,
     protocol: EventProtocol,
+    date: Duration,
 }
 
 impl TestEventProtocol {
@@ -51,13 +55,17 @@ impl TestEventProtocol {
         TestEventProtocol {
             member: TestMember::with(others),
             protocol: EventProtocol::new(settings, Moment::ZERO),
+            date: Duration::ZERO,
         }
     }
 
     fn run(&mut self, input: impl FnOnce(&mut EventProtocol, &mut EventContext)) -> EventOutput {
         let mut output = EventOutput::default();
         let TestMember { members, now, rng, .. } = &mut self.member;
-        input(&mut self.protocol, &mut EventContext { members, now: *now, rng, output: &mut output });
+        input(
+            &mut self.protocol,
+            &mut EventContext { members, now: *now, date: self.date, rng, output: &mut output },
+        );
         output
     }
 
@@ -563,4 +571,26 @@ fn response_of_a_new_member_does_not_replace_a_missing_one() {
     agent.receive(QueryResponse { ltime, id, from: name("new"), kind, payload, is_relayed: false });
     agent.member.now += Duration::from_secs(60);
     assert_eq!(describe(&agent.run(EventProtocol::tick)), ["keys 2/3: 2/3 nodes reported success"]);
+}
+
+#[test]
+fn run_gets_the_date_to_which_the_clock_was_set_after_the_start() {
+    let mut agent = TestEventProtocol::with(&[], None);
+    agent
+        .protocol
+        .runs
+        .history
+        .restore(MemberHistory { storage: HistoryStorage::File, ..MemberHistory::default() }, &[]);
+    agent.date = Duration::from_secs(2_000_000_000);
+    let targets = vec![agent.member.members.local_name().clone()];
+    let params = RunParams {
+        name: "deploy".into(),
+        targets,
+        timeout: Duration::from_secs(60),
+        ..RunParams::default()
+    };
+    agent.handle(EventInput::Request(CLIENT, EventRequest::StartRun(Box::new(params))));
+    let file = agent.run(EventProtocol::flush_events).history_file.expect("the run is recorded");
+    let dates: Vec<_> = decode_file(&file).unwrap().entries.iter().map(|entry| entry.label.date).collect();
+    assert!(!dates.is_empty() && dates.iter().all(|date| *date == agent.date), "{dates:?}");
 }
