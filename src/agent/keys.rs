@@ -10,6 +10,8 @@ use serde::de::{self, Deserialize, Deserializer, Visitor};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use zeroize::Zeroizing;
 
 /// Keyring of this agent, with its file if one is configured. All clones share the same keyring.
@@ -17,9 +19,15 @@ use zeroize::Zeroizing;
 pub(crate) struct KeyringStore {
     ring: SharedKeyring,
     file: Option<PathBuf>,
+    /// Whether a key change is under way, during which the file can be ahead of `ring`.
+    is_changing: Arc<AtomicBool>,
 }
 
 impl KeyringStore {
+    fn new(ring: Keyring, file: Option<PathBuf>) -> KeyringStore {
+        KeyringStore { ring: SharedKeyring::new(ring), file, is_changing: Arc::default() }
+    }
+
     /// Loads the configured keys. Returns `None` if encryption is disabled. `warn` receives warnings about the
     /// permissions of the keyring file.
     pub(crate) fn load(source: &KeySource, warn: impl FnMut(String)) -> io::Result<Option<KeyringStore>> {
@@ -36,7 +44,7 @@ impl KeyringStore {
         let path = match source {
             KeySource::None => return Ok(None),
             KeySource::Key(ring) => {
-                return Ok(Some(KeyringStore { ring: SharedKeyring::new(ring.clone()), file: None }));
+                return Ok(Some(KeyringStore::new(ring.clone(), None)));
             }
             KeySource::File(path) => path,
         };
@@ -58,7 +66,7 @@ impl KeyringStore {
             parse_keyring(&file.text).map_err(|problem| io::Error::other(file.error_message(problem)))?;
         // Key changes cannot be saved to a pipe, so keys that were read from a pipe are kept only in memory.
         let kept = Some(path.clone()).filter(|_| file.is_regular_file());
-        Ok(Some(KeyringStore { ring: SharedKeyring::new(ring), file: kept }))
+        Ok(Some(KeyringStore::new(ring, kept)))
     }
 
     /// Saves the keys in a new keyring file, unless there is one.
@@ -82,6 +90,16 @@ impl KeyringStore {
         if self.file.is_some() { KeyStorage::File } else { KeyStorage::Memory }
     }
 
+    /// Returns the path of the keyring file if somebody else has changed its keys. A difference does not count while the
+    /// agent changes its keys itself.
+    pub(crate) fn find_edited_file(&self) -> Option<&Path> {
+        let path = self.file.as_ref()?;
+        let before = self.ring.load();
+        let stored = parse_keyring(&TextFile::read(path, FileKind::Keyring, false).ok()?.text).ok()?;
+        let is_stable = !self.is_changing.load(Ordering::SeqCst) && self.ring.load() == before;
+        (is_stable && stored != *before).then_some(path)
+    }
+
     /// Changes the keyring. The file is written first, so that keys in use survive a crash. If an error occurs, the
     /// keyring does not change. Only one thread may call this function, and it may block because it writes to the
     /// disk.
@@ -89,6 +107,13 @@ impl KeyringStore {
         &self,
         change: impl FnOnce(&mut Keyring) -> Result<(), KeyError>,
     ) -> io::Result<()> {
+        self.is_changing.store(true, Ordering::SeqCst);
+        let result = self.store_change(change);
+        self.is_changing.store(false, Ordering::SeqCst);
+        result
+    }
+
+    fn store_change(&self, change: impl FnOnce(&mut Keyring) -> Result<(), KeyError>) -> io::Result<()> {
         let before = self.ring.load();
         let mut ring = Keyring::clone(&before);
         change(&mut ring).map_err(io::Error::other)?;

@@ -7,10 +7,11 @@ use super::readiness::Stage;
 use super::services::Services;
 use super::signals::{Signal, Signals};
 use super::terminal::{copy_to_syslog, print_error, print_indented, print_line};
-use crate::agent::{EndReason, Handle, RunningMember};
+use crate::agent::{EndReason, Handle, KeyringStore, RunningMember};
 use crate::channel::{Mailbox, Receiver};
 use crate::config::{AgentConfig, Flags, IgnoredText};
 use crate::membership::LocalStatus;
+use crate::node::stream_protocol::JoinOrigin;
 use crate::rpc::server::CallId;
 use crate::tasks::{DrainFile, OwnTags, WriteRetry};
 use crate::telemetry::Logger;
@@ -48,6 +49,7 @@ pub(super) struct Daemon {
     /// Text that had no effect in the files from which the current settings were read.
     pub(super) ignored_texts: Vec<IgnoredText>,
     pub(super) tags: OwnTags,
+    pub(super) keys: Option<KeyringStore>,
     pub(super) logger: Logger,
     pub(super) notifier: Notifier,
     pub(super) handle: Handle,

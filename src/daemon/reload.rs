@@ -5,7 +5,9 @@ use super::findings::{Entrance, Ports, RunningConfig, examine};
 use super::main_loop::{Daemon, DaemonPhase};
 use super::start::log_warning;
 use super::stats::ReloadOutcome;
+use super::tags::is_tags_file_edited;
 use super::terminal::print_line;
+use crate::agent::KeyringStore;
 use crate::config::{AgentConfig, LoadedConfig};
 use crate::model::{Problem, Text, problem};
 use crate::rpc::record::{ReloadCall, ReloadReply};
@@ -13,6 +15,16 @@ use crate::rpc::server::{CallId, RpcReply};
 use crate::system::privileges::lowest_own_port;
 use crate::system::process::Process;
 use crate::tasks::ScriptInput;
+use std::path::Path;
+
+/// File that the agent reads only at its start, and that somebody else has changed since.
+struct EditedFile<'a> {
+    /// Key of the setting that names the file.
+    key: &'static str,
+    path: &'a Path,
+    /// Command that makes the agent write the file.
+    writer: &'static str,
+}
 
 impl Daemon {
     /// Reloads for an RPC client. An agent that is still joining postpones the reload, and the reply.
@@ -66,6 +78,14 @@ impl Daemon {
             self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), |it| warnings.push(it));
         let tags = tags.map_err(|why| why.to_string())?;
         warnings.extend(findings.warnings());
+        let mut edited_keys = Vec::new();
+        for EditedFile { key, path, writer } in self.find_edited_files() {
+            edited_keys.push(key);
+            warnings.push(format!(
+                "'{}' has been edited. Restart the agent before the next '{writer}', which would overwrite the edit",
+                path.display()
+            ));
+        }
         warnings.iter().cloned().for_each(log_warning);
         let outcome = if findings.prevent_start() {
             warnings.push("the agent would not start again with these files".into());
@@ -79,7 +99,9 @@ impl Daemon {
         self.tags = tags;
         self.ignored_texts = sources.ignored_texts().to_vec();
         self.services.report_ignored_texts(&self.ignored_texts);
-        let changes = self.config.reload(new);
+        let mut changes = self.config.reload(new);
+        edited_keys.retain(|key| !changes.at_restart.contains(key));
+        changes.at_restart.extend(edited_keys);
         self.services.report_need_of_restart(changes.at_restart.clone());
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
@@ -110,6 +132,15 @@ impl Daemon {
             warnings: warnings.iter().map(|line| line.trim_start_matches("Warning: ").into()).collect(),
         };
         Ok((outcome, reply))
+    }
+
+    fn find_edited_files(&self) -> impl Iterator<Item = EditedFile<'_>> {
+        let keyring = self.keys.as_ref().and_then(KeyringStore::find_edited_file);
+        let keyring = keyring.map(|path| EditedFile { key: "keyring_file", path, writer: "serf keys" });
+        // After a failed write, the tags file differs although nobody has edited it.
+        let tags = self.config.tags_file.as_deref().filter(|_| !self.tags_retry.is_pending());
+        let tags = tags.filter(|path| is_tags_file_edited(path, &self.tags.tags_to_store()));
+        keyring.into_iter().chain(tags.map(|path| EditedFile { key: "tags_file", path, writer: "serf tags" }))
     }
 }
 

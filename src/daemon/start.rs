@@ -57,7 +57,7 @@ pub(super) fn start(
     let reload = early_reload.is_requested();
     let (mailbox, messages) = Mailbox::with_wake_fn(bounded(256), Signals::wake);
     limits::resource_limit_warnings().into_iter().for_each(log_warning);
-    let mut prepared = PreparedMember::new(&config, tags.effective_tags(), keys, sockets)?;
+    let mut prepared = PreparedMember::new(&config, tags.effective_tags(), keys.clone(), sockets)?;
     prepared.let_scripts_record_user_events();
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &flags, &prepared, &mailbox, logger)?;
@@ -86,6 +86,7 @@ pub(super) fn start(
         flags,
         ignored_texts: sources.ignored_texts().to_vec(),
         tags,
+        keys,
         logger: logger.clone(),
         notifier,
         handle,

@@ -2,8 +2,8 @@
 
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
-    Agent, Network, Scratch, Signal, check_statuses, check_throughout, is_long_run, serf_ctl, soon,
-    wait_until, within,
+    Agent, Network, Scratch, Signal, check_statuses, check_throughout, is_long_run, run, serf, serf_ctl,
+    soon, wait_until, within,
 };
 use serde_json::{Value, json};
 use std::fs;
@@ -222,6 +222,34 @@ fn command_returns_when_the_files_are_in_effect_and_prints_the_result() {
         assert_eq!(tag(&agent, "n1", "role").unwrap().as_deref(), role, "{settings}");
         let output = agent.ctl(&["status"]);
         assert!(output.stdout.contains(status), "{settings}: {output}");
+    }
+}
+
+#[test]
+fn edit_of_a_file_that_the_agent_writes_needs_a_restart() {
+    let net = Network::claim();
+    let scratch = Scratch::new("reload-edits");
+    let keys = [(); 3].map(|()| run(&serf(), ["keygen"]).expect_success().trim().to_string());
+    let keyring = scratch.file("keyring", &json!([keys[0]]).to_string());
+    let tags = scratch.file("tags", "{}");
+    let agent = net
+        .agent("n1", 1)
+        .flag(format!("-keyring-file={keyring}"))
+        .flag(format!("-tags-file={tags}"))
+        .start();
+    let install = format!("-install={}", keys[1]);
+    for (key, path, command, edit) in [
+        ("keyring_file", &keyring, ["keys", &install], json!([keys[2]])),
+        ("tags_file", &tags, ["tags", "-set=role=web"], json!({"role": "db"})),
+    ] {
+        agent.ctl(&command).expect_success();
+        let own = fs::read_to_string(path).unwrap();
+        for (content, is_edited) in [(own.clone(), false), (edit.to_string(), true), (own + "\n", false)] {
+            fs::write(path, &content).unwrap();
+            let output = agent.ctl(&["reload"]).all_output();
+            let signs = [&format!("Restart the agent to apply: {key}"), "would overwrite the edit"];
+            assert_eq!(signs.map(|sign| output.contains(sign)), [is_edited; 2], "{content}: {output}");
+        }
     }
 }
 
