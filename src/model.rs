@@ -24,6 +24,7 @@ pub(crate) mod problem;
 mod protection;
 mod result_tag;
 mod role;
+mod short_list;
 mod stamp;
 mod tag_selector;
 mod tags;
@@ -63,6 +64,7 @@ pub use problem::{Context, Problem};
 pub use protection::Protection;
 pub use result_tag::{CheckState, ResultTag, TagKind, TagTally};
 pub use role::{Role, VoterState, choose_leader};
+pub(crate) use short_list::{describe_rest, shorten_list};
 pub use stamp::{
     Accuracy, ClockReading, ClusterAttachment, ClusterId, ClusterTime, ClusterView, MAX_CLUSTER_CLOCKS,
     MAX_MAIN_CLOCKS, Stamp,

@@ -2,7 +2,7 @@
 //! if a person reads the output.
 
 use crate::config::options::{DefaultValue, Flag, SettingKind, option};
-use crate::model::{Tags, Text, decode_utf8_lossy, is_unsafe_to_print};
+use crate::model::{Tags, Text, decode_utf8_lossy, describe_rest, is_unsafe_to_print};
 use crate::rpc::record::MemberInfo;
 use serde::Serialize;
 
@@ -126,9 +126,7 @@ impl OutputReader {
     /// Joins the names with commas. A long list is cut after `MAX_LISTED` names, and ends with "and N more".
     pub(super) fn format_name_list(self, names: &[&Text]) -> Vec<u8> {
         let shown: Vec<Vec<u8>> = names.iter().take(MAX_LISTED).map(|name| self.escape(name)).collect();
-        let more = names.len() - shown.len();
-        let tail = if more > 0 { format!(" and {more} more") } else { String::new() };
-        [shown.join(&b", "[..]), tail.into_bytes()].concat()
+        [shown.join(&b", "[..]), describe_rest(names.len() - shown.len()).into_bytes()].concat()
     }
 }
 
@@ -188,7 +186,7 @@ mod tests {
         assert!(
             OutputReader::Person
                 .format_report_names(&names)
-                .ends_with(r"m20\n and 2980 more (see -format=json)")
+                .ends_with(r"m20\n, and 2980 more (see -format=json)")
         );
         assert!(OutputReader::Program.format_report_names(&names).ends_with(r"m2999\n, m3000\n"));
         assert_eq!(OutputReader::Person.format_report_names(&names[..2]), r"m1\n, m2\n");
@@ -232,7 +230,7 @@ mod tests {
     fn long_list_of_names_is_shortened() {
         let many: Vec<Text> = (0..23).map(|i| format!("n{i:02}").into()).collect();
         let many = OutputReader::Person.format_name_list(&many.iter().collect::<Vec<_>>());
-        assert!(many.ends_with(b"n18, n19 and 3 more"));
+        assert!(many.ends_with(b"n18, n19, and 3 more"));
         assert_eq!(OutputReader::Person.format_name_list(&[&"a\x1b".into()]), b"a\\u{1b}");
         assert_eq!(
             OutputReader::Program.format_name_list(&[&"a\x1b".into(), &b"\xff"[..].into()]),

@@ -71,7 +71,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     };
     let drained = first.histories.iter().filter(|it| !it.history.drained_for.is_empty());
     let drained = drained.map(|it| it.member.clone()).filter(|name| selected.contains(name)).collect();
-    let listing = Listing { runs, drained, gaps, detail };
+    let listing = Listing { runs, drained, gaps, selected, detail };
     // A closed pipe, as in `serf jobs | head`, must not hide missing members from the exit status.
     match listing.print(console) {
         Ok(()) | Err(Failure::ReaderGone) => {}
@@ -81,7 +81,11 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         Some(id) if listing.runs.is_empty() => {
             Err(Failure::Message(format!("No record of the run {id:08x} was found.")))
         }
-        _ if listing.gaps.iter().any(|gap| gap.reason.is_failure() && selected.contains(&gap.name)) => {
+        _ if listing
+            .gaps
+            .iter()
+            .any(|gap| gap.reason.is_failure() && listing.selected.contains(&gap.name)) =>
+        {
             Err(Failure::Printed)
         }
         _ => Ok(()),

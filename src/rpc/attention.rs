@@ -74,15 +74,22 @@ impl Concerns {
     }
 
     fn add_failed_members(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
-        let ExpectedMembers { failed, failure_ages, .. } = &cluster.expected;
+        let ExpectedMembers { failed, latest_failures, .. } = &cluster.expected;
         let keys = failed.keys("failed");
         if failed.count > MAX_NAMES {
-            let message = format!("{} members have failed", failed.count);
+            let names = latest_failures.iter().map(|failure| failure.name.clone()).collect();
+            let message = format!(
+                "{} members have failed: {}",
+                failed.count,
+                MemberGroup { count: failed.count, names }
+            );
             let concern =
                 Concern::new(ConcernKind::FailedMember, message, "See: serf members -status=failed");
             return self.0.push(concern.with_keys(keys));
         }
-        for ((name, age), key) in failed.names.iter().zip(failure_ages).zip(keys) {
+        for (name, key) in failed.names.iter().zip(keys) {
+            let age =
+                latest_failures.iter().find(|failure| failure.name == *name).and_then(|failure| failure.age);
             let when = age.map_or("has failed".into(), |age| format!("failed {} ago", describe_age(age)));
             // Without `--`, a name could be taken for a flag.
             let separator = if name.starts_with("-") { "-- " } else { "" };

@@ -12,7 +12,9 @@ use super::target::{TargetStage, TurnEnd};
 use super::turn::{Poll, Subject, Turn, TurnContext};
 use super::waits::{Wait, WaitReports, describe_pause, describe_waits};
 use crate::membership::Members;
-use crate::model::{JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Text};
+use crate::model::{
+    JobId, JobOutcome, JobResult, LamportTime, Moment, NodeName, Problem, QueryKey, Text, shorten_list,
+};
 use crate::wire::message::{Query, QueryFilter, QueryResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -547,7 +549,5 @@ fn extra_poll_interval(targets: usize) -> Duration {
 }
 
 fn format_names<'a>(names: impl ExactSizeIterator<Item = &'a NodeName>) -> String {
-    let excess = names.len().saturating_sub(MAX_LOGGED_NAMES);
-    let more = (excess > 0).then(|| format!("and {excess} more"));
-    names.take(MAX_LOGGED_NAMES).map(NodeName::to_string).chain(more).collect::<Vec<_>>().join(", ")
+    shorten_list(names, MAX_LOGGED_NAMES)
 }

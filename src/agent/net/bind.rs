@@ -17,7 +17,7 @@
 //! Public, loopback and link-local addresses are advertised only if they are configured.
 
 use super::host::{Host, InterfaceAddr};
-use crate::model::{compact, is_unicast};
+use crate::model::{compact, is_unicast, shorten_list};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
@@ -272,12 +272,7 @@ fn advertise_warning(endpoints: &Endpoints) -> Option<String> {
 /// Lists interfaces and addresses: `eth0 10.0.0.1, eth1 10.1.0.1, and 3 more`.
 fn format_interfaces(addrs: &[InterfaceAddr]) -> String {
     const SHOWN: usize = 5;
-    let mut parts: Vec<String> =
-        addrs.iter().take(SHOWN).map(|a| format!("{} {}", a.interface, a.ip)).collect();
-    if addrs.len() > SHOWN {
-        parts.push(format!("and {} more", addrs.len() - SHOWN));
-    }
-    parts.join(", ")
+    shorten_list(addrs.iter().map(|a| format!("{} {}", a.interface, a.ip)), SHOWN)
 }
 
 #[cfg(test)]

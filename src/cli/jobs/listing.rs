@@ -6,14 +6,17 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::date::Date;
 use crate::cli::format::{OutputReader, escape_unsafe_chars};
 use crate::cli::run::{format_result_group, format_success_count};
-use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, decode_utf8_lossy};
+use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, decode_utf8_lossy, shorten_list};
 use crate::runs::{RunState, RunSummary, TargetState, TargetSummary};
 use serde::Serialize;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::UNIX_EPOCH;
 
 /// Maximum number of characters of a payload in the list of all runs.
 const MAX_LISTED_PAYLOAD: usize = 60;
+/// Maximum number of failed members in the text, and of left members. They can add up to thousands over the months.
+const MAX_LISTED_DEPARTED: usize = 5;
 /// Indentation of the lines that belong to a run.
 const INDENT: &str = "  ";
 
@@ -96,6 +99,8 @@ pub(super) struct Listing {
     /// Hosts that are drained, including those that were drained by runs that are not listed.
     pub(super) drained: Vec<Text>,
     pub(super) gaps: Vec<Gap>,
+    /// Members that match `-node` and `-tag`.
+    pub(super) selected: BTreeSet<Text>,
     pub(super) detail: Detail,
 }
 
@@ -217,15 +222,21 @@ impl Listing {
 
     fn format_notes(&self, reader: OutputReader) -> Vec<String> {
         let mut notes = Vec::new();
-        let mut add = |heading: &str, names: Vec<&Text>| {
+        let mut add = |heading: &str, names: String| {
             if !names.is_empty() {
-                notes.push(format!("{heading}: {}", reader.format_report_names(&names)));
+                notes.push(format!("{heading}: {names}"));
             }
         };
-        add("Still drained", self.drained.iter().collect());
+        add("Still drained", reader.format_report_names(&self.drained.iter().collect::<Vec<_>>()));
         for reason in GapReason::ALL {
-            let gaps = self.gaps.iter().filter(|gap| gap.reason == reason);
-            add(reason.heading(), gaps.map(|gap| &gap.name).collect());
+            let mut names: Vec<&Text> =
+                self.gaps.iter().filter(|gap| gap.reason == reason).map(|gap| &gap.name).collect();
+            if matches!(reason, GapReason::Down | GapReason::Left) {
+                names.retain(|name| self.selected.contains(*name));
+                add(reason.heading(), shorten_list(names.into_iter().map(escape), MAX_LISTED_DEPARTED));
+            } else {
+                add(reason.heading(), reader.format_report_names(&names));
+            }
         }
         if self.detail == Detail::Results {
             notes.push("Payloads, messages and output are hidden, because this user may only read.".into());

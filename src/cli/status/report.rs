@@ -4,7 +4,7 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::date::Date;
 use crate::cli::format::OutputReader;
 use crate::model::compact::{self, CollectMap};
-use crate::model::{ResultTag, Status, TagKind, Text};
+use crate::model::{ResultTag, Status, TagKind, Text, shorten_list};
 use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, Expectation, find_concerns, shorten};
 use crate::rpc::record::{AgentInfo, ElectionEvent, MemberInfo};
 use crate::rpc::{Client, ClientError};
@@ -272,11 +272,8 @@ impl Overview {
 }
 
 /// Returns a line with the first items, or `None` if there are none.
-fn list_items(label: &str, mut items: Vec<String>, limit: usize) -> Option<String> {
-    let others = items.len().saturating_sub(limit);
-    items.truncate(limit);
-    items.extend((others > 0).then(|| format!("and {others} more")));
-    (!items.is_empty()).then(|| format!("{label} {}", items.join(", ")))
+fn list_items(label: &str, items: Vec<String>, limit: usize) -> Option<String> {
+    (!items.is_empty()).then(|| format!("{label} {}", shorten_list(items.iter(), limit)))
 }
 
 #[cfg(test)]
@@ -295,7 +292,10 @@ mod tests {
         let lines =
             Report::new(&members, &AgentInfo::from_entries("agent.name=m1"), &Expectation::default()).lines();
         assert!(lines.len() < 24, "{lines:#?}");
-        assert_eq!(lines[4], "  1429 members have failed. See: serf members -status=failed");
+        assert_eq!(
+            lines[4],
+            "  1429 members have failed: m0, m7, m14, and 1426 more. See: serf members -status=failed"
+        );
         assert_eq!(lines.last().unwrap(), "  And 41 more. See: serf status -format=json");
     }
 

@@ -4,7 +4,7 @@ use super::concern::ConcernKey;
 use super::highlights::{ClassifiedTags, is_running};
 use super::member_source::MemberSource;
 use crate::model::compact::CollectMap;
-use crate::model::{ResultTag, Role, Status, TagKind, TagSelector, Text};
+use crate::model::{ResultTag, Role, Status, TagKind, TagSelector, Text, describe_rest, shorten_list};
 use crate::rpc::record::{AgentInfo, MemberInfo, ReportedLeader};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,9 +36,13 @@ impl MemberGroup {
 impl fmt::Display for MemberGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.names[..] {
-            [name] => write!(f, "{name}"),
             [first, second] => write!(f, "{first} and {second}"),
-            _ => write!(f, "{} members", self.count),
+            names => write!(
+                f,
+                "{}{}",
+                shorten_list(names.iter(), MAX_NAMES),
+                describe_rest(self.count - names.len())
+            ),
         }
     }
 }
@@ -57,15 +61,25 @@ pub(super) struct ExpectedMembers {
     pub(super) min_running: usize,
     pub(super) num_running: usize,
     pub(super) failed: MemberGroup,
-    /// Seconds since the failure of each member that `failed` names, if the agent reports them.
-    pub(super) failure_ages: Vec<Option<u64>>,
+    /// The [`MAX_NAMES`] most recent failures, the latest first.
+    pub(super) latest_failures: Vec<MemberFailure>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct MemberFailure {
+    pub(super) name: Text,
+    /// Seconds since the failure, if the agent reports them.
+    pub(super) age: Option<u64>,
 }
 
 impl ExpectedMembers {
     fn add(&mut self, member: &MemberInfo) {
         if member.status == Status::Failed.as_str() {
             self.failed.add(&member.name);
-            self.failure_ages.extend((self.failed.count <= MAX_NAMES).then_some(member.status_age));
+            let at = self.latest_failures.partition_point(|failure| failure.age <= member.status_age);
+            self.latest_failures
+                .insert(at, MemberFailure { name: member.name.clone(), age: member.status_age });
+            self.latest_failures.truncate(MAX_NAMES);
         } else if is_running(member) {
             self.num_running += 1;
         }

@@ -25,10 +25,11 @@ fn messages(values: &str, entries: &str) -> String {
 fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
     for (values, expected) in [
         ("passing critical warning warning", "x is critical on m1, x has a warning on m2 and m3"),
-        ("critical critical critical drained", "x is critical on 3 members, x is drained on m3"),
+        ("critical critical critical drained", "x is critical on m0, m1, m2, x is drained on m3"),
         ("passing typo critical", "x is critical on m2"),
         ("passing maintenance critical:failed critical:left", "m2 has failed, m1 is in maintenance"),
-        ("a:failed a:failed a:failed a:failed", "4 members have failed"),
+        ("a:failed a:failed a:failed a:failed", "4 members have failed: m0, m1, m2, and 1 more"),
+        ("warning warning warning warning warning", "x has a warning on m0, m1, m2, and 2 more"),
         ("info warning critical", ""),
         ("standby active witness", ""),
         ("active maintenance failed", "x cannot be led on m2, m1 is in maintenance"),
@@ -42,6 +43,13 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
     ] {
         assert_eq!(messages(values, ""), expected, "{values}");
     }
+}
+
+#[test]
+fn long_list_of_failures_names_the_latest() {
+    let mut members = members("a:failed a:failed a:failed a:failed a:failed");
+    members.iter_mut().zip([900, 60, 800, 70, 5]).for_each(|(member, age)| member.status_age = Some(age));
+    assert_eq!(concerns(&members, "")[0].message, "5 members have failed: m4, m1, m3, and 2 more");
 }
 
 #[test]

@@ -34,11 +34,11 @@ record! {
     pub(crate) JobsReply {
         /// Members that are asked.
         "Asked" asked: Vec<Text>,
-        /// Members that have failed.
+        /// Members that have failed, the latest first.
         "Down" down: Vec<Text>,
         /// Members of `Unsupported` that run HashiCorp's agent. Not reported up to 1.5.0.
         "Hashicorp" hashicorp: Vec<Text>,
-        /// Members that have left.
+        /// Members that have left, the latest first.
         "Left" left: Vec<Text>,
         /// Whether the responses lack payloads, messages and output, because the client may only read.
         "Restricted" restricted: bool,

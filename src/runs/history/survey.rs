@@ -5,8 +5,9 @@
 
 use super::payload::encode_request;
 use crate::membership::{Config, Members};
-use crate::model::{Audience, HistoryRequest, Moment, NodeName, QueryKey, Status};
+use crate::model::{Audience, HistoryRequest, Moment, NodeName, QueryKey, Status, compact};
 use crate::wire::message::{Query, QueryFilter};
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -110,6 +111,10 @@ impl Survey {
                     });
                 }
             }
+        }
+        // `serf jobs` names only the first departed members, so these have to be the latest.
+        for departed in [&mut plan.down, &mut plan.left] {
+            compact::sort_by_key(departed, |name| Reverse(members.row(name).map(|row| row.state_since)));
         }
         (survey, plan)
     }

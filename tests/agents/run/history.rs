@@ -203,6 +203,28 @@ fn run_has_the_time_of_the_system_clock_even_if_the_snapshot_is_from_the_future(
 }
 
 #[test]
+fn text_names_only_the_latest_departed_members_of_the_selection() {
+    let net = Network::claim();
+    let first = net.agent("a", 1).start();
+    for (host, role) in (2..).zip(["web", "web", "web", "web", "web", "web", "web", "db"]) {
+        let name = format!("m{host}");
+        let mut agent = net.agent(&name, host).tag("role", role).join(net.gossip(1)).start();
+        agent.ctl(&["leave"]).expect_success();
+        agent.wait_exit(soon());
+    }
+    wait_until(soon(), "the latest members are named", || {
+        let listing = first.ctl(&["jobs", "-tag=role=web"]).stdout;
+        if listing.ends_with("No record (left): m8, m7, m6, m5, m4, and 2 more\n") {
+            Ok(())
+        } else {
+            Err(listing)
+        }
+    });
+    let missing = document(&first, &["-tag=role=web"])["missing"].to_string();
+    assert_eq!(missing.matches("left").count(), 8, "{missing}");
+}
+
+#[test]
 fn member_of_another_program_is_named() {
     let Some(hashicorp) = hashicorp_serf() else { return };
     let net = Network::claim();
