@@ -13,6 +13,7 @@ mod fnv;
 mod footprint;
 mod history;
 mod job;
+mod join_token;
 mod label;
 mod lock;
 mod member;
@@ -52,6 +53,9 @@ pub use job::{
     CheckDeadline, CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,
     JobUpdate, MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,
 };
+pub(crate) use join_token::hide_token;
+#[cfg(feature = "programs")]
+pub(crate) use join_token::{TOKEN_PREFIX, contains_token};
 pub use label::Label;
 pub(crate) use lock::Lock;
 pub use member::{Member, Status, Versions};

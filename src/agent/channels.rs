@@ -27,7 +27,7 @@ use crate::messaging::NotifyId;
 use crate::messaging::keys::KeyChange;
 use crate::model::{Footprint, QueryKey};
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
-use crate::node::stream_protocol::{JoinError, JoinTarget, StreamId};
+use crate::node::stream_protocol::{JoinError, JoinOrigin, JoinTarget, StreamId};
 use crate::telemetry::counters;
 use crate::wire::EncodedMessage;
 use mio::Waker;
@@ -83,6 +83,7 @@ pub(crate) struct JoinRequest {
     pub(crate) addrs: Vec<String>,
     /// Whether to deliver user events from before the join.
     pub(crate) replay: bool,
+    pub(crate) origin: JoinOrigin,
     reply: Option<JoinReply>,
 }
 
@@ -240,8 +241,8 @@ impl Channels {
 
     /// Asks `serf-sync` to join through `addrs`. `reply` is called once with the result. If the channel is full, the
     /// join fails.
-    pub(crate) fn send_join(&self, addrs: Vec<String>, replay: bool, reply: JoinReply) {
-        let request = JoinRequest { addrs, replay, reply: Some(reply) };
+    pub(crate) fn send_join(&self, addrs: Vec<String>, replay: bool, origin: JoinOrigin, reply: JoinReply) {
+        let request = JoinRequest { addrs, replay, origin, reply: Some(reply) };
         if let Err(ToSync::Join(request)) = self.sync.send(ToSync::Join(request)) {
             request.report_result(Err(JoinError::TooMany));
         }

@@ -12,6 +12,7 @@ use crate::model::{
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
+use crate::node::stream_protocol::JoinOrigin;
 use crate::node::{EventProtocol, Table};
 use crate::system::clock::Clock;
 use crate::telemetry::counters;
@@ -142,9 +143,10 @@ impl Handle {
         &self,
         addrs: Vec<String>,
         replay: bool,
+        origin: JoinOrigin,
         report: impl FnOnce(JoinResult) + Send + 'static,
     ) {
-        self.0.channels.send_join(addrs, replay, Box::new(report));
+        self.0.channels.send_join(addrs, replay, origin, Box::new(report));
     }
 
     /// Starts the attempts to join the addresses of `retry_join`, if there are any.

@@ -5,6 +5,7 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
+use crate::model::contains_token;
 use crate::rpc::Client;
 use serde_json::json;
 
@@ -31,6 +32,11 @@ const REPLAY: Flag<bool> = option(
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     if flags.rest.is_empty() {
         return Err(Failure::Misuse("At least one address to join must be specified.".into()));
+    }
+    if flags.rest.iter().any(|word| contains_token(&word.to_lossy())) {
+        return Err(Failure::Message(
+            "This is a token, not an address. Run 'sudo serf init -join', and paste the token there.".into(),
+        ));
     }
     let mut client = connect(flags)?;
     let contacted = client

@@ -5,7 +5,8 @@ use super::options::{OptionSpec, setting_spec};
 use super::raw::{ConfigWarning, RawConfig, Value, ValueSource, invalid_value_message};
 use super::reading::Setting;
 use crate::model::{
-    MAX_STRICT_NAME_LEN, NodeName, Problem, SeedAddress, Tags, TagsError, Versions, format_duration, problem,
+    MAX_STRICT_NAME_LEN, NodeName, Problem, SeedAddress, Tags, TagsError, Versions, format_duration,
+    hide_token, problem,
 };
 use crate::system::accounts::Accounts;
 use crate::telemetry::Facility;
@@ -145,12 +146,13 @@ pub(super) fn read_syslog_facility(raw: &mut RawConfig, used: bool) -> Result<Fa
 pub(super) fn read_join_addresses(raw: &mut RawConfig, row: &OptionSpec) -> Result<Vec<String>, Problem> {
     let mut warnings = Vec::new();
     for Value { text, source, .. } in raw.all_values(row.key()) {
-        if let Err(why) = SeedAddress::parse(&text.to_lossy(), 0) {
+        let text = hide_token(text.to_string());
+        if let Err(why) = SeedAddress::parse(&text, 0) {
             warnings.push(format!("{source}: '{text}' cannot be joined: {why}"));
         }
     }
     warnings.into_iter().for_each(|text| raw.warn(text));
-    Vec::read(raw, row)
+    Ok(Vec::read(raw, row)?.into_iter().map(hide_token).collect())
 }
 
 /// Returns the path of the snapshot file. `/dev/null` disables the snapshot. This differs from HashiCorp's Serf, which

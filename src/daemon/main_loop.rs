@@ -180,7 +180,7 @@ impl Daemon {
         print_line(&self.logger, &format!("Joining cluster...(replay: {replay})"));
         self.notifier.send("STATUS=Joining the cluster");
         let report = move |result| main.force_send(ToMain::StartJoinFinished(result));
-        self.handle.join(self.config.start_join.clone(), replay, report);
+        self.handle.join(self.config.start_join.clone(), replay, JoinOrigin::Agent, report);
     }
 
     fn start_serving(&mut self) {

@@ -8,9 +8,10 @@ use super::stats::{ReportedSettings, StatsSource};
 use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{JobId, NodeName, Problem, Text};
+use crate::model::{JobId, NodeName, Problem, Text, hide_token};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
+use crate::node::stream_protocol::JoinOrigin;
 use crate::rpc::record::*;
 use crate::rpc::server::{
     AgentRequest, CallId, JobsRequest, ListBudget, MemberList, RpcReply, RunRequest, Selection,
@@ -55,13 +56,13 @@ impl AgentExecutor {
     fn join(&self, addrs: &[Text], replay: bool, call_id: CallId) {
         // Invalid UTF-8 is replaced with U+FFFD. Joining such an address then fails with an error that shows the
         // address.
-        let addrs: Vec<String> = addrs.iter().map(Text::to_string).collect();
+        let addrs: Vec<String> = addrs.iter().map(Text::to_string).map(hide_token).collect();
         log::info!(target: "agent", "joining: {addrs:?}");
         let rpc = self.rpc.clone();
         if addrs.is_empty() {
             return rpc.reply(call_id, RpcReply::from_body::<JoinCall>(&JoinReply::default()));
         }
-        self.handle.join(addrs, replay, move |result| {
+        self.handle.join(addrs, replay, JoinOrigin::Client, move |result| {
             let joined = |count| JoinReply { num: i32::try_from(count).unwrap_or(i32::MAX) };
             let result = result.map(joined).map_err(|why| why.format_as_list());
             rpc.reply(call_id, RpcReply::from_result::<JoinCall>(result));

@@ -15,7 +15,7 @@ use crate::messaging::keys::command::KeyCommand;
 use crate::model::{Lock, NodeName, Status, Tags};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
-use crate::node::stream_protocol::JoinError;
+use crate::node::stream_protocol::{JoinError, JoinOrigin};
 use crate::rpc::KeyAction;
 use crate::rpc::record::KeyResponse;
 use crate::system::thread;
@@ -104,7 +104,7 @@ impl Agent {
         self.check_is_running()?;
         let (sender, result) = crossbeam_channel::bounded(1);
         let addrs = addrs.into_iter().map(|addr| addr.to_string()).collect();
-        self.handle.join(addrs, false, move |joined| drop(sender.send(joined)));
+        self.handle.join(addrs, false, JoinOrigin::Client, move |joined| drop(sender.send(joined)));
         match result.recv() {
             Ok(Err(JoinError::Cancelled)) | Err(_) => Err(self.stopped_error()),
             Ok(result) => result.map_err(Error::from_join),

@@ -87,7 +87,8 @@ pub struct Members {
     silence: Option<Silence>,
     /// Whether the table has ever contained another active member.
     pub has_joined: bool,
-    /// Errors of the last join, if this agent was still alone after it. Only `serf status` reads them.
+    /// Errors of the last join that no client has requested, if this agent was still alone after it. Only `serf status`
+    /// reads them.
     pub join_error: Option<String>,
     /// This agent's neighbour on the repair ring, if it has just refuted and has not been pinged since.
     pub(super) refuting_neighbour: Option<NodeName>,

@@ -26,7 +26,7 @@ pub use effects::{
     DeltaSessionId, OutboundSessionId, PendingSync, StreamContext, StreamEffect, StreamFailure, StreamId,
     StreamPurpose,
 };
-pub use join_state::{JoinError, JoinId};
+pub use join_state::{JoinError, JoinId, JoinOrigin};
 pub use join_target::{JoinTarget, OwnPorts};
 #[cfg(test)]
 pub(crate) use large_responses::MAX_WAITING_BYTES;

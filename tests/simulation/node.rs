@@ -24,7 +24,7 @@ use serf::node::inputs::RequestId;
 use serf::node::inputs::{EventInput, EventRequest};
 use serf::node::snapshot::{Line, SnapshotBuffer, SnapshotState};
 use serf::node::stream_protocol::{
-    DeltaSessionId, JoinError, JoinId, StreamFailure, StreamId, StreamPurpose,
+    DeltaSessionId, JoinError, JoinId, JoinOrigin, StreamFailure, StreamId, StreamPurpose,
 };
 use serf::node::{EventProtocol, GracefulLeave, Rejoin, StreamProtocol, Table};
 use serf::wire::delta::DeltaMessage;
@@ -324,7 +324,9 @@ impl Node {
             self.execute_outgoing(outgoing, now, out);
         }
         let id = self.stream_protocol.next_join_id();
-        self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), replay, ctx));
+        self.run_stream_protocol(now, out, |protocol, ctx| {
+            protocol.join(id, addrs, Vec::new(), replay, JoinOrigin::Agent, ctx)
+        });
         id
     }
 

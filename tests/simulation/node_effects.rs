@@ -12,7 +12,7 @@ use serf::node::output::{DatagramOutput, EventOutput, StreamOutput};
 use serf::node::packing::pack_datagram;
 use serf::node::rejoin::NextAttempt;
 use serf::node::snapshot::Line;
-use serf::node::stream_protocol::{JoinError, JoinId, StreamContext, StreamEffect, response_ack};
+use serf::node::stream_protocol::{JoinError, JoinId, JoinOrigin, StreamContext, StreamEffect, response_ack};
 use serf::node::table::Outgoing;
 use serf::node::{Rejoin, StreamProtocol, Table};
 use std::net::SocketAddr;
@@ -264,7 +264,9 @@ impl Node {
         let id = self.stream_protocol.next_join_id();
         let addrs = rejoin.addresses_to_join();
         self.rejoin = Some((id, rejoin));
-        self.run_stream_protocol(now, out, |protocol, ctx| protocol.join(id, addrs, Vec::new(), false, ctx));
+        self.run_stream_protocol(now, out, |protocol, ctx| {
+            protocol.join(id, addrs, Vec::new(), false, JoinOrigin::Agent, ctx)
+        });
     }
 
     fn handle_join_result(

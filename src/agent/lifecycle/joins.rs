@@ -6,6 +6,7 @@ use crate::agent::hooks::EndReason;
 use crate::membership::{RetryJoin, SeedOrigin};
 use crate::model::format_duration;
 use crate::node::rejoin::NextAttempt;
+use crate::node::stream_protocol::JoinOrigin;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -91,6 +92,6 @@ impl LifecycleActor {
     ) {
         let mailbox = self.shared.channels.lifecycle.clone();
         let reply = Box::new(move |result| mailbox.force_send(report(result)));
-        self.shared.channels.send_join(addrs, replay, reply);
+        self.shared.channels.send_join(addrs, replay, JoinOrigin::Agent, reply);
     }
 }

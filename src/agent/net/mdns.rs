@@ -13,6 +13,7 @@ use crate::agent::channels::JoinResult;
 use crate::agent::shared_state::SharedState;
 use crate::config::AgentConfig;
 use crate::model::Moment;
+use crate::node::stream_protocol::JoinOrigin;
 use crate::system::thread::{Actor, OnPanic, StopFlag, Thread, wait_for_events};
 use group::MulticastGroup;
 use message::{Instance, MAX_LABEL, MAX_SERVICE};
@@ -200,7 +201,7 @@ impl MdnsActor {
             Ok(n) => log::info!(target: "agent.mdns", "Joined {n} hosts"),
             Err(why) => log::error!(target: "agent.mdns", "Failed to join: {why}"),
         });
-        self.shared.channels.send_join(addrs, self.replay, reply);
+        self.shared.channels.send_join(addrs, self.replay, JoinOrigin::Agent, reply);
     }
 }
 

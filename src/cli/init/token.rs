@@ -2,13 +2,11 @@
 //!
 //! After the prefix follows base64 of a CRC-32 and three lines: the keys in base64, the addresses, and the label.
 
-use crate::model::Label;
+use crate::model::{Label, TOKEN_PREFIX};
 use crate::wire::base64_text;
 use crate::wire::seal::{Key, Keyring};
 use std::net::SocketAddr;
 use zeroize::Zeroizing;
-
-const PREFIX: &str = "serf1:";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Token {
@@ -39,12 +37,12 @@ impl Token {
         );
         let lines = [keys.as_bytes(), seeds.join(" ").as_bytes(), self.label.as_bytes()].join(&b'\n');
         let checked = Zeroizing::new([&crc32fast::hash(&lines).to_be_bytes()[..], &lines].concat());
-        format!("{PREFIX}{}", base64_text::encode(&checked).as_str())
+        format!("{TOKEN_PREFIX}{}", base64_text::encode(&checked).as_str())
     }
 
     /// Finds the token in a line.
     pub(super) fn decode(line: &str) -> Result<Token, TokenError> {
-        let (_, text) = line.split_once(PREFIX).ok_or(TokenError::Missing)?;
+        let (_, text) = line.split_once(TOKEN_PREFIX).ok_or(TokenError::Missing)?;
         let parse = || {
             let bytes = base64_text::decode(text.trim()).ok()?;
             let (_, lines) = bytes

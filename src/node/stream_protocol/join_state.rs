@@ -10,6 +10,16 @@ use std::net::SocketAddr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JoinId(pub u64);
 
+/// Source of the addresses of a join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JoinOrigin {
+    /// The agent has the addresses from its configuration, its snapshot or mDNS.
+    Agent,
+    /// A client has sent the addresses. Their errors are not kept, because these quote whatever an operator has typed,
+    /// and users who may only read would see it.
+    Client,
+}
+
 /// Reason for which a join has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
@@ -48,6 +58,7 @@ pub(super) struct Join {
     errors: Vec<String>,
     /// Whether to deliver user events that were sent before the join.
     pub replay: bool,
+    pub origin: JoinOrigin,
     /// Whether this agent had no other active member when the join began.
     pub began_alone: bool,
 }
@@ -58,12 +69,13 @@ impl Join {
         targets: &[JoinTarget],
         errors: Vec<String>,
         replay: bool,
+        origin: JoinOrigin,
         began_alone: bool,
         began: Moment,
     ) -> Join {
         let fallbacks =
             targets.iter().filter_map(|target| Some((target.addr, target.fallback?))).collect_map();
-        Join { began, pending: targets.len(), fallbacks, joined: 0, errors, replay, began_alone }
+        Join { began, pending: targets.len(), fallbacks, joined: 0, errors, replay, origin, began_alone }
     }
 
     /// Records that an address was joined. Returns whether this is the first joined address.

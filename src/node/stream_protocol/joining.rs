@@ -2,7 +2,7 @@
 
 use super::StreamProtocol;
 use super::effects::{PendingSync, StreamContext, StreamEffect, StreamPurpose};
-use super::join_state::{Join, JoinError, JoinId};
+use super::join_state::{Join, JoinError, JoinId, JoinOrigin};
 use super::join_target::JoinTarget;
 use super::table_changes::change_table;
 use std::net::SocketAddr;
@@ -21,6 +21,7 @@ impl StreamProtocol {
         targets: Vec<impl Into<JoinTarget>>,
         errors: Vec<String>,
         replay: bool,
+        origin: JoinOrigin,
         ctx: &mut StreamContext,
     ) {
         // The process ends after its leave. If a join undid the leave, the other members would report a failure.
@@ -30,7 +31,7 @@ impl StreamProtocol {
         change_table(ctx, |members, now, effects| members.set_alive(now, effects));
         let targets: Vec<JoinTarget> = targets.into_iter().map(Into::into).collect();
         let is_alone = ctx.table.members.num_active() <= 1;
-        self.joins.insert(id, Join::new(&targets, errors, replay, is_alone, ctx.now));
+        self.joins.insert(id, Join::new(&targets, errors, replay, origin, is_alone, ctx.now));
         for target in targets {
             contact_address(id, target.addr, ctx);
         }
@@ -74,7 +75,9 @@ impl StreamProtocol {
             && let Some(join) = self.joins.remove(&id)
         {
             let is_alone = ctx.table.members.num_active() <= 1;
-            ctx.table.members.join_error = join.summarise_errors().filter(|_| is_alone);
+            if join.origin == JoinOrigin::Agent {
+                ctx.table.members.join_error = join.summarise_errors().filter(|_| is_alone);
+            }
             // The result counts this agent's own address as a success, and then contains no errors.
             if let Some(errors) = join.errors_despite_success().filter(|_| is_alone) {
                 log::warn!(target: "serf", "This agent is still alone after its join: {errors}");

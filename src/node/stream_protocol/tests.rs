@@ -146,7 +146,7 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
     let a = addr("a");
     let b = addr("b");
     let id = peer.protocol.next_join_id();
-    let effects = peer.run(|e, ctx| e.join(id, vec![a, b], Vec::new(), false, ctx));
+    let effects = peer.run(|e, ctx| e.join(id, vec![a, b], Vec::new(), false, JoinOrigin::Agent, ctx));
     assert_eq!(effects.len(), 2, "one stream for each address: {effects:?}");
     let state = StreamMessage::PushPull(push_pull(vec![peer_row("a", 1, PeerState::Alive)]));
     let effects = peer.run(|e, ctx| e.handle_response(StreamPurpose::Join(id), a, state, ctx));
@@ -157,13 +157,16 @@ fn join_returns_number_of_joined_addresses_or_all_errors() {
     assert!(matches!(effects[..], [StreamEffect::Joined(joined, Ok(1))] if joined == id), "{effects:?}");
 
     let id = peer.protocol.next_join_id();
-    peer.run(|e, ctx| e.join(id, vec![b], vec!["Failed to resolve x".to_string()], true, ctx));
+    peer.run(|e, ctx| {
+        e.join(id, vec![b], vec!["Failed to resolve x".to_string()], true, JoinOrigin::Agent, ctx)
+    });
     let effects = peer.run(|e, ctx| e.handle_stream_failure(StreamPurpose::Join(id), b, &error, ctx));
     let [StreamEffect::Joined(_, Err(error))] = &effects[..] else { panic!("{effects:?}") };
     assert_eq!(error.to_string(), format!("Failed to resolve x; Failed to join {b}: timed out"));
 
     let id = peer.protocol.next_join_id();
-    let effects = peer.run(|e, ctx| e.join(id, Vec::<SocketAddr>::new(), Vec::new(), true, ctx));
+    let effects =
+        peer.run(|e, ctx| e.join(id, Vec::<SocketAddr>::new(), Vec::new(), true, JoinOrigin::Agent, ctx));
     assert!(matches!(effects[..], [StreamEffect::Joined(_, Err(JoinError::NoAddress))]), "{effects:?}");
 }
 
@@ -209,7 +212,7 @@ fn joining_member_requests_rest_from_another_member_after_a_slow_response() {
         let mut peer = Peer::with(&[]);
         let seed = addr("n0");
         let id = peer.protocol.next_join_id();
-        peer.run(|e, ctx| e.join(id, vec![seed], Vec::new(), false, ctx));
+        peer.run(|e, ctx| e.join(id, vec![seed], Vec::new(), false, JoinOrigin::Agent, ctx));
         peer.now += delay;
         let rows = names.iter().map(|name| peer_row(name, 1, PeerState::Alive)).collect();
         let state = StreamMessage::PushPull(push_pull(rows));
@@ -255,7 +258,7 @@ fn join_does_not_undo_a_leave() {
     });
     assert_eq!(peer.table.members.local_status(), LocalStatus::Left);
     let id = peer.protocol.next_join_id();
-    peer.run(|e, ctx| e.join(id, vec![peer_addr()], Vec::new(), true, ctx));
+    peer.run(|e, ctx| e.join(id, vec![peer_addr()], Vec::new(), true, JoinOrigin::Agent, ctx));
     assert_eq!(peer.table.members.local_status(), LocalStatus::Left);
 }
 

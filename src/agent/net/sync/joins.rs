@@ -74,8 +74,8 @@ impl SyncActor {
             check_is_reachable_from(me, target.addr).map_err(|why| errors.push(why.to_string())).is_ok()
         });
         let id = self.stream_protocol.next_join_id();
-        let replay = request.replay;
+        let JoinRequest { replay, origin, .. } = request;
         self.joins.insert(id, request);
-        self.run_protocol(|protocol, ctx| protocol.join(id, targets, errors, replay, ctx));
+        self.run_protocol(|protocol, ctx| protocol.join(id, targets, errors, replay, origin, ctx));
     }
 }
