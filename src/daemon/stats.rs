@@ -19,6 +19,7 @@ use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics, unwritten};
 use crate::wire::seal::Keyring;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -60,6 +61,8 @@ pub(crate) struct StatsSource {
     verifies_outgoing: bool,
     requires_key: bool,
     has_seeds: bool,
+    /// IP address of the setting `bind`.
+    bind_ip: IpAddr,
     /// Number of processors that were available to this process when it started.
     cpus: usize,
     /// Time at which the cached thread count and memory use expire.
@@ -113,6 +116,7 @@ impl StatsSource {
             verifies_outgoing: config.encrypt_verify_outgoing,
             requires_key: config.requires_key(),
             has_seeds,
+            bind_ip: config.bind.ip(),
             cpus,
             gauges_expire_at: Moment::ZERO,
         }
@@ -147,7 +151,7 @@ impl StatsSource {
             out.end_group("startup");
         }
         let keyring_size = keyring.map_or(0, |keyring| keyring.len());
-        write_native_stats(members, handle, self.checks.last_drop(), keyring_size, &mut out);
+        write_native_stats(members, handle, self.checks.last_drop(), keyring_size, self.bind_ip, &mut out);
         write_counters(&mut out);
         write_probe_stats(members, &mut out);
         unwritten::list().into_iter().for_each(|content| out.add_formatted(content, true));
@@ -263,6 +267,7 @@ fn write_native_stats(
     handle: &Handle,
     last_drop: Option<Moment>,
     keyring_size: usize,
+    bind_ip: IpAddr,
     out: &mut StatsWriter,
 ) {
     let hashicorp = members.rings().num_hashicorp_members();
@@ -276,9 +281,12 @@ fn write_native_stats(
     out.add_formatted("incarnation", members.local_row().incarnation);
     // Once another member has reached this one, an old error would not explain a later isolation.
     if !handle.gauges().has_been_reached.load(Relaxed)
-        && let Some(why) = &members.join_error
+        && let Some(why) = explain_failed_join(members)
     {
-        out.add_text("join_error", why);
+        out.add_text("join_error", &why);
+    }
+    if bind_ip.is_loopback() && !members.local_row().addr.ip().is_loopback() {
+        out.add_formatted("loopback_bind", bind_ip);
     }
     out.add_formatted("membership_queue", handle.gauges().membership.load(Relaxed));
     out.add_formatted("news_unconfirmed", handle.gauges().unconfirmed.load(Relaxed));
@@ -287,6 +295,16 @@ fn write_native_stats(
     out.add_formatted("speaking_native", members.num_active() - hashicorp);
     out.add_formatted("threads", metrics::THREADS.value());
     out.end_group("native");
+}
+
+/// Returns why this agent is still alone. A seed with the same name causes no error of the join: it responds, but neither
+/// agent can list the other.
+fn explain_failed_join(members: &Members) -> Option<String> {
+    if members.is_name_contested() && members.num_active() <= 1 {
+        let name = members.local_name();
+        return Some(format!("Another agent also has the name '{name}'; give one of them another node_name"));
+    }
+    members.join_error.clone()
 }
 
 fn write_probe_stats(members: &Members, out: &mut StatsWriter) {

@@ -254,9 +254,14 @@ impl Concerns {
     }
 
     fn add_connections(&mut self, cluster: &ClusterSummary, agent: &AgentInfo) {
-        let explain = |advice: &str| match agent.join_error() {
-            Some(why) => format!("{why}. See: serf help missing"),
-            None => advice.into(),
+        let bind_advice = agent.loopback_bind().map(|ip| {
+            format!("Set \"bind\" to an address of the network, because other hosts cannot reach {ip}")
+        });
+        let explain = |advice: &str| match (agent.join_error(), &bind_advice) {
+            (Some(why), Some(bind_advice)) => format!("{why}. {bind_advice}"),
+            (Some(why), None) => format!("{why}. See: serf help missing"),
+            (None, Some(bind_advice)) => bind_advice.clone(),
+            (None, None) => advice.into(),
         };
         if agent.contact == Some(Contact::Isolated) {
             let advice = explain("Check the network and the firewall of this host");
@@ -279,10 +284,10 @@ impl Concerns {
             if members.count > 0 {
                 let message = format!("This agent does not reach {members} directly over {protocol}");
                 let firewall = format!("Open the gossip port for {protocol} in both directions");
-                let advice = match transport {
+                let advice = bind_advice.clone().unwrap_or(match transport {
                     Transport::Udp => format!("{firewall}. {SLOW_LINK_ADVICE}"),
                     Transport::Tcp => firewall,
-                };
+                });
                 // The members behind one firewall are found one by one, so they share a key.
                 self.0.push(Concern::new(ConcernKind::Unreached, message, advice).with_key(protocol));
             }

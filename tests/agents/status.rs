@@ -450,6 +450,44 @@ fn status_gives_the_reason_of_the_last_failed_join() {
 }
 
 #[test]
+fn seed_with_the_same_name_is_the_reason_of_the_failed_join() {
+    let net = Network::claim();
+    let seed = net.agent("router", 1).start();
+    let agent = net.agent("router", 2).flag(format!("-retry-join={}", seed.gossip())).start();
+    wait_for_status(&agent, "has not found its cluster. Another agent also has the name 'router'");
+}
+
+#[test]
+fn loopback_address_in_bind_is_named_instead_of_a_firewall() {
+    let Some(hosts) = Hosts::claim(2) else { return };
+    let [first, second]: [Machine; 2] = boot(&hosts);
+    let _seed = first.agent(&hosts, 1, &[]);
+    let flags = format!("-bind=127.0.0.1 -advertise={} -retry-join={}", hosts.ip(2), hosts.ip(1));
+    second.run(&format!(
+        "serf agent -check-config {flags} | grep \"'bind' is 127.0.0.1:7946, which other hosts\""
+    ));
+    second.run(&format!("serf agent {flags} > /run/log 2>&1 &"));
+    let advice = "! serf status > /run/status; grep 'Set \"bind\" .* cannot reach 127.0.0.1' /run/status";
+    wait_until(within(60), "the advice names the setting", || second.try_run(advice));
+    second.run("! grep -i -e firewall -e 'open the' /run/status");
+}
+
+#[test]
+fn arguments_of_a_join_and_tokens_are_not_shown_to_readers() {
+    const TOKEN: &str = "serf1:c2VjcmV0IGtleSBvZiB0aGUgY2x1c3Rlcg==";
+    let net = Network::claim();
+    let seeds = [TOKEN.to_string(), net.gossip(9).to_string()].map(|seed| format!("-retry-join={seed}"));
+    let agent = seeds.into_iter().fold(net.agent("n1", 1), |spec, flag| spec.flag(flag)).start();
+    wait_for_status(&agent, "(a token for serf init -join)");
+    assert!(agent.ctl(&["join", TOKEN]).expect_failure().contains("sudo serf init -join"));
+    assert!(client(&agent).join(&[TOKEN], false).is_err());
+    assert!(agent.ctl(&["join", "10.0.0.1:password"]).expect_failure().contains("password"));
+    let shown = [agent.ctl(&["info"]).all_output(), agent.ctl(&["status"]).all_output()].concat();
+    assert!(shown.contains("refused") && !shown.contains("password"), "{shown}");
+    assert!(!(shown + &agent.log()).contains(&TOKEN[6..]), "{}", agent.log());
+}
+
+#[test]
 fn watch_reports_a_check_that_fails_for_the_third_time() {
     let net = Network::claim();
     let agent = net.agent("n1", 1).tag("web", "passing").start();

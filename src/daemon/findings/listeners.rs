@@ -43,7 +43,16 @@ pub(super) fn examine_listeners(
     let mut wanted = config.listeners();
     let unknown_interface = config.interface.as_deref().filter(|name| if_nametoindex(*name).is_err());
     match (endpoints, unknown_interface) {
-        (Ok(endpoints), _) => wanted.push(("bind", endpoints.bind)),
+        (Ok(endpoints), _) => {
+            wanted.push(("bind", endpoints.bind));
+            // This is no error, because a tunnel can forward the port. A running agent has logged it already.
+            let is_hidden = endpoints.bind.ip().is_loopback() && !endpoints.advertise.ip().is_loopback();
+            if is_hidden && findings.entrance.running_config().is_none() {
+                let why =
+                    "which other hosts cannot reach despite 'advertise'. Set it to an address of the network";
+                findings.add(FindingKind::Remark, describe("bind", &endpoints.bind, why));
+            }
+        }
         (Err(_), Some(name)) => {
             findings.add(missing, describe("interface", &name, "and this host has no such interface"));
         }

@@ -401,6 +401,12 @@ impl AgentInfo {
         find_entry(&self.stats, "native", b"join_error")
     }
 
+    /// Returns the loopback address at which the agent listens although it advertises another one. Not reported up to
+    /// 1.9.0.
+    pub(crate) fn loopback_bind(&self) -> Option<&Text> {
+        find_entry(&self.stats, "native", b"loopback_bind")
+    }
+
     /// Returns the keys of the changed settings that wait for a restart. Not reported up to 1.8.0.
     pub(crate) fn settings_that_need_restart(&self) -> impl Iterator<Item = &Text> {
         self.group("needs_restart").map(|(key, _)| key)
