@@ -64,6 +64,8 @@ pub(crate) enum Fact {
     /// The scripts have reported the end of this job.
     Closed(JobId),
     AwaitsCheck(JobId),
+    /// The launch of a script of this job has begun.
+    Launching(JobId),
     Started(Execution),
     Ended(Execution),
     Announced(Tags),

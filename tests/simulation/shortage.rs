@@ -3,7 +3,7 @@
 //! A script begins when its agent learns that the launch has ended, and a launch ends with its agent.
 
 use crate::daemon::Daemon;
-use crate::host::{Host, HostId};
+use crate::host::{Fact, Host, HostId};
 use crate::world::{Event, World};
 use fastrand::Rng;
 use serf::model::Moment;
@@ -90,6 +90,9 @@ impl World {
     }
 
     pub(crate) fn begin_launch(&mut self, at: HostId, launch: Launch, daemon: &mut Daemon) {
+        if let ScriptId::Job(id, _) = launch.id {
+            self.note(at, || Fact::Launching(id));
+        }
         let host = &self.hosts[at];
         let now = self.processes[host.pid].clock.local(self.now);
         let begun = daemon.launches.begin(&launch, now, || match host.shortage_for(&launch.id) {

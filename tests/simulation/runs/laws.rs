@@ -5,7 +5,8 @@
 //!    exactly one result, and the other results are true as well.
 //! 3. With `-batch`, never more targets are out by a rollout's doing than one batch, even if rollouts overlap. The
 //!    failed targets that `-max-failures` allows do not count.
-//! 4. No script starts after its withdrawal has arrived.
+//! 4. No launch of a script begins after its withdrawal has arrived. A launch that has begun goes on
+//!    (`serf help rollouts`).
 //! 5. A script that has had to wait gets its whole time.
 //! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
 //! 7. A host in maintenance stays out.
@@ -133,6 +134,7 @@ impl Trial {
             Fact::Started(script) | Fact::Ended(script) => script.query,
             Fact::Queued(id)
             | Fact::Withdrawn(id)
+            | Fact::Launching(id)
             | Fact::Draining(id)
             | Fact::Closed(id)
             | Fact::AwaitsCheck(id) => Some(*id),
@@ -148,6 +150,9 @@ impl Trial {
                     self.world.tally.count("withdrawals of waiting jobs");
                 }
                 truth.is_withdrawn = true;
+            }
+            Fact::Launching(_) => {
+                assert!(!truth.is_withdrawn, "law 4: at {time}, m{at} launches a withdrawn script")
             }
             Fact::Closed(_) => truth.draining = None,
             Fact::Draining(_) => {
@@ -186,10 +191,6 @@ impl Trial {
         // An ordinary query is recognized only by the process that has received it.
         let may_repeat = !script.is_job() && truth.starter != pid;
         assert!(truth.script.is_none() || may_repeat, "law 1: at {started}, the script runs twice on m{at}");
-        assert!(
-            !truth.is_withdrawn || !script.is_job(),
-            "law 4: at {started}, m{at} starts a withdrawn script"
-        );
         let result = run.results.get(&host.name);
         assert!(
             result.is_none_or(may_have_run),
