@@ -147,8 +147,8 @@ fn query_candidate_names(
 /// Queries one name server after the other until one replies. Later queries of the same lookup begin with the server
 /// that has replied, so that a lookup waits only once for a server that is down.
 ///
-/// A name without a dot counts as denied if all servers reply with an error code, because systemd-resolved and others
-/// refuse such names instead of denying them.
+/// A name without a dot counts as denied if all servers reply with an error code, because systemd-resolved refuses such
+/// names. This needs a search domain, whose queries still reveal an outage of the name servers.
 fn query_servers(
     conf: &mut ResolvConf,
     name: &str,
@@ -182,7 +182,8 @@ fn query_servers(
             Err(why) => problem!("name server {server}: {why}"),
         };
     }
-    if has_only_error_codes && !name.contains('.') { Ok(Vec::new()) } else { Err(error) }
+    let is_bare = !name.contains('.') && conf.candidate_names(name).len() > 1;
+    if is_bare && has_only_error_codes { Ok(Vec::new()) } else { Err(error) }
 }
 
 struct Query {

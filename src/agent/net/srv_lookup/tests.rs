@@ -256,23 +256,25 @@ fn a_lookup_waits_once_for_a_name_server_that_is_down() {
 }
 
 #[test]
-fn error_code_is_a_denial_only_for_a_name_without_a_dot_and_from_all_servers() {
+fn error_code_for_a_name_without_a_dot_is_a_denial_only_if_its_search_domains_are_denied() {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let failing = socket.local_addr().unwrap();
     thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((len, from)) = socket.recv_from(&mut query) {
             let mut reply = Packet::parse(&query[..len]).unwrap().into_reply();
-            *reply.rcode_mut() = RCODE::ServerFailure;
+            let is_denied = query[HEADER_BYTES..].starts_with(b"\x02db\x04corp");
+            *reply.rcode_mut() = if is_denied { RCODE::NameError } else { RCODE::ServerFailure };
             socket.send_to(&reply.build_bytes_vec().unwrap(), from).unwrap();
         }
     });
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     for (name, search, servers, is_denied) in [
-        ("db", "", vec![failing], true),
+        ("db", "search corp", vec![failing], true),
+        ("db", "", vec![failing], false),
         ("db.example.com", "", vec![failing], false),
         ("db", "search example.com", vec![failing], false),
-        ("db", "", vec![silent.local_addr().unwrap(), failing], false),
+        ("db", "search corp\noptions ndots:0", vec![silent.local_addr().unwrap(), failing], false),
     ] {
         let mut conf = ResolvConf::parse(&format!("options timeout:1 attempts:1\n{search}"), "");
         conf.servers = servers;
