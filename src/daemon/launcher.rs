@@ -4,14 +4,14 @@
 //! needs only one free entry in the process table. If a task hangs, further threads take over the waiting tasks. The
 //! queue needs no limit, because each caller has only one unfinished task for each of its scripts.
 //!
-//! A further thread then sleeps until it is needed again. It must not end, because Linux sends the parent-death signal
-//! (`setpriv --pdeathsig`, `bwrap --die-with-parent`) when the thread ends that has created a process.
+//! A further thread then sleeps until it is needed again, and ends only after all processes that it has created. If it
+//! ended earlier, Linux would send them their parent-death signal (`setpriv --pdeathsig`, `bwrap --die-with-parent`).
 
 use crate::model::{Lock, Moment};
 use crate::system::clock::Clock;
-use crate::system::process_groups::kill_children_named;
+use crate::system::process_groups::{current_thread_has_children, kill_children_named};
 use crate::system::thread::{rename_current, spawn_named};
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,6 +30,9 @@ const MAX_WAIT: Duration = Duration::from_millis(10);
 
 /// Delay of the next attempt if a further thread cannot start.
 const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Interval at which a sleeping thread checks whether it can end. Idle threads count against the limit on processes.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 type Task = Box<dyn FnOnce() + Send>;
 
@@ -161,7 +164,7 @@ impl Launcher {
             loop {
                 match waiting.try_recv() {
                     Ok(task) => return Some(task),
-                    Err(_) => wake_ups.recv().ok()?,
+                    Err(_) => sleep_until_needed(&wake_ups)?,
                 }
             }
         })
@@ -177,6 +180,17 @@ impl Launcher {
         let work = move || std::iter::from_fn(|| next_task(&waiting)).for_each(|task| progress.run(task));
         spawn_named(THREAD_NAME, work).map(drop)
     }
+}
+
+/// Waits for a wake-up. Returns `None` instead as soon as the calling thread can end.
+fn sleep_until_needed(wake_ups: &Receiver<()>) -> Option<()> {
+    while current_thread_has_children() {
+        match wake_ups.recv_timeout(IDLE_CHECK_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) => {}
+            result => return result.ok(),
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -7,7 +7,10 @@
 use super::process::Process;
 use nix::unistd::{getpgid, getsid};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group, test_kill_process_group};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
+    waitid,
+};
 use std::fs;
 
 #[derive(Debug)]
@@ -173,6 +176,14 @@ pub(crate) fn kill_children_named(name: &str) {
             let _ = kill_process(id, Signal::KILL);
         }
     }
+}
+
+/// Returns whether a process that the calling thread has created is still running, or has not been reaped yet.
+pub(crate) fn current_thread_has_children() -> bool {
+    /// `__WNOTHREAD` of Linux, which leaves out the children of other threads.
+    const ONLY_THIS_THREAD: WaitIdOptions = WaitIdOptions::from_bits_retain(0x2000_0000);
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT | ONLY_THIS_THREAD;
+    !matches!(waitid(WaitId::All, options), Err(Errno::CHILD))
 }
 
 fn list_processes() -> Option<impl Iterator<Item = Pid>> {

@@ -111,22 +111,20 @@ fn reload_and_ctrl_c_end_the_launch_of_a_check_but_not_of_a_handler_or_job() {
 
 /// Linux sends a script its parent-death signal when the thread ends that has launched it.
 #[test]
-fn further_launch_thread_stays_and_is_used_again() {
-    let config = r#"{"event_handlers": ["query:job=true",
-        "user=exec setpriv --pdeathsig KILL sh -c 'sleep 1; echo >> /run/finished'"]}"#;
+fn further_launch_thread_ends_only_after_its_scripts() {
+    let config = r#"{"event_handlers": ["query:job=sleep 600",
+        "user=exec setpriv --pdeathsig KILL sh -c 'touch /run/began; sleep 7; touch /run/finished'"]}"#;
     let (Some(_), Some((n1, _hosts))) = (tool("setpriv"), start_agent("", config)) else { return };
     // The launch of the job's keeper blocks the first thread.
     n1.run(&delay_launches("/proc/self/exe", "1000s"));
     n1.run("serf run -timeout=10m job > /run/result 2>&1 &");
     await_success(&n1, "grep execve /run/trace");
-    let count_threads = "grep -lx serf-launch /proc/$(cat /run/serf.pid)/task/*/comm | wc -l";
-    for number in 1..=5 {
-        n1.run("serf event -coalesce=false x");
-        await_success(&n1, &format!("test $(wc -l < /run/finished) = {number}"));
-    }
-    // A busy machine can need more than one further thread.
-    let threads: usize = n1.run(count_threads).trim().parse().unwrap();
-    assert!((1..5).contains(&threads), "{threads} idle threads");
+    n1.run("serf event -coalesce=false x");
+    await_success(&n1, "ls /run/began");
+    let threads = "$(grep -lx -e serf-launch -e serf-script /proc/$(cat /run/serf.pid)/task/*/comm | wc -l)";
+    n1.run(&format!("test {threads} -gt 1 || test -e /run/finished"));
+    await_success(&n1, "ls /run/finished");
+    await_success(&n1, &format!("test {threads} = 1"));
     n1.run(END_DELAY);
 }
 
