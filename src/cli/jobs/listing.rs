@@ -233,7 +233,11 @@ impl Listing {
                 self.gaps.iter().filter(|gap| gap.reason == reason).map(|gap| &gap.name).collect();
             if matches!(reason, GapReason::Down | GapReason::Left) {
                 names.retain(|name| self.selected.contains(*name));
-                add(reason.heading(), shorten_list(names.into_iter().map(escape), MAX_LISTED_DEPARTED));
+                let hint = if names.len() > MAX_LISTED_DEPARTED { " (see -format=json)" } else { "" };
+                add(
+                    reason.heading(),
+                    shorten_list(names.into_iter().map(escape), MAX_LISTED_DEPARTED) + hint,
+                );
             } else {
                 add(reason.heading(), reader.format_report_names(&names));
             }

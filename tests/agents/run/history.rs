@@ -214,7 +214,7 @@ fn text_names_only_the_latest_departed_members_of_the_selection() {
     }
     wait_until(soon(), "the latest members are named", || {
         let listing = first.ctl(&["jobs", "-tag=role=web"]).stdout;
-        if listing.ends_with("No record (left): m8, m7, m6, m5, m4, and 2 more\n") {
+        if listing.ends_with("No record (left): m8, m7, m6, m5, m4, and 2 more (see -format=json)\n") {
             Ok(())
         } else {
             Err(listing)
