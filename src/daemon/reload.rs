@@ -17,15 +17,6 @@ use crate::system::process::Process;
 use crate::tasks::ScriptInput;
 use std::path::Path;
 
-/// File that the agent reads only at its start, and that somebody else has changed since.
-struct EditedFile<'a> {
-    /// Key of the setting that names the file.
-    key: &'static str,
-    path: &'a Path,
-    /// Command that makes the agent write the file.
-    writer: &'static str,
-}
-
 impl Daemon {
     /// Reloads for an RPC client. An agent that is still joining postpones the reload, and the reply.
     pub(super) fn handle_reload_request(&mut self, call_id: CallId) {
@@ -79,10 +70,10 @@ impl Daemon {
         let tags = tags.map_err(|why| why.to_string())?;
         warnings.extend(findings.warnings());
         let mut edited_keys = Vec::new();
-        for EditedFile { key, path, writer } in self.find_edited_files() {
+        for (key, path) in self.find_edited_files() {
             edited_keys.push(key);
             warnings.push(format!(
-                "'{}' has been edited. Restart the agent before the next '{writer}', which would overwrite the edit",
+                "'{}' has been edited. Restart the agent now, because its next write would overwrite the edit",
                 path.display()
             ));
         }
@@ -134,13 +125,16 @@ impl Daemon {
         Ok((outcome, reply))
     }
 
-    fn find_edited_files(&self) -> impl Iterator<Item = EditedFile<'_>> {
+    /// Returns the files that the agent reads only at its start, and that somebody else has changed since. Each comes
+    /// with the key of its setting.
+    fn find_edited_files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
         let keyring = self.keys.as_ref().and_then(KeyringStore::find_edited_file);
-        let keyring = keyring.map(|path| EditedFile { key: "keyring_file", path, writer: "serf keys" });
         // After a failed write, the tags file differs although nobody has edited it.
         let tags = self.config.tags_file.as_deref().filter(|_| !self.tags_retry.is_pending());
         let tags = tags.filter(|path| is_tags_file_edited(path, &self.tags.tags_to_store()));
-        keyring.into_iter().chain(tags.map(|path| EditedFile { key: "tags_file", path, writer: "serf tags" }))
+        [("keyring_file", keyring), ("tags_file", tags)]
+            .into_iter()
+            .filter_map(|(key, path)| Some((key, path?)))
     }
 }
 

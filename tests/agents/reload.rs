@@ -210,6 +210,13 @@ fn command_returns_when_the_files_are_in_effect_and_prints_the_result() {
             None,
             "Restart:   needed to apply dns_addr\nNothing needs attention",
         ),
+        (
+            r#"{"advertise": "192.0.2.1"}"#,
+            0,
+            "which other hosts cannot reach",
+            None,
+            "needed to apply advertise",
+        ),
         ("{}", 0, "Applied: nothing\nIf you expected a change", None, "encrypted.\nNothing needs attention"),
     ] {
         scratch.file("serf.json", settings);

@@ -45,9 +45,10 @@ pub(super) fn examine_listeners(
     match (endpoints, unknown_interface) {
         (Ok(endpoints), _) => {
             wanted.push(("bind", endpoints.bind));
-            // This is no error, because a tunnel can forward the port. A running agent has logged it already.
+            // This is no error, because a tunnel can forward the port. A reload warns only if it changes `advertise`.
             let is_hidden = endpoints.bind.ip().is_loopback() && !endpoints.advertise.ip().is_loopback();
-            if is_hidden && findings.entrance.running_config().is_none() {
+            let running = findings.entrance.running_config();
+            if is_hidden && running.is_none_or(|running| running.config.advertise != config.advertise) {
                 let why =
                     "which other hosts cannot reach despite 'advertise'. Set it to an address of the network";
                 findings.add(FindingKind::Remark, describe("bind", &endpoints.bind, why));
