@@ -88,6 +88,7 @@ fn failed_members_can_be_pruned_directly() {
 fn stopped_clone_does_not_make_the_original_leave() {
     let net = Network::claim();
     let [n1, _n2] = net.cluster(["n1", "n2"]);
+    wait_until(soon(), "the original has the name", || check_statuses(&[&n1], &[("n2", "alive")]));
     let mut clone = net.agent("n2", 3).join(net.gossip(1)).start();
     wait_until(soon(), "the clone notices the conflict", || clone.logged("Node name conflicts"));
     clone.stop(Signal::Interrupt);

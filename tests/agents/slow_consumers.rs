@@ -79,8 +79,14 @@ fn connection_of_a_vanished_client_is_closed() {
     );
     let flags = format!("-rpc-addr={}:7373 -rpc-auth=secret", hosts.ip(1));
     wait_until(soon(), "the agent replies", || remote.try_run(&format!("serf members {flags}")));
-    remote.run(&format!("serf members -watch {flags} > /run/watch 2>&1 &"));
-    wait_until(soon(), "the client has subscribed", || remote.try_run("test -s /run/watch"));
+    // After the handshake and the auth key, the agent has nothing to send, and the connection has no deadline.
+    let requests = r"\x82\xa7Command\xa9handshake\xa3Seq\x01\x81\xa7Version\x01".to_string()
+        + r"\x82\xa7Command\xa4auth\xa3Seq\x02\x81\xa7AuthKey\xa6secret";
+    let client = format!("exec 3<> /dev/tcp/{}/7373; printf \"{requests}\" >&3; cat <&3", hosts.ip(1));
+    remote.run(&format!("bash -c '{client}' > /run/replies 2>&1 &"));
+    wait_until(soon(), "the client has both replies", || {
+        remote.try_run("test $(grep -ao Seq /run/replies | wc -l) = 2")
+    });
     let is_connected = "ss -Ht state established 'sport = 7373' | grep .";
     // A connection with unacknowledged data would end without keep-alive probes too.
     wait_until(soon(), "the connection is idle", || {
