@@ -204,6 +204,19 @@ mod tests {
     }
 
     #[test]
+    fn file_that_is_ahead_of_the_keyring_during_a_change_is_no_edit() {
+        let scratch = Scratch::new(&format!("[\"{OLD}\"]"));
+        let keys = scratch.load().unwrap();
+        let write_and_look = |_: &mut Keyring| {
+            fs::write(scratch.file(), format!("[\"{NEW}\"]")).unwrap();
+            assert_eq!(keys.find_edited_file(), None);
+            Ok(())
+        };
+        keys.update_keyring(write_and_look).unwrap();
+        assert_eq!(keys.find_edited_file(), Some(&*scratch.file()));
+    }
+
+    #[test]
     fn changed_keyring_is_loaded_again() {
         let scratch = Scratch::new(&format!("[\"{OLD}\"]"));
         let keys = scratch.load().unwrap();

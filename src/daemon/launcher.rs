@@ -4,8 +4,8 @@
 //! needs only one free entry in the process table. If a task hangs, further threads take over the waiting tasks. The
 //! queue needs no limit, because each caller has only one unfinished task for each of its scripts.
 //!
-//! A further thread then sleeps until it is needed again, and ends only after all processes that it has created. If it
-//! ended earlier, Linux would send them their parent-death signal (`setpriv --pdeathsig`, `bwrap --die-with-parent`).
+//! A further thread stays, asleep between its tasks, until all its child processes have ended. If the thread ended
+//! earlier, Linux would send the children their parent-death signal (`setpriv --pdeathsig`, `bwrap --die-with-parent`).
 
 use crate::model::{Lock, Moment};
 use crate::system::clock::Clock;

@@ -38,7 +38,7 @@ fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::Result<BTree
     Ok(tags)
 }
 
-/// Returns whether the tags file has other tags than those that the agent has stored. A pipe is not read again.
+/// Returns whether the tags in the file differ from the tags that the agent has stored. A pipe is not read again.
 pub(super) fn is_tags_file_edited(path: &Path, stored: &Tags) -> bool {
     !text_file::is_stream(path) && read_tags_file(path, drop).is_ok_and(|tags| tags != stored.0)
 }

@@ -74,7 +74,7 @@ impl HandlerQueues {
     }
 
     /// Replaces the handlers. Unchanged handlers keep their queued events. The queued events of removed handlers are
-    /// dropped. Their scripts may finish, also those that are being launched, which may already have begun.
+    /// dropped. Their scripts may finish. A launch is not cancelled either, because its script may already have begun.
     pub(super) fn configure(&mut self, scripts: &[EventScript], actions: &mut Vec<Action>) {
         let mut before = std::mem::take(&mut self.queues);
         for script in scripts {

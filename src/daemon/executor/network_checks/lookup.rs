@@ -31,7 +31,7 @@ struct KnownServer {
     server: HostPort,
     source: Source,
     addresses: Vec<SocketAddr>,
-    /// Whether the log says that these addresses are used without an answer of the name servers.
+    /// Whether a warning has been logged since the name servers stopped answering for this server.
     has_warned: bool,
 }
 
