@@ -24,14 +24,14 @@ impl Drop for Replay {
             let Replay(test, seed) = self;
             eprintln!(
                 "seed {seed} failed; SERF_SIM_SEED={seed} scripts/test simulation::{test}\n\
-                 Add the seed to tests/simulation/seeds.rs."
+                 When you know the cause, write a fixed scenario for it (tests/README.md)."
             );
         }
     }
 }
 
 /// Runs `scenario` with each seed that [`Selection`] derives from the usual ones. The scenario returns its tally and the
-/// time until the tables agreed. Panics if the usual seeds never lead to an event in `expected`.
+/// time until the tables agreed. Panics if the seeds never lead to an event in `expected`.
 pub(crate) fn run(
     test: &'static str,
     seeds: impl Iterator<Item = u64>,
@@ -45,7 +45,7 @@ pub(crate) fn run(
         let _replay = Replay(test, seed);
         scenario(seed)
     };
-    for (one, took) in map_on_all_cores(&selection.seeds(test, seeds), run_seed) {
+    for (one, took) in map_on_all_cores(&selection.seeds(seeds), run_seed) {
         tally.absorb(&one);
         settled.push(took);
     }
@@ -58,7 +58,7 @@ pub(crate) fn run(
         at(0.99),
         at(1.0)
     );
-    if selection == Selection::Usual {
+    if !matches!(selection, Selection::Single(_)) {
         tally.assert_happened(expected);
     }
     tally
@@ -196,7 +196,7 @@ const NOT_VACUOUS: &[&str] = &[
 
 #[test]
 fn random_faults_in_small_clusters() {
-    let seeds = (0..by_effort(0, 40)).chain(1_000..1_000 + runs(by_effort(1, 40)));
+    let seeds = (0..by_effort(0, 40)).chain(1_000..1_000 + runs(by_effort(4, 40)));
     run("random_faults_in_small_clusters", seeds, NOT_VACUOUS, |seed| run_one(seed, 3..=30));
 }
 

@@ -1,8 +1,9 @@
 //! Several random network partitions in a row. Meanwhile, members pause, crash, restart, change their address and
 //! join.
 //!
-//! The simulation checks after each step that reachable members are not reported as failed, and that no event or query
-//! is delivered twice. The tests here also check that no event or query is lost.
+//! The simulation checks after each step that no event or query is delivered twice, and that reachable members are not
+//! reported as failed, unless more than 10 % of the datagrams are lost (`reachability_checks`). The tests here also check
+//! that no event or query is lost.
 //!
 //! `SERF_SIM_RUNS=500` runs 500 seeds.
 
@@ -55,9 +56,9 @@ struct Splits {
 }
 
 #[test]
-fn reachable_members_stay_alive_during_random_partitions() {
+fn reachable_members_stay_alive_during_random_partitions_with_little_loss() {
     const TEST: &str = "reachable_members_stay_alive_during_random_partitions";
-    run(TEST, 0..runs(by_effort(3, 120)), NOT_VACUOUS, run_one);
+    run(TEST, 0..runs(by_effort(6, 120)), NOT_VACUOUS, run_one);
 }
 
 /// The two sides of a partition start one query each. After the partition has ended, both queries reach all members.
@@ -106,7 +107,7 @@ fn run_one(seed: u64) -> (Tally, Duration) {
 
 /// Checks that each process has delivered all events that were sent after its start, except events that no running
 /// member stores any more. After a restart from a snapshot, a process ignores events with Lamport times that it had
-/// reached before.
+/// reached before (`serf help events are missed`).
 fn all_events_have_arrived(world: &World, events: &[usize], resumed: &BTreeSet<Pid>) {
     let living = world.pick(|process| process.is_active());
     let held: BTreeSet<Vec<u8>> = living

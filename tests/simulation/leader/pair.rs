@@ -3,11 +3,13 @@
 mod hosts;
 mod laws;
 
-use super::contest::{MS, S, election};
+use super::contest::{MS, S, STEP, election};
+use crate::shortage::Shortage;
+use crate::sites::{MAX_ROUND_TRIP, Sites};
 use crate::switch::{PortState, hardware_address};
 use hosts::{BOTH, Pair};
 use serf::election::{ArpAbility, Reason, Voters};
-use serf::model::{Network, Role};
+use serf::model::{Moment, Network, Role};
 use serf::tasks::ElectionConfig;
 use std::sync::Arc;
 use std::time::Duration;
@@ -266,4 +268,54 @@ fn priority_also_counts_for_a_host_with_other_addresses() {
         election.rules.priority = 1;
     });
     assert_holder(&mut pair, 1, MS(100));
+}
+
+/// After twelve misses, a host asks only once per second, and a late reply no longer arrives in the next round.
+#[test]
+fn distant_standby_that_has_long_missed_all_replies_notices_the_holder_behind_a_firewall() {
+    for_each_leader(|pair, leader, standby| {
+        pair.contest.world.set_sites(Sites::equidistant(&BOTH, MAX_ROUND_TRIP));
+        pair.contest.reload(standby, |host| host.maintenance = Some("vip"));
+        pair.block_gossip();
+        pair.set_ports(PortState::Dead);
+        pair.run_for(S(30));
+        pair.set_ports(PortState::Working);
+        pair.run_for(S(3));
+        pair.contest.reload(standby, |host| host.maintenance = None);
+        assert_holder(pair, leader, Duration::ZERO);
+    });
+}
+
+#[test]
+fn stalled_leader_does_not_resume_its_term_beside_a_leader_whose_requests_it_receives() {
+    for_each_leader(|pair, leader, standby| {
+        pair.contest.cut(&[leader], &[standby], S(1000));
+        pair.contest.world.set_shortage(leader, Some(Shortage::Stall));
+        while pair.holders() != [standby] {
+            assert!(
+                pair.run_for(STEP).two_holders.is_zero() && pair.contest.world.now < Moment::ZERO + S(60)
+            );
+        }
+        pair.run_for(MS(300));
+        pair.contest.world.set_shortage(leader, None);
+        assert_holder(pair, standby, Duration::ZERO);
+    });
+}
+
+/// `serf help limits of a pair` states this limit.
+#[test]
+fn stalled_leader_behind_a_firewall_shares_the_address_for_at_most_six_seconds() {
+    let mut longest = Duration::ZERO;
+    for (seed, stall) in (0..).zip((3000..8000).step_by(250)) {
+        let leader = seed as usize % 2;
+        let mut pair = Pair::settled(seed, leader);
+        pair.block_gossip();
+        pair.run_for(S(10));
+        pair.contest.world.set_shortage(leader, Some(Shortage::Stall));
+        pair.run_for(MS(stall));
+        pair.contest.world.set_shortage(leader, None);
+        longest = longest.max(pair.run_for(S(15)).two_holders);
+        assert_eq!(pair.holders().len(), 1, "{}", pair.contest.describe());
+    }
+    assert!(!longest.is_zero() && longest <= S(6), "{longest:?}");
 }

@@ -254,3 +254,20 @@ fn only_a_new_clock_or_a_jump_changes_the_snapshot() {
     sync(&mut first, &mut returned, 70);
     assert!(!first.take_change() && returned.take_change());
 }
+
+/// An absence that is too long would remove failed members early, and a key rotation could then lock them out.
+#[test]
+fn absence_is_measured_once_and_only_by_the_oldest_clock() {
+    // The younger clock overtakes the older one by its jump, or jumps further because it was copied too low.
+    for (founded, young_jump) in [(5, 90), (900, 300)] {
+        let [mut old, _] = pair(0);
+        let [mut young, _] = pair(founded);
+        let mut young_stamp = stamp(&mut young, 1000);
+        sync(&mut young, &mut old, 1000);
+        let mut returned = restart(&young, 1000, 1090);
+        young_stamp.time = young_stamp.time.plus(S(young_jump));
+        returned.witness(young_stamp, at(1090));
+        returned.witness(stamp(&mut old, 1090), at(1090));
+        assert_eq!(returned.lag, S(90), "founded at {founded}");
+    }
+}
