@@ -128,6 +128,8 @@ pub(crate) struct Host {
     /// Whether the agent was killed or paused since the last `start`. The effect then ends by itself at `effect_limit`,
     /// which is a condition of the guarantee.
     pub is_unattended: bool,
+    /// Last time at which `start` had an effect on this host, but no majority of the voters could renew its votes.
+    pub lacked_majority_at: Option<Moment>,
     /// Time of the world at which the kernel removes the floating address.
     pub address_until: Moment,
     /// Number of times that the floating address has been announced.
@@ -179,6 +181,7 @@ impl Host {
             has_effect: false,
             effect_limit: Moment::ZERO,
             is_unattended: false,
+            lacked_majority_at: None,
             runs: Vec::new(),
         }
     }
@@ -203,13 +206,12 @@ impl Host {
         needs_record && self.keeps_jobs() && self.is_disk_full
     }
 
-    /// Returns whether the election's `stop` cannot be launched in time, or takes longer than `stop_time`.
-    pub(crate) fn has_stuck_stop(&self) -> bool {
-        let is_stuck = |run: &Execution| {
+    /// Returns whether the election's `stop` runs, and takes longer than its time limit.
+    pub(crate) fn has_hanging_stop(&self) -> bool {
+        self.runs.iter().any(|run| {
             matches!(run.id, ScriptId::Election(_, ElectionScript::Stop))
                 && run.outcome.result == JobResult::Timeout
-        };
-        self.shortage.is_some() || self.runs.iter().any(is_stuck)
+        })
     }
 
     /// Acts as the kernel does, and lets an address expire as late as the kernel may.

@@ -6,7 +6,7 @@ use crate::network::LinkFault;
 use crate::world::World;
 use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, Voters, VotingRules};
 use serf::membership::Config;
-use serf::model::Network;
+use serf::model::{Network, Role, Status};
 use serf::tasks::floating::AddressConfig;
 use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::sync::Arc;
@@ -17,6 +17,11 @@ pub(crate) const S: fn(u64) -> Duration = Duration::from_secs;
 
 /// Resolution of the measurement.
 pub(crate) const STEP: Duration = Duration::from_millis(10);
+
+/// Longest time for which the scenarios delay a datagram.
+const LONGEST_DELAY: Duration = Duration::from_secs(4);
+/// Longest time for which votes are held in the scenarios with shortages: the lease plus `stop_time`.
+const LONGEST_HOLD: Duration = Duration::from_millis(3500);
 
 /// Returns the election with its default settings.
 pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
@@ -228,9 +233,54 @@ impl Contest {
         }
     }
 
+    /// Returns whether a host and a majority of its election's voters are running, and exchange packets without a fault.
+    fn has_majority(&self, at: usize) -> bool {
+        let world = &self.world;
+        let own = &world.hosts[at];
+        let can_vote = |other: &usize| {
+            let voter = &world.hosts[*other];
+            world.is_running(*other)
+                && voter.election.is_some()
+                && !voter.is_stopping()
+                && self.status(*other).is_some_and(|status| status.role != Role::Starting)
+                && self.lists_as_voter(at, *other)
+                && self.lists_as_voter(*other, at)
+                && (*other == at
+                    || world.network.is_sound_since(world.now.minus(LONGEST_DELAY), own.addr, voter.addr))
+        };
+        world.is_running(at) && (0..world.hosts.len()).filter(can_vote).count() > world.hosts.len() / 2
+    }
+
+    /// Returns whether the agent of one host lists another host as a voter.
+    pub(crate) fn lists_as_voter(&self, at: usize, other: usize) -> bool {
+        let world = &self.world;
+        let row = world.node(world.hosts[at].pid).members().row(&world.hosts[other].name);
+        // A process has not joined a member that it knows only from its snapshot or from a list of failures.
+        row.is_some_and(|row| {
+            !row.is_secondhand && row.status() != Status::Left && row.meta.tags().value("vip").is_some()
+        })
+    }
+
+    /// Lets the effect of `start` end with the votes in the two cases in which the manual permits a second leader: `stop`
+    /// hangs (`serf help split brain`), or a host with a shortage has lost its majority (`serf help cannot be launched`).
+    fn excuse_late_stops(&mut self) {
+        for at in 0..self.world.hosts.len() {
+            let host = &self.world.hosts[at];
+            if host.has_effect && !self.has_majority(at) {
+                self.world.hosts[at].lacked_majority_at = Some(self.world.now);
+            }
+            let host = &mut self.world.hosts[at];
+            let has_lost_majority =
+                host.lacked_majority_at.is_some_and(|time| self.world.now < time + LONGEST_HOLD);
+            host.is_unattended |= host.has_hanging_stop() || host.shortage.is_some() && has_lost_majority;
+        }
+    }
+
     /// Advances the time by one step, and checks that there is at most one leader.
     pub(crate) fn step(&mut self) {
         self.world.run_for(STEP);
+        self.excuse_late_stops();
+        // The effect of a killed or frozen agent has to expire by itself (`serf help split brain`).
         for host in &mut self.world.hosts {
             host.has_effect &= !host.is_unattended || self.world.now < host.effect_limit;
         }

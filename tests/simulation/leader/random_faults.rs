@@ -2,7 +2,8 @@
 //!
 //! * There are never two leaders, and never two hosts with the address ([`Contest::step`]).
 //! * A leader steps down only for a member that then leads, unless a further fault occurs ([`Run::check_handover`]).
-//! * There is a leader within [`MAX_VACANCY`] whenever a majority is connected and one of its members is healthy.
+//! * There is a leader within [`MAX_VACANCY`] whenever a majority is connected without loss or delays, and one of
+//!   its members is healthy (`serf help takeover time`).
 //! * After the faults, the leader stops changing, and no candidate offers a higher priority ([`Run::check_final_leader`]).
 //!
 //! In a third of the runs, some agents behave like release 1.2.0. In half of them, most hosts have `last_resort`, and the
@@ -21,7 +22,7 @@ use crate::sites::Sites;
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::Reason;
-use serf::model::{Moment, Role, Status};
+use serf::model::{Moment, Role};
 use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::time::Duration;
 
@@ -309,7 +310,7 @@ impl Run {
         let find = |is_it: fn(Role, Option<Reason>) -> bool| {
             (0..world.hosts.len()).find(|at| contest.status(*at).is_some_and(|it| is_it(it.role, it.reason)))
         };
-        // Loss, delays, pauses and scripts that fail are faults that go on.
+        // Loss, delays, pauses and scripts that fail are faults that go on (`serf help takeover time`).
         let is_calm = world.now
             >= self.last_fault.max(self.delays_end) + NOTICE_TIME + world.longest_round_trip()
             && world.network.faults.loss == 0.0
@@ -325,7 +326,8 @@ impl Run {
                 .filter(|_| is_calm && !self.was_handing_over);
             self.was_handing_over = find(|_, reason| reason == Some(Reason::HigherPriority)).is_some();
             self.handover = old.map(|old| {
-                let unlisted = (0..world.hosts.len()).filter(|at| !self.lists_as_voter(old, *at)).collect();
+                let unlisted =
+                    (0..world.hosts.len()).filter(|at| !self.contest.lists_as_voter(old, *at)).collect();
                 Handover { old, since: world.now, unlisted }
             });
             return;
@@ -368,14 +370,17 @@ impl Run {
         );
     }
 
-    /// Returns whether the agent of one host lists another host as a voter.
-    fn lists_as_voter(&self, at: usize, other: usize) -> bool {
+    /// Returns whether the others have to wait for a host whose `stop` hangs, or that holds votes during a shortage
+    /// (`serf help cannot be launched`). `shortages` limits these waits.
+    fn is_holding_up_election(&self, at: usize) -> bool {
         let world = &self.contest.world;
-        let row = world.node(world.hosts[at].pid).members().row(&world.hosts[other].name);
-        // A process has not joined a member that it knows only from its snapshot or from a list of failures.
-        row.is_some_and(|row| {
-            !row.is_secondhand && row.status() != Status::Left && row.meta.tags().value("vip").is_some()
-        })
+        let host = &world.hosts[at];
+        let process = &world.processes[host.pid];
+        let holds_votes = || {
+            let results = process.node.as_ref()?.datagram_protocol.elections.lock().election_results();
+            Some(process.clock.local(world.now) < results.first()?.held_until)
+        };
+        host.has_hanging_stop() || host.shortage.is_some() && holds_votes() == Some(true)
     }
 
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
@@ -386,7 +391,8 @@ impl Run {
             self.contest.world.is_running(at) && hosts[at].election.is_some() && !hosts[at].is_stopping()
         };
         let reaches = |a: usize, b: usize| {
-            self.lists_as_voter(a, b) && (a == b || world.network.loss(hosts[a].addr, hosts[b].addr) == 0.0)
+            self.contest.lists_as_voter(a, b)
+                && (a == b || world.network.loss(hosts[a].addr, hosts[b].addr) == 0.0)
         };
         let is_connected = |set: u32| {
             let members = || (0..hosts.len()).filter(move |at| set >> at & 1 == 1);
@@ -410,8 +416,7 @@ impl Run {
             self.check_handover();
             let is_working =
                 |at: &usize| self.contest.world.is_running(*at) && !self.contest.world.hosts[*at].start_fails;
-            // A member whose `stop` is stuck keeps its votes on purpose. `shortages` has the limits for shortages.
-            let is_stuck = self.contest.world.hosts.iter().any(Host::has_stuck_stop);
+            let is_stuck = (0..self.contest.world.hosts.len()).any(|at| self.is_holding_up_election(at));
             if self.contest.leaders().iter().any(is_working) || is_stuck || !self.has_connected_majority() {
                 self.vacancy = Duration::ZERO;
             } else if terms == self.contest.terms() {
@@ -484,14 +489,14 @@ fn never_two_leaders_and_a_connected_majority_has_one() {
         "handovers",
         "setups with several sites",
     ];
-    run("leader::random_faults", 0..runs(by_effort(8, 60)), &expected, |seed| {
+    run("never_two_leaders_and", 0..runs(by_effort(8, 1000)), &expected, |seed| {
         run_one(seed, Resources::Plenty)
     });
 }
 
 #[test]
 fn never_two_leaders_on_hosts_with_shortages() {
-    let seeds = 0..runs(by_effort(4, 60));
+    let seeds = 0..runs(by_effort(4, 1000));
     let expected = [&Shortage::NAMES[..], &["scripts that could not be launched"]].concat();
-    run("leader::random_faults::shortages", seeds, &expected, |seed| run_one(seed, Resources::Scarce));
+    run("never_two_leaders_on", seeds, &expected, |seed| run_one(seed, Resources::Scarce));
 }

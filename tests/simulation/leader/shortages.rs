@@ -2,7 +2,7 @@
 //!
 //! Besides the law that two hosts never have the address, this one has to hold: **while a healthy candidate has a
 //! majority, no working service has the address for at most [`Run::max_absence`], unless `voters` wait for a `stop`
-//! that cannot run.** `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+//! that cannot run** (`serf help cannot be launched`). `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
 use super::config;
 use super::contest::{Contest, MS, S, STEP, add_address, election};
@@ -305,6 +305,20 @@ fn stop_that_cannot_be_launched_is_reported_until_it_runs() {
             run.run_for(S(1));
             assert!(blocked(&run).is_empty(), "{voters:?}, {shortage:?}");
         }
+    }
+}
+
+/// The manual states both outcomes (`serf help cannot be launched`).
+#[test]
+fn leader_that_cannot_launch_its_stop_is_replaced_only_if_it_loses_its_majority() {
+    for (cut, num_acting) in [(S(1), 1), (S(5), 2)] {
+        let mut run = Run::new(0, Voters::Count(3), Scripts::Both, true);
+        run.set_shortage(0, Some(Shortage::NoProcess));
+        run.contest.reload(0, |host| host.maintenance = Some("vip"));
+        run.contest.split(&[0], cut);
+        run.run_for(S(30));
+        let acting = run.contest.world.hosts.iter().filter(|host| host.has_effect);
+        assert_eq!(acting.count(), num_acting, "cut for {cut:?}");
     }
 }
 
