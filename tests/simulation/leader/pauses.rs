@@ -21,24 +21,34 @@ use std::time::Duration;
 /// Longest pause in which an address with a `stop_time` of 8 s is still renewed rarely.
 const QUIET_PAUSE: Duration = Duration::from_secs(5);
 
-/// A configuration of the address, and the pause that the manual states for it.
+/// A configuration of the address, and the pauses that it outlasts (`serf help performance`, `serf help busy hosts`).
 #[derive(Clone, Copy)]
 struct Setting {
     name: &'static str,
     stop_time: Option<Duration>,
     start: &'static str,
     stop: &'static str,
+    /// Pause of the other voters.
     pause: Duration,
+    /// Pause of the leader.
+    stall: Duration,
 }
 
-const DEFAULT: Setting =
-    Setting { name: "default", stop_time: None, start: "", stop: "", pause: Duration::from_millis(1400) };
+const DEFAULT: Setting = Setting {
+    name: "default",
+    stop_time: None,
+    start: "",
+    stop: "",
+    pause: Duration::from_millis(1400),
+    stall: Duration::from_millis(700),
+};
 const FAST: Setting =
     Setting { name: "fast", stop_time: Some(Duration::ZERO), pause: Duration::from_millis(700), ..DEFAULT };
 const CALM: Setting = Setting {
     name: "calm",
     stop_time: Some(Duration::from_secs(8)),
     pause: Duration::from_secs(7),
+    stall: Duration::from_secs(5),
     ..DEFAULT
 };
 const SETTINGS: [Setting; 6] = [
@@ -134,6 +144,25 @@ fn run_pause(seed: u64) -> (Tally, Duration) {
 fn healthy_leader_keeps_its_address_through_one_pause_or_one_loss_of_all_packets() {
     let expected = [&SETTINGS.map(|setting| setting.name)[..], &["pauses", "losses of all packets"]].concat();
     run("leader::pauses::healthy", 0..runs(by_effort(12, 120)), &expected, run_pause);
+}
+
+#[test]
+fn leader_keeps_its_address_through_a_stall_of_its_own() {
+    run(
+        "leader::pauses::leader_keeps",
+        0..runs(by_effort(12, 600)),
+        &SETTINGS.map(|setting| setting.name),
+        |seed| {
+            let mut rng = Rng::with_seed(seed);
+            let setting = SETTINGS[seed as usize % SETTINGS.len()];
+            let mut contest = settle(pick(&mut rng, &[3, 3, 4, 5]), setting, lan(), &mut rng);
+            let leader = contest.leader();
+            contest.pause(leader, setting.stall);
+            expect_no_lapse(&mut contest, leader, setting.stall + S(12));
+            contest.world.tally.count(setting.name);
+            (contest.world.tally, setting.stall)
+        },
+    );
 }
 
 /// The other voters forget their votes at the worst time, and wait only for the times of release 1.2.0.
