@@ -72,7 +72,9 @@ fn members_run_each_event_of_their_cluster_once() {
 #[test]
 fn law_holds_on_hosts_with_shortages() {
     let seeds = 0..runs(by_effort(6, 2000));
-    run("event_law::shortages", seeds, &Shortage::NAMES, |seed| check_schedule(seed, Resources::Scarce));
+    let tally =
+        run("event_law::law_holds", seeds, &Shortage::NAMES, |seed| check_schedule(seed, Resources::Scarce));
+    assert_eq!(exception::above_ceiling(&tally), [""; 0]);
 }
 
 /// Checks that some schedules break the law in each of these ways, after `damage` has changed the fleet.

@@ -1,12 +1,13 @@
 //! The law of user events for everyday schedules. Its judge does not use the clocks of the cluster.
 //!
 //! * A member that keeps running runs an event if it had joined the sender's cluster before: the two have listed each
-//!   other as alive. A sender that was alone is an excuse, because `serf event` then warns.
+//!   other as alive. A sender that was alone is an excuse, because `serf event` then warns
+//!   (`serf help events are missed`).
 //! * No member runs an event that was sent more than five seconds before it first joined.
 //! * No member runs an event twice.
 //!
-//! The other excuses are in `serf help events`, "When events are missed or past events run". A restarted host can miss
-//! an event that is sent while it joins as a new member. After a restart of all hosts, it can also run an older event.
+//! The other excuses are in `serf help events are missed`. A restarted host can miss an event that is sent while it joins
+//! as a new member. After a restart of all hosts, it can also run an older event.
 //!
 //! A schedule is a series of disturbances, with events during each of them. The events are not coalesced, and stay below
 //! all limits. Before the next disturbance, the hosts find each other again, so that no event ends with its last holder.

@@ -1,7 +1,8 @@
 //! The situations in which the law makes no promise. The observer recognises them by what has happened to the hosts and
 //! to their syncs, and not by what the members have stored or decided.
 //!
-//! An exception can hide a flaw, so each has a ceiling for the share of the obligations that it excuses.
+//! Each exception names its row in `serf help events are missed`. An exception can hide a flaw, so each has a ceiling
+//! for the share of the obligations that it excuses.
 
 use crate::tally::Tally;
 
@@ -13,31 +14,37 @@ const ALLOWANCE: f64 = 150.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exception {
-    /// The member has run a later event of the same name instead, and both events permit coalescing.
+    /// The member has run a later event of the same name instead, and both events permit coalescing
+    /// (`serf help send a user event`).
     Coalesced,
-    /// The event was sent while the member was joining, or the member has moved away since.
+    /// The event was sent while the member was joining, or the member has moved away since. Row: *a join or merge*.
     NoDuty,
-    /// The member may lose the event, because all agents that have stored it have stopped.
+    /// The member may lose the event, because all agents that have stored it have stopped. Row: *all agents*.
     Unstored,
-    /// The event was sent so close to the join that the clocks cannot decide.
+    /// The event was sent so close to the join that the clocks cannot decide. Row: *a join or merge*.
     CloseToJoin,
     /// A member could not date the broadcast, so Lamport times have judged it, there and where its syncs took it.
+    /// Row: *has just restarted*.
     InDoubt,
     /// The member may lose the event, because it cannot tell for how long it was stopped. It has restarted, and either
     /// the sender had been stopped since before the member joined, or the member has joined through such a host.
+    /// Row: *has just restarted*.
     UnknownDowntime,
     /// The member may run an event of another cluster, because a moved host has brought a clock of that cluster along:
-    /// it has returned, has moved like the sender, or has first met an agent that had just started.
+    /// it has returned, has moved like the sender, or has first met an agent that had just started. Row: *cloned, or
+    /// moved*.
     CarriedClock,
     /// The member may lose the event, because a restarted member has first met a member of another cluster. It then
     /// assumes that it was moved, so the two clusters remain separate parts until two other members sync. If it restarts
-    /// again before that, it also loses the events that it has missed in its own part.
+    /// again before that, it also loses the events that it has missed in its own part. Row: *meets a new host
+    /// first*.
     StrangerFirst,
     /// The member may lose an event that was sent after a merge, because it has learned of the merge from a member that
-    /// did not know its time either, or that the event was not due for.
+    /// did not know its time either, or that the event was not due for. Row: *while a member is off*.
     MissedMerge,
     /// The member may run an event from before the first sync with the sender's cluster, because a table in one
     /// cluster already listed a host of the other. This happens if a host is reinstalled before it counts as failed.
+    /// Row: *reinstalled*.
     ListedBeforeSync,
 }
 
