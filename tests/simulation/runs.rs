@@ -270,7 +270,7 @@ fn laws_hold_under_all_faults() {
     ];
     let faults = ["cancelled runs", "maintenance", "pause", "reboot", "reload", "signal", "split"];
     let expected = [&results[..], &events, &faults].concat();
-    run("runs::laws_hold", 0..runs(by_effort(80, 500)), &expected, |seed| {
+    run("runs::laws_hold_under", 0..runs(by_effort(80, 500)), &expected, |seed| {
         run_with_faults(seed, Resources::Plenty)
     });
 }
@@ -278,7 +278,7 @@ fn laws_hold_under_all_faults() {
 #[test]
 fn laws_hold_on_hosts_with_shortages() {
     let expected = [&Shortage::NAMES[..], &["scripts that could not be launched"]].concat();
-    run("runs::shortages", 0..runs(by_effort(30, 500)), &expected, |seed| {
+    run("runs::laws_hold_on", 0..runs(by_effort(30, 500)), &expected, |seed| {
         run_with_faults(seed, Resources::Scarce)
     });
 }

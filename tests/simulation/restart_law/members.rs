@@ -109,6 +109,8 @@ struct Trial {
     /// Time by which ages may lag: from the first stop of an agent until the last start.
     downtime: Duration,
     first_stop: Moment,
+    /// Times at which processes began to leave for a restart.
+    leaves: BTreeMap<Pid, Moment>,
 }
 
 fn tags(host: usize) -> Tags {
@@ -131,6 +133,7 @@ impl Trial {
             losses,
             downtime: Duration::ZERO,
             first_stop: Moment::NEVER,
+            leaves: BTreeMap::new(),
         };
         trial.world.log = Some(Vec::new());
         (0..JOINS_LATE).for_each(|at| trial.start(at));
@@ -189,6 +192,7 @@ impl Trial {
             return pids.into_iter().for_each(|pid| self.world.terminate(pid));
         }
         for pid in &pids {
+            self.leaves.insert(*pid, self.world.now);
             self.world.with_node(*pid, Node::leave);
         }
         while pids.iter().any(|pid| self.world.processes[*pid].node.is_some()) {
@@ -323,8 +327,11 @@ impl Trial {
             // A restarted agent reports the join of a crashed member that the others still list as alive.
             let is_undetected =
                 first_departures.get(subject).is_some_and(|since| *time < *since + DETECTION_TIME);
+            // The snapshot records no departures once its agent is leaving (`serf help missed departures`).
+            let is_leaving = self.leaves.get(pid).is_some_and(|since| time >= since);
             let is_wrong = match kind {
                 MemberEventKind::Join | MemberEventKind::Update => has_departed && !is_undetected,
+                _ if is_leaving => reported.contains(&(host, *kind, subject)),
                 _ => has_departed && !reported.insert((host, *kind, subject)),
             };
             if is_wrong {

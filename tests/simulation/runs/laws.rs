@@ -2,16 +2,16 @@
 //!
 //! 1. A script runs at most once on each target.
 //! 2. A result is `ok` only if the script has ended with 0, or has started and the host has booted anew. Each target gets
-//!    exactly one result, and the other results are true as well.
+//!    exactly one result, and the other results are true as well, as `serf help rollout results` defines them.
 //! 3. With `-batch`, never more targets are out by a rollout's doing than one batch, even if rollouts overlap. The
 //!    failed targets that `-max-failures` allows do not count.
 //! 4. No launch of a script begins after its withdrawal has arrived. A launch that has begun goes on
-//!    (`serf help rollouts`).
+//!    (`serf help rollout results`).
 //! 5. A script that has had to wait gets its whole time.
 //! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
 //! 7. A host in maintenance stays out.
 //! 8. No batch starts after more than `-max-failures` results `failed`, or after any other result than `ok`.
-//!    A candidate that law 9 has spared does not count.
+//!    A candidate that law 9 has spared does not count (`serf help rollout results`).
 //! 9. With `-check`, after a candidate of an election has failed, no batch contains all its remaining healthy candidates.
 //!    `failures.rs` checks this law, because its hosts have an election.
 //!
@@ -43,6 +43,8 @@ pub(crate) struct Truth {
     pub script: Option<Execution>,
     /// Agent that has started the script.
     starter: Pid,
+    /// Whether the agent has noticed the end of the script only after the script's deadline.
+    has_ended_late: bool,
     has_passed_check: bool,
     /// Whether the run has taken the host out, and the host has not worked since.
     is_out: bool,
@@ -175,6 +177,7 @@ impl Trial {
                 {
                     self.services[at].kept_out_by = None;
                 }
+                truth.has_ended_late = time > script.deadline;
                 truth.script = Some(script);
             }
             Fact::Announced(_) | Fact::TagDeleted => {}
@@ -367,6 +370,7 @@ impl Trial {
                     || host.election.is_some()
                     || ended.is_none()
                     || has_ended_with(JobResult::Timeout)
+                    || truth.has_ended_late && host.has_had_shortage
             }
             JobResult::NoHandler => self.services[at].has_lacked_handler && truth.script.is_none(),
             JobResult::Down | JobResult::Skipped => truth.script.is_none(),
