@@ -14,8 +14,13 @@ const UPDATE: &str = "SERF_UPDATE";
 
 /// Returns the text of each Rust file below `src`, except for files that contain only tests.
 fn read_production_sources() -> Vec<String> {
+    read_sources("src")
+}
+
+/// Returns the texts of the Rust files in a folder of the repository, without modules named `tests`.
+fn read_sources(folder: &str) -> Vec<String> {
     let mut texts = Vec::new();
-    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)];
     while let Some(path) = paths.pop() {
         if path.file_stem().is_some_and(|name| name == "tests" || name == "consistency_tests") {
             continue;

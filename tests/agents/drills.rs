@@ -47,8 +47,8 @@ use troubles::find_trouble;
 const MAX_RUNS: usize = 3;
 
 /// Runs a drill, prints its result, and compares it with the table. A wrong result is not final if the machine has
-/// stalled, because a leader that does not run loses its address, as it should. No stall excuses two holders
-/// where the table allows none.
+/// stalled, because a leader that does not run loses its address (`serf help busy hosts`). No stall excuses two
+/// holders where the table allows none.
 fn check(drill: &Drill) -> Result<(), String> {
     start_stall_detector();
     let name = drill.name();

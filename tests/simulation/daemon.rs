@@ -332,8 +332,8 @@ impl World {
             || elections.lock().election_results() != results
     }
 
-    /// Extends `effect_limit` to the end of the votes while `stop` may be late. An excuse in `Contest::step` then covers
-    /// only the time after the votes have expired.
+    /// Extends `effect_limit` to the end of the votes while `stop` may be late. An excuse in `Contest::step` then
+    /// covers only the time after the votes have expired.
     fn follow_votes_of_stuck_host(&mut self, at: HostId) {
         let host = &mut self.hosts[at];
         let process = &self.processes[host.pid];

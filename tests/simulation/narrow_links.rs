@@ -1,5 +1,5 @@
 //! **If a link has eight times the rate that the idle cluster needs, plus 2 kbit/s for each member behind another narrow
-//! link, the cluster is calm within two minutes after an outage.**
+//! link, the cluster is calm within two minutes after an outage** (`serf help narrow links`).
 //!
 //! The idle traffic of a link does not grow with the cluster. But while other links are full, this link carries the
 //! accusations and refutations of their members too.

@@ -1,7 +1,6 @@
 //! The law of pools: once the cluster is quiet, the pool of each balancer equals the web servers that are alive.
 //!
-//! The judge has no excuses. The schedules avoid what `serf help compatibility` lists under "Handler differences,
-//! and limits for a pool":
+//! The judge has no excuses. The schedules avoid what `serf help handler differences` lists:
 //!
 //! * Each script takes less than 30 s.
 //! * Servers are drained only where one handler keeps the pool, or two very quick ones.

@@ -2,8 +2,8 @@
 //! join.
 //!
 //! The simulation checks after each step that no event or query is delivered twice, and that reachable members are not
-//! reported as failed, unless more than 10 % of the datagrams are lost (`reachability_checks`). The tests here also check
-//! that no event or query is lost.
+//! reported as failed, unless more than 10 % of the datagrams are lost (`reachability_checks`). The tests here also
+//! check that no event or query is lost.
 //!
 //! `SERF_SIM_RUNS=500` runs 500 seeds.
 

@@ -1,4 +1,7 @@
-//! Check that members which can reach each other are never reported as failed to each other.
+//! Checks that members which can reach each other are never reported as failed to each other.
+//!
+//! The check is off while more than 10 % of the datagrams are lost, or while datagrams are delayed, and shortly after a
+//! pause or a cut (`serf help known limitations`, `serf help timings`).
 
 use crate::membership_checks::MembershipViolation;
 use crate::process::{Pid, Process};

@@ -1,7 +1,7 @@
 //! Checks that `serf help` leads a reader to each section of the manual.
 
 use super::{has_succeeded, read_readme, run_help, topic_names, topic_path};
-use crate::consistency_tests::read_production_sources;
+use crate::consistency_tests::{read_production_sources, read_sources};
 use crate::manual::TOPICS;
 
 /// First line of a search result that has no answer.
@@ -129,7 +129,9 @@ fn searches_with_two_answers_list_them_first() {
 #[test]
 fn references_print_a_topic_or_a_section() {
     let topics = topic_names().into_iter().map(|topic| std::fs::read_to_string(topic_path(&topic)).unwrap());
-    let texts = topics.chain([read_readme()]).chain(read_production_sources());
+    // The judges of the simulator name the sections that permit their excuses.
+    let judges = read_sources("tests/simulation");
+    let texts = topics.chain([read_readme()]).chain(read_production_sources()).chain(judges);
     let mut references: Vec<String> = texts.flat_map(|text| find_references(&text)).collect();
     references.sort_unstable();
     references.dedup();

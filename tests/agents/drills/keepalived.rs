@@ -140,7 +140,8 @@ impl Switch {
         });
     }
 
-    /// Asserts that no outage since `start` was longer than `expected.md` allows, unless the machine has stalled.
+    /// Asserts that no outage since `start` was longer than `expected.md` allows, unless the machine has stalled
+    /// (`serf help busy hosts`).
     fn assert_outages_are_short(&self, reason: &str, start: Instant) {
         let outages = self.client.outages_since(start);
         note(&format!("keepalived, {reason}: outages of {outages:.1?}"));

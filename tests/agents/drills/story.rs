@@ -98,7 +98,8 @@ pub(super) fn check_move(site: &Site, former: u8, leader: u8, reasons: &Reasons)
     })
 }
 
-/// Checks that a host may have lost its address in a short stall, and that it reports the lapse.
+/// Checks that a host may have lost its address in a short stall (`serf help busy hosts`), and that it reports
+/// the lapse.
 pub(super) fn check_lapse(site: &Site, host: u8) -> Result<(), String> {
     if site.servers().eq(PAIR) {
         return Err("a pair has lost its address in a short stall".into());

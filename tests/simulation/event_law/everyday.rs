@@ -6,8 +6,8 @@
 //! * No member runs an event that was sent more than five seconds before it first joined.
 //! * No member runs an event twice.
 //!
-//! The other excuses are in `serf help events are missed`. A restarted host can miss an event that is sent while it joins
-//! as a new member. After a restart of all hosts, it can also run an older event.
+//! The other excuses are in `serf help events are missed`. A restarted host can miss an event that is sent while it
+//! joins as a new member. After a restart of all hosts, it can also run an older event.
 //!
 //! A schedule is a series of disturbances, with events during each of them. The events are not coalesced, and stay below
 //! all limits. Before the next disturbance, the hosts find each other again, so that no event ends with its last holder.

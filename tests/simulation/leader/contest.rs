@@ -233,7 +233,8 @@ impl Contest {
         }
     }
 
-    /// Returns whether a host and a majority of its election's voters are running, and exchange packets without a fault.
+    /// Returns whether a host and a majority of its election's voters are running, and exchange packets without a
+    /// fault.
     fn has_majority(&self, at: usize) -> bool {
         let world = &self.world;
         let own = &world.hosts[at];
@@ -261,8 +262,9 @@ impl Contest {
         })
     }
 
-    /// Lets the effect of `start` end with the votes in the two cases in which the manual permits a second leader: `stop`
-    /// hangs (`serf help split brain`), or a host with a shortage has lost its majority (`serf help cannot be launched`).
+    /// Lets the effect of `start` end with the votes in the two cases in which the manual permits a second leader:
+    /// `stop` hangs (`serf help split brain`), or a host with a shortage has lost its majority
+    /// (`serf help cannot be launched`).
     fn excuse_late_stops(&mut self) {
         for at in 0..self.world.hosts.len() {
             let host = &self.world.hosts[at];

@@ -44,7 +44,7 @@ fn has_reported_removal(world: &World, host: usize, subject: usize, since: Momen
 }
 
 /// Returns whether the last report of any other host about `subject` is its removal. A host can be present for a while
-/// without finding the others again.
+/// without finding the others again (`serf help known limitations`).
 fn has_stayed_removed(world: &World, subject: usize) -> bool {
     let mut reports = world.log.iter().flatten();
     let last = reports
@@ -140,7 +140,8 @@ impl Judge {
             world.tally.count("permitted rotations");
             for absent in (0..HOSTS).filter(|other| !present.contains(other) && !listed.contains(other)) {
                 let since = self.last_present_at[absent];
-                // A timeout can expire early, because a witness dates the failure by its own last contact.
+                // A timeout can expire early, because a witness dates the failure by its own last contact. The
+                // member is then missing from the list (`serf help rotate the encryption key`).
                 let is_removed = self.was_pruned[absent]
                     || world.now >= since + TIMEOUT
                     || has_stayed_removed(world, absent)

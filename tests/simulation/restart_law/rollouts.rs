@@ -1,8 +1,9 @@
 //! The law of restarts for rollouts: whichever target restarts at whichever step, `serf run` reports the same batches,
 //! results and outputs, and leaves the same hosts in service.
 //!
-//! The manual has two exceptions. The caller may restart only in its own turn, after its script has started. And a
-//! script whose request is under way at the moment of the exit counts as lost, because it must not run twice.
+//! There are two exceptions (`serf help rollout results`). The caller may restart only in its own turn, after its
+//! script has started. And a script whose request is under way at the moment of the exit counts as lost, because it
+//! must not run twice.
 
 use crate::chaos::run;
 use crate::daemon::Signal;

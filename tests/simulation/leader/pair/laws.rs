@@ -2,9 +2,9 @@
 //!
 //! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
 //!    A leader whose scripts have stood still behind a firewall resumes its term without asking, because the other host
-//!    may as well be down.
+//!    may as well be down (`serf help limits of a pair`).
 //! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
-//!    handover to a higher priority may just be under way.
+//!    handover to a higher priority may just be under way (`serf help takeover time`).
 //!
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
@@ -267,11 +267,13 @@ fn no_takeover_beside_a_known_holder_and_one_holder_after_the_faults() {
         "pause",
         "setups with several sites",
     ];
-    run("leader::pair", 0..runs(by_effort(24, 2000)), &expected, |seed| run_one(seed, Resources::Plenty));
+    run("pair::laws::no_takeover", 0..runs(by_effort(24, 2000)), &expected, |seed| {
+        run_one(seed, Resources::Plenty)
+    });
 }
 
 #[test]
 fn laws_also_hold_on_hosts_with_shortages() {
     let seeds = 0..runs(by_effort(8, 2000));
-    run("leader::pair::shortages", seeds, &Shortage::NAMES, |seed| run_one(seed, Resources::Scarce));
+    run("pair::laws::laws_also_hold", seeds, &Shortage::NAMES, |seed| run_one(seed, Resources::Scarce));
 }
