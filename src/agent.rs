@@ -12,10 +12,11 @@
 //! | `snapshot/` | `serf-snapshot` | the snapshot file |
 //! | `shared_state`, `table`, `channels` | | state that the threads share, and the messages between them |
 //!
-//! The owner is `daemon/` or `embed/`. It creates a `PreparedMember` member, starts it, and then uses its `Handle`.
+//! The owner of a member is `daemon/` or `embed/`. The owner creates a `PreparedMember`, starts it, and then controls
+//! the member through its `Handle`.
 //!
-//! Architecture invariant: the member does not interfere with its process. It handles no signals and prints nothing.
-//! Only to resolve host names does it read environment variables, or start a process (`system/getent.rs`).
+//! Architecture invariant: the member does not interfere with its process. It handles no signals and prints nothing. It
+//! reads environment variables or starts a process (`system/getent.rs`) only to resolve host names.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod addresses;

@@ -35,7 +35,7 @@ impl Sockets {
     }
 }
 
-/// Checks the choice of the addresses as [`Sockets::open`] does, but listens at none of them.
+/// Chooses and validates the addresses like [`Sockets::open`], but does not open the gossip sockets.
 pub(crate) fn check_endpoints(config: &AgentConfig) -> io::Result<Endpoints> {
     let endpoints = find_endpoints(config)?;
     check_seeds_are_reachable(config, endpoints.advertise)?;

@@ -13,8 +13,8 @@
 //! * `serf-lifecycle`, [`ToLifecycle`]: 256 messages. If the channel is full, key changes fail with an error. Requests
 //!   of the owner, and messages that are sent only once, are always accepted.
 //!
-//! Broadcasts that are piggybacked on probe messages go from `serf-gossip` to `serf-probe` through a channel with a
-//! single slot, which is refilled when it is empty.
+//! `serf-gossip` passes broadcasts to `serf-probe`, which piggybacks them on probe messages. The channel for these
+//! broadcasts has a single slot, which `serf-gossip` refills when it is empty.
 //!
 //! Only two threads wait for room in a channel, both with a timeout: `serf-lifecycle` when it replaces the sockets
 //! ([`Mailbox::send_timeout`]), and `serf-resolve`. Requests to stop a thread do not use these channels, see
@@ -116,10 +116,10 @@ pub(crate) enum ToSync {
     SeedResolved(String, Vec<JoinTarget>),
     /// Opens a TCP stream to another member, for example for a push/pull or a TCP ping.
     OpenStream(StreamRequest),
-    /// A HashiCorp member has joined the cluster.
+    /// A member that runs HashiCorp's Serf has joined the cluster.
     HashicorpMemberJoined,
-    /// Whether the query response that arrived on this stream was accepted. It is rejected if the client that sent the
-    /// query has no buffer space for it.
+    /// Reports whether the query response that arrived on this stream was accepted. A response is rejected if the
+    /// client that sent the query has no buffer space for it.
     QueryResponseHandled(StreamId, bool),
     /// Replaces the TCP listener after the agent's address has changed.
     ReplaceListener(TcpListener),
@@ -152,7 +152,7 @@ impl ToEvents {
 /// Messages to `serf-lifecycle`.
 pub(crate) enum ToLifecycle {
     StartRetryJoin,
-    /// The first ping of another member has arrived since the agent began to advertise this address.
+    /// Another member has pinged the agent for the first time since the agent began to advertise this address.
     Reached(SocketAddr),
     SetRetryJoin(Vec<String>),
     /// An attempt of `retry_join` with these addresses has ended.
@@ -226,7 +226,8 @@ pub(crate) fn create_channels(wakers: Wakers) -> (Channels, ChannelEnds) {
 
 impl Channels {
     pub(crate) fn report_broadcast_finished(&self, notify_id: NotifyId) {
-        // If the channel is full, the graceful leave that waits for this broadcast continues after its timeout.
+        // If the channel is full, the notification is lost. The graceful leave that is waiting for this broadcast then
+        // continues after its timeout.
         let _ = self.lifecycle.send(ToLifecycle::BroadcastFinished(notify_id));
     }
 

@@ -37,8 +37,8 @@ pub(crate) struct EventActor {
     pub last_request: RequestId,
     /// Time at which the thread wakes up to fetch events that are not urgent.
     pub next_event_fetch: Moment,
-    /// Number of times that user events were delivered and recorded during the current batch of messages. The
-    /// first delivery triggers a snapshot write at once. Later ones share one write at the end of the batch.
+    /// Number of deliveries of user events in the current batch of messages that need a snapshot write. The first
+    /// delivery is written immediately. All later ones are written together at the end of the batch.
     pub user_events_in_batch: usize,
     pub rng: Rng,
 }
@@ -186,8 +186,9 @@ impl EventActor {
         } = output;
         if let Some(snapshot) = self.shared.snapshot.get() {
             snapshot_lines.iter().for_each(|line| snapshot.record_line(line));
-            // A stream or the embedding program acts on a user event at once, so a restart must not deliver the event
-            // again. The first event of a batch is written immediately, and the others together at the end of the batch.
+            // RPC streams and embedding programs act on a user event immediately, so the snapshot must record the event
+            // promptly, or a restart would deliver it again. The first event of a batch is written right away, and the
+            // rest at the end of the batch.
             let is_user_event = |event: &Event| matches!(event, Event::User(_));
             let is_handled = |line: &Line| matches!(line, Line::Handled(_));
             if events.iter().any(is_user_event) && snapshot_lines.iter().any(is_handled) {

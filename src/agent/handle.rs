@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, RwLockReadGuard};
 use std::time::Duration;
 
-/// Maximum gap between two user events that this member sends for them to count as part of the same burst.
+/// Maximum interval between two outgoing user events that belong to the same burst.
 const BURST_GAP: Duration = Duration::from_millis(2);
 
 /// Handle to a member. It is cheap to clone, and its methods block only briefly, to take a lock. Requests that are made
@@ -37,7 +37,8 @@ pub(crate) enum SubmitError {
     Stopped,
 }
 
-/// Read lock on the membership table. Do not block, and do not use the handle to change the member, while you hold it.
+/// Read lock on the membership table. While you hold this lock, do not block and do not call `Handle` methods that
+/// change the member.
 pub(crate) struct MembersGuard<'a>(RwLockReadGuard<'a, Table>);
 
 impl Deref for MembersGuard<'_> {
@@ -84,13 +85,13 @@ impl Handle {
         self.0.lamport_times()
     }
 
-    /// Returns whether this member belongs to a cluster, if only according to its snapshot.
+    /// Returns whether this member belongs to a cluster. A cluster that was restored from the snapshot is sufficient.
     pub(crate) fn has_cluster(&self) -> bool {
         self.0.user_events.cluster_attachment() != ClusterAttachment::Alone
     }
 
-    /// Returns whether the settings make this member look for others: by multicast DNS, or with a seed that is not the
-    /// member itself.
+    /// Returns whether this member is configured to look for other members, either by multicast DNS or through a seed
+    /// other than its own address.
     pub(crate) fn expects_members(&self) -> bool {
         self.0.discovers_members || self.0.has_other_seeds.load(Relaxed)
     }
@@ -193,10 +194,12 @@ impl Handle {
         }
     }
 
-    /// Returns whether the calling thread may broadcast a user event itself, without waking `serf-events`. This halves
-    /// the CPU time during a burst of events. It is not allowed if local handlers or clients receive user events: going
-    /// through `serf-events` slows the sender down, which keeps their queues from overflowing. A lone agent must not
-    /// broadcast at all.
+    /// Returns whether the calling thread may broadcast a user event directly, bypassing `serf-events`. This fast path
+    /// halves the CPU time during a burst of events.
+    ///
+    /// The fast path is disabled if local handlers or clients subscribe to user events, because `serf-events` provides
+    /// the backpressure that keeps their queues from overflowing. It is also disabled while the agent is the only
+    /// active member, because the agent must not broadcast then.
     fn can_send_event_directly(&self) -> bool {
         let now = self.now();
         let mut burst_end = self.0.event_burst_end.lock();
@@ -239,14 +242,15 @@ impl Handle {
         self.0.channels.events.force_send(EventInput::JobUpdate(Box::new(update)).into());
     }
 
-    /// Records in the snapshot which event handlers have not started for these user events yet.
+    /// Records in the snapshot which event handlers have yet to start for each of the reported user events.
     pub(crate) fn record_event_progress(&self, reports: Vec<EventProgress>) {
         if let Some(snapshot) = self.0.snapshot.get() {
             snapshot.record_progress(reports);
         }
     }
 
-    /// Cancels a run of this member. The request bypasses the channel's limit, because it must not be lost.
+    /// Cancels a `serf run` command that this member is coordinating. The request bypasses the channel's limit, because
+    /// it must not be lost.
     pub(crate) fn cancel_run(&self, id: JobId) {
         self.0.channels.events.force_send(EventInput::CancelRun(id).into());
     }

@@ -17,9 +17,11 @@ pub(crate) type Watchdog = Box<dyn FnMut(Moment) -> Moment + Send>;
 pub(crate) struct Hooks {
     /// Receives all events, in order.
     pub(crate) on_event: OnEvent,
-    /// Receives the events of `serf run`, in order. The owner reports their progress to `Handle::update_jobs`.
+    /// Receives the job events of `serf run`, in order. The owner of the member reports the progress of the jobs by
+    /// calling `Handle::update_jobs`.
     pub(crate) on_job_event: OnJobEvent,
-    /// Receives each new content of the file with the history, if the owner has called `Handle::restore_history`.
+    /// Receives the new content of the `serf jobs` history file whenever the history changes. Used only after
+    /// `Handle::restore_history` has been called.
     pub(crate) on_history: OnHistory,
     /// Receives the reason why the member cannot continue. The owner then has to stop the member.
     pub(crate) on_end: OnEnd,

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 pub(crate) struct KeyringStore {
     ring: SharedKeyring,
     file: Option<PathBuf>,
-    /// Whether a key change is under way, during which the file can be ahead of `ring`.
+    /// Whether a key change is in progress. During a change, the file may contain newer keys than `ring`.
     is_changing: Arc<AtomicBool>,
 }
 
@@ -69,7 +69,7 @@ impl KeyringStore {
         Ok(Some(KeyringStore::new(ring, kept)))
     }
 
-    /// Saves the keys in a new keyring file, unless there is one.
+    /// Creates a keyring file with the given keys. Does nothing if the file already exists.
     pub(crate) fn create_missing_file(path: &Path, ring: &Keyring) -> io::Result<()> {
         let create = || {
             if path.try_exists()? {
@@ -90,8 +90,8 @@ impl KeyringStore {
         if self.file.is_some() { KeyStorage::File } else { KeyStorage::Memory }
     }
 
-    /// Returns the path of the keyring file if somebody else has changed its keys. A difference does not count while the
-    /// agent changes its keys itself.
+    /// Returns the path of the keyring file if the keys in it were edited outside the agent. Returns `None` while the
+    /// agent is changing its keys, because the file and the keyring are then expected to differ.
     pub(crate) fn find_edited_file(&self) -> Option<&Path> {
         let path = self.file.as_ref()?;
         let before = self.ring.load();

@@ -41,7 +41,8 @@ pub(super) struct LifecycleActor {
     pub(super) mdns: Option<Thread>,
     /// Watches whether this host still has the advertised address. `None` if the address cannot change.
     pub(super) address: Option<AddressWatch>,
-    /// `None` if the address is configured.
+    /// State for choosing a new address when the host's addresses change. `None` if the address is set in the
+    /// configuration.
     pub(super) home: Option<Home>,
     /// Address that the agent advertised when the latest ping of another member arrived.
     pub(super) pinged_at: Option<SocketAddr>,

@@ -31,8 +31,8 @@ impl RunningMember {
         self.snapshot.is_some()
     }
 
-    /// Sends a final alive message before this member stops without leaving. The message makes other members fall back
-    /// to HashiCorp's dialect for this address, in case the next agent at this address runs HashiCorp's Serf.
+    /// Sends a final alive message before this member stops without leaving. The message tells other members to use
+    /// HashiCorp's wire format for this address again, in case the agent is replaced by HashiCorp's Serf.
     pub(crate) fn announce_shutdown(&mut self) {
         let rng = &mut self.rng;
         self.shared.change_members(|members, now, effects| members.announce_shutdown(now, rng, effects));

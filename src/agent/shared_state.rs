@@ -23,8 +23,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Number of queued broadcasts at which `serf-probe` is woken even if a tree broadcast is already scheduled. The queued
-/// broadcasts have to fit into one batch of that thread, or some would miss the next tree broadcast.
+/// Number of queued broadcasts at which `serf-probe` is woken early, before its next scheduled send on the broadcast
+/// tree. The thread takes only one batch from its channel at a time, so broadcasts beyond one batch would miss that
+/// send.
 const MAX_UNFETCHED_BROADCASTS: usize = 32;
 
 pub(crate) struct SharedState {
@@ -115,9 +116,9 @@ impl SharedState {
         }
     }
 
-    /// Returns whether the queued broadcasts can wait until `serf-probe` wakes up for its next tree broadcast. The
-    /// thread would not send them earlier anyway, and waking it for each event of a burst costs more than the event
-    /// itself.
+    /// Returns whether waking `serf-probe` can be skipped for the queued broadcasts. This is the case if the thread has
+    /// already scheduled a send on the broadcast tree, because it would hold the broadcasts until then anyway. During a
+    /// burst, a wake-up per event would cost more than processing the event.
     ///
     /// Call this after queueing a broadcast. `serf-probe` checks its channel after it has cleared `delays_broadcasts`,
     /// so either it finds the broadcast, or this function sees the cleared flag.
@@ -151,9 +152,10 @@ pub(crate) struct SharedGauges {
     pub intents: AtomicUsize,
     pub queries: AtomicUsize,
     pub events: AtomicUsize,
-    /// Number of broadcasts that the neighbours on the repair ring have not confirmed yet. Updated by `serf-probe`.
+    /// Number of broadcasts that still need to be sent to, or acknowledged by, this member's neighbours on the ring
+    /// that repairs lost broadcasts. Updated by `serf-probe`.
     pub unconfirmed: AtomicUsize,
-    /// Whether new broadcasts wait for a tree broadcast that is already scheduled. Updated by `serf-probe`.
+    /// Whether new broadcasts are held until an already scheduled send on the broadcast tree. Updated by `serf-probe`.
     pub delays_broadcasts: AtomicBool,
     /// Whether the member has joined a cluster and received a ping since its start. Updated by `serf-probe`.
     pub has_been_reached: AtomicBool,

@@ -1,10 +1,11 @@
 //! The thread `serf-snapshot`, which writes the snapshot file. After a crash, the agent reads from this file which
 //! members it listed and what the Lamport times were.
 //!
-//! `serf-events` reports each change of a member, each query, and the user events that no script handles. The daemon's
-//! `serf-handlers` reports the other user events when it has queued them or has started their handlers. If anybody
-//! receives user events, they are written at once, so that a crash repeats as few as possible. A steady flow of other
-//! changes is written in batches, five times per second.
+//! `serf-events` records member changes, queries, and user events that have no event handler. User events that have a
+//! handler are recorded by the daemon's `serf-handlers` thread, when it queues them or starts their handlers.
+//!
+//! If any handler or client subscribes to user events, each event is written immediately, so that few events are
+//! delivered again after a crash. A steady flow of other changes is written in batches, five times per second.
 //!
 //! Architecture invariant: no other thread waits for the disk. The other threads update the state in memory. If too
 //! many lines are waiting, they are dropped, and the file is replaced by one with the current state.
@@ -78,11 +79,11 @@ impl Snapshot {
         self.state.alive_members().map(|(name, addr)| (name.clone(), addr)).collect()
     }
 
-    /// Returns the members that the previous process has listed.
+    /// Returns the member list that the previous agent process saved in the snapshot.
     pub(crate) fn previous_members(&self) -> PreviousMembers {
         let previous = self.state.previous_members();
-        // A new snapshot starts with a complete member list. The first sync marks the list as incomplete, unless this
-        // agent founds the cluster.
+        // A new snapshot has no earlier members to miss, so its member list starts out as complete. If the agent then
+        // joins an existing cluster, the first sync marks the list as incomplete.
         let completeness = if self.file.is_new() { Completeness::Complete } else { previous.completeness };
         PreviousMembers { completeness, ..previous }
     }

@@ -152,14 +152,14 @@ impl<'a> PreparedMember<'a> {
         self.rejoin.is_some()
     }
 
-    /// Returns the user events that still waited for event handlers when the previous process ended, or `None` if the
-    /// member has no snapshot.
+    /// Returns the user events that were still queued for event handlers when the previous agent process exited.
+    /// Returns `None` if the member has no snapshot.
     pub(crate) fn waiting_events(&self) -> Option<Vec<WaitingEvent>> {
         self.snapshot.as_ref().map(|snapshot| snapshot.state.waiting_events())
     }
 
-    /// Lets the caller record the user events that match an event handler, with [`Handle::record_event_progress`]. By
-    /// default, the member records each event in the snapshot when it delivers the event.
+    /// Makes the caller responsible for recording user events in the snapshot if they match an event handler. The
+    /// caller does so with [`Handle::record_event_progress`]. By default, the member records each event on delivery.
     pub(crate) fn let_scripts_record_user_events(&mut self) {
         self.event_protocol.let_scripts_record_user_events();
     }
@@ -327,7 +327,7 @@ fn protocol_config(config: &AgentConfig, envelope: &Envelope) -> Config {
         compression: config.enable_compression,
         native_only: config.native_only,
         ceilings: Ceilings::new(wall_clock::unix_time()),
-        // The envelope is added when a datagram is sent, so its size has to be subtracted here.
+        // Reserve room in each datagram for the label and the encryption overhead, which are added when it is sent.
         datagram_budget: defaults.datagram_budget - envelope.datagram_overhead(),
         ..defaults
     }

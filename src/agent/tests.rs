@@ -1,4 +1,4 @@
-//! Memory limits of the threads of a member. `daemon/tests.rs` adds them to all others.
+//! Memory limits of the member's threads. `daemon/tests.rs` includes them in the total for the whole agent.
 
 use super::{channels, net};
 use crate::{membership, messaging, wire};

@@ -18,7 +18,8 @@ impl LifecycleActor {
         self.retry_join = is_wanted.then(|| RetryJoin::new(interval, max, self.shared.now()));
     }
 
-    /// Applies the addresses that a reload has changed. An agent that is alone or still retrying joins them at once.
+    /// Replaces the `retry_join` addresses after a configuration reload. If the agent is alone or is still retrying, it
+    /// tries the new addresses immediately.
     pub(super) fn set_retry_join(&mut self, addrs: Vec<String>) {
         let is_removed = |old: &&String| !addrs.contains(old) && !self.config.start_join.contains(old);
         let removed = self.config.retry_join.iter().filter(is_removed).cloned().collect();
@@ -28,7 +29,8 @@ impl LifecycleActor {
         if addrs.is_empty() {
             self.retry_join = None;
         } else if (is_alone || self.retry_join.is_some()) && self.leave.is_none() {
-            // Running retries keep their limit. New ones have none, so that a reload cannot end a running agent.
+            // If retries are already in progress, keep their attempt limit. Retries that this reload starts are
+            // unlimited (0), because reaching the limit would shut down a running agent.
             let max = self.retry_join.as_ref().map_or(0, |join| join.max);
             self.retry_join = Some(RetryJoin::new(self.config.retry_interval, max, self.shared.now()));
         }

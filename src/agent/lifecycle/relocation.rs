@@ -1,4 +1,4 @@
-//! Switches the agent to another address when the addresses of this host change. `net/home.rs` has the rule.
+//! Switches the agent to another address when the addresses of this host change. `net/home.rs` chooses the address.
 
 use super::LifecycleActor;
 use crate::agent::addresses;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Maximum time that this thread waits for room in the channel of another thread.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of members whose routes are looked up, of the live ones and of the others.
+/// Maximum number of route lookups for live members. The same limit applies separately to failed and left members.
 const MAX_ROUTE_LOOKUPS: usize = 16;
 
 impl LifecycleActor {
@@ -48,7 +48,8 @@ impl LifecycleActor {
         self.address = Some(watch);
     }
 
-    /// Chooses among the current addresses of this host, and moves the agent if necessary.
+    /// Repeats the address selection with the host's current addresses, and switches to the chosen address if it
+    /// differs.
     fn choose_again(&mut self, endpoints: &mut Endpoints) -> io::Result<AddressState> {
         let is_present = has_address(endpoints.host_address());
         let (Some(home), Some(current)) = (&mut self.home, &endpoints.chosen) else {
@@ -56,7 +57,7 @@ impl LifecycleActor {
             return if is_present { Ok(AddressState::Settled) } else { Err(io::Error::other(why)) };
         };
         let has_new_ping = self.pinged_at == Some(endpoints.advertise) && !home.was_reached_at(current.ip);
-        // Most notifications end here, without reading the routes.
+        // Fast path for most notifications: nothing relevant has changed, so the routing table is not read.
         if is_present && home.is_final() && home.ip() == current.ip && !has_new_ping {
             return Ok(AddressState::Settled);
         }
@@ -109,8 +110,9 @@ impl LifecycleActor {
     }
 }
 
-/// Returns the addresses from which this host sends to some of the live members on other hosts. If there are none, the
-/// agent may be cut off by its own address, so the routes to the failed and left members count.
+/// Returns the local source addresses that the kernel uses to reach a sample of the live members on other hosts. If
+/// there are none, uses the routes to failed and left members instead, because the agent may have lost contact with all
+/// members by advertising the wrong address.
 fn find_sources(shared: &SharedState) -> Vec<IpAddr> {
     let sources = find_sources_towards(shared, Row::is_active);
     if sources.is_empty() { find_sources_towards(shared, |row| !row.is_active()) } else { sources }
@@ -122,6 +124,7 @@ fn find_sources_towards(shared: &SharedState, is_selected: fn(&Row) -> bool) -> 
         let others = members.rows().filter(|row| row.name != *members.local_name() && is_selected(row));
         others.map(|row| row.addr).take(MAX_ROUTE_LOOKUPS).collect()
     };
-    // A member can be listed at an address that this host has as well, such as that of docker0.
+    // Skip members whose IP address also exists on this host, such as the address of docker0. The route to such an
+    // address is local, so it does not show how other hosts are reached.
     peers.into_iter().filter_map(|peer| source_address(peer).filter(|source| *source != peer.ip())).collect()
 }

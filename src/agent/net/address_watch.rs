@@ -1,4 +1,4 @@
-//! Decides when the agent looks at the addresses of this host.
+//! Schedules the checks for changes to this host's IP addresses.
 //!
 //! Linux notifies the agent when addresses are added or removed, so the agent can announce a new address before other
 //! members declare it failed. On other systems, and while the agent waits for an address or a route, it checks at
@@ -14,16 +14,17 @@ use std::time::Duration;
 
 /// Maximum interval between two checks without a notification.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval between the first checks after a notification, which then doubles. DHCP adds the routes after the address,
-/// and they cause no notifications here, because a router can change thousands of them in a second.
+/// Initial interval between checks after an address notification. The interval then doubles with each check. Polling is
+/// necessary because DHCP adds routes only after the address. The agent does not subscribe to route notifications,
+/// because a router can change thousands of routes per second.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Result of a check, which determines the time of the next one.
+/// Result of an address check, which determines when the next check runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AddressState {
     /// No check is needed until the addresses of this host change.
     Settled,
-    /// The host has the address, but a new route can still move the agent.
+    /// The host has the address, but the agent may still switch to another address when a new route appears.
     Provisional,
     Missing,
 }
@@ -56,7 +57,8 @@ impl AddressWatch {
             .and_then(|reports| reports.register(registry, token).map(|()| reports))
             .inspect_err(|e| log::debug!(target: "agent", "Looking at addresses from time to time: {e}"))
             .ok();
-        // The first check is due at once, because the addresses may have changed since the agent has chosen one.
+        // Run the first check immediately, because the host's addresses may have changed since the agent chose its
+        // address.
         Some(AddressWatch {
             endpoints,
             notifications,
@@ -95,8 +97,8 @@ impl AddressWatch {
     }
 }
 
-/// Returns whether this host has an address. Binding a socket is preferred, because it takes the same time regardless
-/// of the number of interfaces.
+/// Returns whether `addr` is assigned to this host. Tests this by binding a socket, which is fast even with many
+/// interfaces. The interfaces are listed only if `ip_nonlocal_bind` is enabled, because any bind then succeeds.
 pub(crate) fn has_address(addr: SocketAddr) -> bool {
     let is_listed = || if_addrs::get_if_addrs().map_or(true, |all| all.iter().any(|it| it.ip() == addr.ip()));
     is_local_address(addr) && (allows_nonlocal_bind(addr.ip()) != Some(true) || is_listed())

@@ -11,9 +11,10 @@ use std::net::{IpAddr, SocketAddr};
 
 /// Maximum memory of the queued datagrams, in bytes.
 pub(crate) const MAX_BYTES: usize = 1536 * 1024;
-/// Number of bytes queued from one address above which its newest datagram is processed first. The agent cannot catch
-/// up with such a backlog. Processing only old datagrams would leave its Lamport clocks behind the cluster's. The
-/// events that the agent sends would then carry old Lamport times, and other members would ignore them.
+/// Backlog size for one sender address, in bytes, above which the sender's newest datagram is processed first.
+///
+/// The agent cannot catch up with such a backlog. If it processed only old datagrams, its Lamport clocks would fall
+/// behind the cluster's, and other members would ignore its events as outdated.
 const NEWEST_FIRST_THRESHOLD: usize = 64 * 1024;
 /// Approximate memory that a queued datagram occupies in addition to its content, in bytes.
 const OVERHEAD: usize = 96;

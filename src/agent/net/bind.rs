@@ -29,8 +29,8 @@ pub(crate) struct Endpoints {
     /// Address that other members use to contact this agent. Port 0 stands for the port that the system assigns to the
     /// socket.
     pub(crate) advertise: SocketAddr,
-    /// Address of the host that the agent has chosen by itself. `None` if the address is configured, and so must not
-    /// change.
+    /// Interface address that the agent selected automatically. `None` if the address comes from the configuration, in
+    /// which case the agent never changes it.
     pub(crate) chosen: Option<InterfaceAddr>,
     /// Line that the agent prints at startup, like HashiCorp's Serf: `Using interface 'x' address 'y'`.
     pub(crate) announce: Option<String>,
@@ -47,8 +47,8 @@ impl Endpoints {
         if self.bind.ip().is_unspecified() { self.advertise } else { self.bind }
     }
 
-    /// Returns the same endpoints with another [`Endpoints::host_address`]. An address from `-advertise` changes only
-    /// if it is the bound one.
+    /// Returns a copy of the endpoints in which the IP address of [`Endpoints::host_address`] is replaced by `new`. An
+    /// address set with `-advertise` is replaced only if it has the same IP address as the bind address.
     pub(crate) fn moved_to(&self, new: &InterfaceAddr) -> Endpoints {
         let old = self.host_address().ip();
         let replace =
@@ -58,7 +58,7 @@ impl Endpoints {
     }
 }
 
-/// An error that the user corrects by setting an address. It is the payload of an [`io::Error`].
+/// Error that the user can fix by configuring a bind or advertise address. It is returned inside an [`io::Error`].
 #[derive(Debug, thiserror::Error)]
 #[error("{}", self.describe("-bind", "-advertise"))]
 pub(crate) enum AddressNeeded {
@@ -158,7 +158,8 @@ fn interface_address<'a>(host: &'a Host, name: &str, wanted: IpAddr) -> io::Resu
         .ok_or_else(|| missing_address_error(format!("Failed to find usable address for interface '{name}'")))
 }
 
-/// Returns the addresses among which the agent chooses, the best one first. `wildcard` is the configured bind address.
+/// Returns the host's candidate addresses for the agent, best first. `wildcard` is the configured bind address, which
+/// determines the preferred address family.
 pub(crate) fn rank_addresses<'a>(
     host: &'a Host,
     wildcard: IpAddr,

@@ -152,9 +152,11 @@ impl DatagramReceiver {
         DatagramReceiver { socket, envelope, required_dialect, warning_limit, clock, buffer }
     }
 
-    /// Receives one datagram, if there is one, and decodes the messages that match `selection`. Calls `handle` with the
-    /// sender's address, these messages, the decrypted datagram, and a flag that is true if other messages were
-    /// skipped. Returns whether more datagrams may be waiting.
+    /// Receives one datagram, if available, and decodes the messages that match `selection`. Returns whether more
+    /// datagrams may be waiting.
+    ///
+    /// `handle` is called with the sender's address, the decoded messages, the decrypted datagram, and a flag that is
+    /// true if `selection` excluded any messages.
     pub(crate) fn receive(
         &mut self,
         selection: MessageSelection,

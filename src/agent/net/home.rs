@@ -1,23 +1,28 @@
-//! Decides when a running agent that has chosen its own address takes another one. Does no I/O.
+//! Decides when a running agent with an automatically selected address switches to another address. Does no I/O.
 //!
-//! **The agent stays at its *home* address while the host has it.** While it is missing, the agent takes only an address
-//! of the same family that leads to other hosts. So a new lease from DHCP moves the agent, but it never falls back to
-//! the bridge of a container network, or from IPv4 to IPv6.
+//! The *home* address is the address with which the agent started. **The agent keeps its home address as long as the
+//! host has that address.** If the home address disappears, the agent switches only to an address of the same family
+//! that can reach other hosts. The agent thus follows a new DHCP lease, but never falls back to a container bridge, or
+//! from IPv4 to IPv6.
 //!
-//! Away from home, the agent looks at the *sources*: the addresses from which the host sends to the members. **It leaves
-//! an address at which a member has reached it only to go back to a home that has worked: to a source on that interface,
-//! or to the same address with a default route.** Any other address there may belong to a foreign network, and any other
-//! source may be behind NAT. Until a member has reached it at its new address, the agent prefers the sources, and the
-//! address at which it was reached before.
+//! While the agent uses another address, it checks the *sources*: the local addresses that the kernel uses to send to
+//! other members. Until a member has pinged the agent at the new address, the agent prefers the sources and the address
+//! at which it was last pinged.
 //!
-//! A VPN often takes all routes without leading to a member. So a tunnel counts only if the members have reached the
-//! agent at home there, or as the replacement of a lost address, because a modem looks like a tunnel too.
+//! **Once a member has pinged the agent at the new address, the agent switches again only to return to a home that is
+//! known to work.** It returns either to a source on the home interface, or to the home address itself if that has a
+//! default route. Other addresses on the home interface may belong to an unrelated network, and sources on other
+//! interfaces may be behind NAT.
 //!
-//! The home is the address with which the agent has started. But a host can start the agent before its real address has
-//! arrived, so the home can change until a member has reached the agent:
+//! A VPN often takes over all routes even though no member is reachable through it. The agent therefore uses a tunnel
+//! interface in only two cases: members have already pinged the home address on that tunnel, or the agent needs a
+//! replacement for a lost address. The second case exists because a modem also looks like a tunnel.
 //!
-//! * A home that has never had a default route is replaced by an address that has one, except for that of a VPN.
-//! * A home of the other family is replaced by an address of the preferred family on the same interface.
+//! During boot, the agent may start before the host has its real address. The home address can therefore change until a
+//! member has pinged the agent:
+//!
+//! * If the home address has never had a default route, a non-VPN address that has one replaces it.
+//! * If the home address is not of the preferred family, an address of that family on the same interface replaces it.
 
 use super::bind::rank_addresses;
 use super::host::{Host, InterfaceAddr};
@@ -27,28 +32,30 @@ use std::net::IpAddr;
 pub(crate) struct Home {
     addr: InterfaceAddr,
     standing: Standing,
-    /// Latest address at which a member has reached the agent.
+    /// Address that the agent was using when another member last confirmed it with a ping.
     reached_at: Option<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
-    /// Another address can still become the home.
+    /// A better address can still replace the home address (the agent's preferred address).
     Provisional,
-    /// The home has had a default route, or a ping has arrived that may have been meant for another address.
+    /// The home address can no longer be replaced, but is not known to work. Either it has had a default route, or the
+    /// agent has received a ping that may have been sent to another address of this host.
     Final,
-    /// A member has reached the agent at home, while the host sent from that address.
+    /// The home address is known to work: a member pinged the agent while the socket was bound to that address, or
+    /// while the host used it as the source address for traffic to other members.
     Proven,
 }
 
-/// Facts on which the choice of an address depends.
+/// Network state and settings that are used to choose the agent's address.
 pub(crate) struct Surroundings<'a> {
     pub(crate) host: &'a Host,
-    /// Addresses from which the host sends to other members.
+    /// Local source addresses that the kernel uses to send to other members.
     pub(crate) sources: &'a [IpAddr],
-    /// The wildcard address of `bind`, whose family is preferred.
+    /// Wildcard address from the `bind` setting. Addresses of the same family (IPv4 or IPv6) are preferred.
     pub(crate) wildcard: IpAddr,
-    /// The setting `interface`.
+    /// Value of the `interface` setting.
     pub(crate) interface: Option<&'a str>,
 }
 
@@ -80,7 +87,8 @@ impl Home {
         Home { addr, standing: Standing::Provisional, reached_at: None }
     }
 
-    /// Returns whether no other address can become the home.
+    /// Returns whether the home address (the agent's preferred address) is fixed, so that no better address can replace
+    /// it.
     pub(crate) fn is_final(&self) -> bool {
         self.standing != Standing::Provisional
     }
@@ -93,9 +101,12 @@ impl Home {
         self.addr.ip
     }
 
-    /// Records that a member has pinged the agent. Without `interface`, the socket also receives the pings for the
-    /// address that the agent had before a reboot or a move. So the ping proves only an address that leads to other
-    /// hosts, and away from home it proves nothing while the host has the previous address.
+    /// Records that a member has pinged the agent while the agent advertised `current`.
+    ///
+    /// A ping does not always prove that `current` works. Unless `interface` is set, the socket is bound to the
+    /// wildcard address, so it also receives pings sent to an address that the agent used earlier. The ping is
+    /// therefore ignored if `current` has no route to other hosts. It is also ignored if `current` is a fallback
+    /// address and the host still has the previously pinged address.
     pub(crate) fn record_ping(&mut self, current: &InterfaceAddr, around: &Surroundings) {
         let is_previous = |it: &InterfaceAddr| it.up && it.ip != current.ip && self.was_reached_at(it.ip);
         if current.ip != self.addr.ip && around.host.addrs.iter().any(is_previous) {
@@ -140,14 +151,15 @@ impl Home {
         } else if self.reached_at.is_some() && candidates.iter().any(|it| self.leads_to_members(it, around)) {
             candidates.retain(|it| self.leads_to_members(it, around));
         }
-        // Among equal addresses, `min_by_key` returns the first one, which the agent would choose at its start.
+        // On a tie, `min_by_key` returns the first candidate, which is the address that the agent would choose at
+        // startup.
         candidates.into_iter().min_by_key(|it| {
             (it.ip != home.ip, it.interface != home.interface, !self.was_reached_at(it.ip), it.ip != current)
         })
     }
 
-    /// Returns whether the home is proven, and `addr` is on its interface. A VPN can return under another name, so the
-    /// same IP address counts too.
+    /// Returns whether pings have confirmed the agent's preferred (home) address, and `addr` is on the same interface.
+    /// A matching IP address is also accepted, because a VPN interface can come back under a different name.
     fn is_on_proven_link(&self, addr: &InterfaceAddr) -> bool {
         self.standing == Standing::Proven
             && (addr.interface == self.addr.interface || addr.ip == self.addr.ip)
@@ -157,19 +169,20 @@ impl Home {
         if addr.is_tunnel {
             return self.is_on_proven_link(addr) && around.is_source(addr);
         }
-        // An address that has worked need not be a source: all members may have moved to a backup network, or the best
-        // default route may lead through NAT.
+        // Also accept an address that has worked before, even if the kernel does not currently use it to send to
+        // members. All members may have moved to a backup network, or the best default route may go through NAT.
         let has_worked =
             self.was_reached_at(addr.ip) || self.standing == Standing::Proven && addr.ip == self.addr.ip;
         around.is_source(addr) || has_worked && around.leads_to_other_hosts(addr)
     }
 
-    /// Replaces a home that is not final by a clearly better address, if there is one.
+    /// Replaces a provisional home address (the agent's preferred address) if a candidate is clearly better.
     fn replace_with_better_address(&mut self, candidates: &[&InterfaceAddr], around: &Surroundings) {
         if let Some(better) = candidates.iter().find(|it| around.is_clearly_better(it, &self.addr)) {
             self.addr = (*better).clone();
         }
-        // The default route vanishes together with the address, and that must not make a backup link the home.
+        // Make the choice final as soon as the address has a default route. If the address is lost later, its default
+        // route disappears too, and a backup link would then look better and replace it permanently.
         if self.addr.ip.is_ipv6() == around.wildcard.is_ipv6() && around.has_default_route(&self.addr) {
             self.standing = Standing::Final;
         }

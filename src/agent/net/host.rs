@@ -10,7 +10,7 @@ pub(crate) struct InterfaceAddr {
     pub(crate) interface: String,
     pub(crate) ip: IpAddr,
     pub(crate) up: bool,
-    /// Whether this is an IPv6 address that the kernel replaces regularly.
+    /// Whether this is a temporary IPv6 privacy address, which the kernel rotates regularly.
     pub(crate) is_temporary: bool,
     /// Whether the interface is point-to-point, like those of WireGuard and OpenVPN.
     pub(crate) is_tunnel: bool,
@@ -30,7 +30,8 @@ pub(crate) struct Host {
 impl Host {
     /// Reads the network configuration of the host that this process runs on.
     pub(crate) fn detect() -> io::Result<Host> {
-        // A floating address moves to other hosts, so the agent must not choose it as its own.
+        // Exclude floating (virtual) IP addresses. They fail over to other hosts, so the agent must not advertise one
+        // as its own.
         let all = Netlink::open().and_then(|mut netlink| netlink.addresses()).unwrap_or_default();
         let is_floating = |ip| all.iter().any(|address| address.is_floating && address.network.ip == ip);
         let is_temporary = |ip| all.iter().any(|address| address.is_temporary && address.network.ip == ip);

@@ -110,8 +110,9 @@ impl Actor for ProbeActor {
 }
 
 impl ProbeActor {
-    /// Returns the time of the next action, and publishes whether new broadcasts can wait until then without a wake-up.
-    /// The caller has to check its channel afterwards.
+    /// Returns the time of this thread's next scheduled action. Also updates the `delays_broadcasts` flag, which tells
+    /// other threads that they may queue broadcasts without waking this thread. The caller must check the channel
+    /// afterwards, so that no such broadcast is missed.
     fn schedule_tick(&mut self) -> Moment {
         let members = &self.shared.table.read().members;
         let delays_broadcasts = self.datagram_protocol.disseminator.delays_new_broadcasts(members);

@@ -22,8 +22,8 @@ pub(super) struct ResolvConf {
     /// Name servers, in the order in which they are queried.
     pub(super) servers: Vec<SocketAddr>,
     search: Vec<String>,
-    /// Minimum number of dots for a name to be queried as it is first. A name with fewer dots is first tried with the
-    /// search domains appended.
+    /// Minimum number of dots that a name needs to be tried as an absolute name first. A name with fewer dots is first
+    /// tried with the search domains appended.
     ndots: u64,
     /// Time to wait for the reply of a name server.
     pub(super) timeout: Duration,

@@ -79,10 +79,11 @@ pub(crate) fn resolve_addr(text: &str, default_port: u16) -> Result<Vec<SocketAd
 
 /// Returns all addresses of a host.
 ///
-/// The C library of the release packages, musl, queries all name servers at once and uses the first reply, even if it
-/// states that the name does not exist. With an internal and a public name server, an internal name would therefore be
-/// found only sometimes. With musl, the agent queries the name servers itself, one after the other, as glibc does. It
-/// also reads `/etc/hosts` itself, because musl overlooks a name in other capitals, and one at the very end of the file.
+/// The release packages use musl, whose resolver queries all name servers in parallel and takes the first reply, even a
+/// negative one. If a host has both an internal and a public name server, internal names would resolve only
+/// intermittently. In musl builds, the agent therefore queries the name servers itself, in sequence, like glibc. It
+/// also parses `/etc/hosts` itself, because musl matches names case-sensitively and misses a name at the very end of
+/// the file.
 pub(crate) fn look_up_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let is_name = is_valid_host(host) && host.parse::<IpAddr>().is_err() && !host.contains(':');
     if !cfg!(target_env = "musl") || !is_name {
@@ -103,7 +104,7 @@ fn read_hosts_file() -> String {
     String::from_utf8_lossy(&std::fs::read("/etc/hosts").unwrap_or_default()).into_owned()
 }
 
-/// Returns the addresses of the lines of a hosts file that name a host.
+/// Returns the addresses that `text`, the content of a hosts file, lists for `host`.
 fn find_in_hosts_file(text: &str, host: &str, port: u16) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for line in text.lines() {
@@ -111,7 +112,8 @@ fn find_in_hosts_file(text: &str, host: &str, port: u16) -> Vec<SocketAddr> {
         let Some(ip) = words.next().filter(|_| words.any(|name| name.eq_ignore_ascii_case(host))) else {
             continue;
         };
-        // Only the C library can read the zone of a link-local address. It asks no name server for an address.
+        // Use `to_socket_addrs`, because only the C library can parse the zone of a link-local address
+        // (`fe80::1%eth0`). Check first that the text is an IP address, so that the call cannot trigger a DNS query.
         let is_address = ip.split('%').next().is_some_and(|ip| ip.parse::<IpAddr>().is_ok());
         let addrs = is_address.then(|| (ip, port).to_socket_addrs().ok()).flatten();
         for addr in addrs.into_iter().flatten().map(canonical_addr) {

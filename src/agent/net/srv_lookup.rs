@@ -119,8 +119,8 @@ fn order_by_priority(targets: Vec<SrvTarget>, rng: &mut Rng) -> Vec<SrvTarget> {
     waiting.into_iter().map(|(_, target)| target).collect()
 }
 
-/// Queries `name` with and without the search domains, in the order of `resolv.conf`. Returns the records of the first
-/// name that has any, and none if the servers have denied all names.
+/// Queries `name` with and without the search domains, in the order that `resolv.conf` specifies. Returns the records
+/// of the first name that has any. Returns an empty list if the servers report that no such records exist.
 fn query_candidate_names(
     mut conf: ResolvConf,
     name: &str,

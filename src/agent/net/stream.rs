@@ -170,7 +170,7 @@ impl Stream {
         self.connected && self.is_outbox_empty()
     }
 
-    /// Distinguishes the failure of an attempt to connect from that of an established connection.
+    /// Converts a `Broken` failure to `NotConnected` if the connection was never established.
     pub(crate) fn classify(&self, failure: &StreamFailure) -> StreamFailure {
         match failure {
             StreamFailure::Broken(why) if !self.connected => StreamFailure::NotConnected(why.clone()),
@@ -291,8 +291,9 @@ impl Stream {
         );
         // Replies have the dialect of the first received message.
         self.dialect = self.dialect.or(self.reader.dialect());
-        // A native member joins in HashiCorp's dialect, and the reply has only a few rows. Compressing them would take
-        // a quarter of this thread's time when hundreds of members join.
+        // Disable compression if all members in the received state support delta sync. Such a member uses HashiCorp's
+        // message format only for its join, and gets a reply with just a few rows. When hundreds of members join,
+        // compressing these replies would take a quarter of this thread's time.
         if let Ok(Some(StreamMessage::PushPull(state))) = &read {
             self.options.compress &= !state.rows.iter().all(|row| row.versions.supports_delta_sync());
         }

@@ -40,7 +40,7 @@ pub(crate) const WAKER: Token = Token(1);
 const FIRST_STREAM: usize = 2;
 
 /// Maximum number of outbound streams. Half of them are reserved for joins and for members that have responded to a
-/// ping. Any other member could be forged, and streams to forged members must not use up the limit.
+/// ping, so that connections to forged member entries cannot use up all streams.
 pub(crate) const MAX_OUTBOUND: usize = 128;
 /// Maximum number of outbound streams per host. Joins are exempt from this limit.
 const MAX_OUTBOUND_PER_HOST: usize = 32;

@@ -10,10 +10,12 @@ use crate::telemetry::{RateLimit, counters, metrics, unwritten};
 use std::io;
 use std::time::Duration;
 
-/// Size by which the file may exceed twice the size of its state before it is compacted, in bytes. The manual allows
-/// 64 KiB, which leaves room for the write that causes the compaction.
+/// Compaction threshold, in bytes: the file is compacted when it is larger than twice the encoded state plus this
+/// slack. The manual promises a slack of at most 64 KiB; the remaining 4 KiB are for the write that triggers
+/// compaction.
 const SLACK_BYTES: u64 = 60 * 1024;
-/// Delay after a write until the size of the state is measured again. The state can shrink although the file grows.
+/// Delay between a write and the next measurement of the state's size. Measuring again is necessary because the state
+/// can shrink while the file grows, which can make compaction due earlier.
 const MEASUREMENT_DELAY: Duration = Duration::from_secs(5);
 /// Interval between attempts to rewrite the file after a disk error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,7 +34,7 @@ pub(super) struct SnapshotActor {
     state_size: u64,
     pub(super) measure_at: Moment,
     warning_limit: RateLimit<()>,
-    /// Whether a disk error has been logged, and the recovery from it has not been logged yet.
+    /// Whether a disk error has been logged without a later recovery message.
     is_reported: bool,
     /// Whether a write has failed for lack of space since the file was last replaced.
     lacks_space: bool,
@@ -112,8 +114,8 @@ impl SnapshotActor {
         if self.is_too_large() || self.file.needs_replacement() {
             self.replace_file();
         }
-        // On a full disk, overwrite the file in place now. Waiting for the next attempt to replace it could lose
-        // changes, because a handler may restart the agent.
+        // If the disk is full, overwrite the file in place immediately. An event handler may restart the agent before
+        // the next attempt to replace the file, and the unwritten changes would then be lost.
         if self.lacks_space && (!self.file.is_open() || self.is_too_large()) {
             self.overwrite_file();
         }
@@ -157,7 +159,7 @@ impl SnapshotActor {
         }
     }
 
-    /// Writes the state into the blocks that the file already has. Like appended lines, the content is not synced.
+    /// Overwrites the file in place with the current state, which needs no free disk space. Does not call fsync.
     fn overwrite_file(&mut self) {
         let now = self.changes.clock.now();
         // The state is copied, so that no other thread waits for the disk.

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 /// Number of bytes per read.
 const CHUNK: usize = 64 * 1024;
 
-/// Way in which new lines reach the file.
+/// Current write mode of the snapshot file.
 #[derive(Debug)]
 enum Writer {
     /// No lines can be added. After a failed write, the last line may be incomplete.
@@ -114,7 +114,8 @@ impl SnapshotFile {
         !matches!(self.writer, Writer::Closed)
     }
 
-    /// Returns whether the file is closed, or was overwritten in place and may lack a part of the state.
+    /// Returns whether the file must be rewritten: it is closed, or it was overwritten in place on a full disk and may
+    /// be incomplete.
     pub(crate) fn needs_replacement(&self) -> bool {
         !matches!(self.writer, Writer::Appending(_))
     }
@@ -175,7 +176,7 @@ impl SnapshotFile {
         stats.is_some_and(|stats| stats.f_bfree.saturating_mul(stats.f_frsize) < bytes)
     }
 
-    /// Continues with a file that has been overwritten in place.
+    /// Switches to `file`, which was overwritten in place on a full disk. New lines then overwrite its padding.
     pub(crate) fn continue_in_padding(&mut self, file: PaddedFile) {
         self.size = file.length();
         self.writer = Writer::Padded(file);

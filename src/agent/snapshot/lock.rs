@@ -80,7 +80,7 @@ fn open_held_lock(snapshot: &Path) -> Option<File> {
     open_if_locked(&BesideSnapshot::LOCK.path(&links::resolve(snapshot).ok()?))
 }
 
-/// Opens a file for reading if another process holds an exclusive lock on it. Follows no link.
+/// Opens a file for reading if another process holds an exclusive lock on it. Does not follow symbolic links.
 pub(crate) fn open_if_locked(path: &Path) -> Option<File> {
     let file = links::open(path, OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK).ok()?;
     (flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)).then_some(file)

@@ -3,9 +3,10 @@
 //! The file stays longer than its content, because another process could take any block that is freed. Comment lines
 //! pad the unused space, and new lines overwrite this padding.
 //!
-//! A crash can leave the beginning of the new content followed by the rest of the old content, and some handled events
-//! may be in neither part. The content therefore begins with a *guard* line, which marks all events up to the latest
-//! handled one as handled. The guard is disabled once the content is completely written.
+//! A crash during the overwrite can leave the start of the new content followed by the rest of the old content. Some
+//! handled events may then be missing from both parts, and would run again. To prevent this, the content begins with a
+//! *guard* line, which marks all events up to the latest handled one as handled. The guard line is disabled once the
+//! write is complete.
 
 use crate::node::snapshot::{ClockKind, Line, SnapshotState};
 use crate::system::links;
@@ -17,19 +18,20 @@ use std::path::Path;
 
 /// Length of a line of padding, in bytes. Readers warn about very long lines.
 const PADDING_LINE_BYTES: usize = 128;
-/// Minimum padding after the content. A line feed without the `#` would be an empty line, about which readers warn.
+/// Shortest valid padding: an empty comment line. A bare line feed would make snapshot readers warn about an empty
+/// line.
 const MIN_PADDING: &[u8] = b"#\n";
 /// Maximum size of the padding, in bytes. A longer file is truncated, which frees the space for other programs.
 const MAX_PADDING_BYTES: usize = 32 * 1024;
-/// Bytes that overwrite the start of the file after a complete write. They turn the guard line into an ordinary
-/// comment.
+/// Bytes that turn the first line of the file into an ordinary comment once an overwrite is complete. That line (the
+/// guard) only protects against a crash during the overwrite.
 const DISABLED_GUARD: &[u8] = b"##";
 
-/// Part of the state that fits into the file.
+/// How much of the snapshot state fits into the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
     Everything,
-    /// See [`SnapshotState::reduce_to_fit`].
+    /// Only the essential part of the state. See [`SnapshotState::reduce_to_fit`].
     Minimum,
 }
 
@@ -62,10 +64,10 @@ impl PaddedFile {
         self.file.metadata().is_ok_and(|metadata| metadata.len() == self.length())
     }
 
-    /// Overwrites the whole file with the state, or with its minimum if the state does not fit.
+    /// Overwrites the whole file with the state. If the full state does not fit, writes only its essential part.
     pub(super) fn overwrite(&mut self, state: &SnapshotState) -> io::Result<Extent> {
-        // Write a clock line right after the guard, so that readers recognize the file as a snapshot even if a crash
-        // damages the later lines.
+        // The guard line stops handled events from running again if a crash interrupts this write. A clock line follows
+        // it, so that readers recognize the file as a snapshot even if the later lines are damaged.
         let guard = Line::HandledBefore(state.floor_above_handled());
         let mut text =
             [guard.to_bytes(), Line::Clock(ClockKind::Query, state.clocks().query).to_bytes()].concat();
@@ -89,13 +91,14 @@ impl PaddedFile {
         self.file.write_all_at(&text, 0)?;
         self.file.set_len(self.length())?;
         self.file.write_all_at(DISABLED_GUARD, 0)?;
-        // Leave no room for appending after a reduced state, because appended lines could wrongly mark its member list
-        // as complete. Each change then overwrites the whole file.
+        // If only part of the state was written, disable appending, because appended lines could wrongly mark the
+        // partial member list as complete. Each later change then overwrites the whole file.
         self.content_end = if extent == Extent::Everything { content_end } else { self.length };
         Ok(extent)
     }
 
-    /// Writes complete lines behind the content. Fails with `StorageFull` if the padding is too short.
+    /// Appends complete lines by overwriting the start of the padding. Fails with `StorageFull` if the padding is too
+    /// short.
     pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         if self.content_end + lines.len() > self.capacity() {
             return Err(io::ErrorKind::StorageFull.into());

@@ -170,7 +170,7 @@ fn file_is_replaced_after_disk_error() {
     let scratch = Scratch::new();
     let path = scratch.snapshot();
     let (mut actor, sender) = actor(&path, false);
-    // Simulates an incomplete write, and an obstacle to creating the new file.
+    // Simulate an incomplete write, and put a directory at the temporary file's path so that the rewrite fails.
     fs::write(&path, "alive: old 10.0.0.9:7946\nevent-clo").unwrap();
     actor.file.close();
     let obstacle = scratch.0.path().join("snapshot.serf-new");
@@ -210,7 +210,7 @@ fn assert_is_small(path: &Path, sender: &SnapshotSender) {
     assert!(fs::read(path).unwrap().len() < limit);
 }
 
-/// Records enough changes for a compaction every few calls, and writes them.
+/// Records and writes 200 changes, which is enough to trigger a compaction every few calls.
 fn record_many_changes(actor: &mut SnapshotActor, sender: &SnapshotSender) {
     (0..200).for_each(|host| sender.record_line(&Line::Alive(name("moving"), addr(host))));
     actor.write_changes();
@@ -270,7 +270,8 @@ fn file_follows_a_state_that_grows_and_shrinks() {
     sender.record_progress(
         (1..100).map(|ltime| EventProgress::Dequeued(progress(ltime, Vec::new()))).collect(),
     );
-    // On a busy machine, the measurement that the loop has scheduled could be due just now.
+    // Cancel the size measurement that the loop above has scheduled, because a slow test run could reach its deadline
+    // here.
     actor.measure_at = Moment::NEVER;
     actor.write_changes();
     assert!(actor.next_deadline() <= actor.measure_at && actor.measure_at < Moment::NEVER);
@@ -298,7 +299,8 @@ fn overwritten_file_gives_space_back_and_repeats_no_event_wherever_it_is_torn() 
         assert!(new.len() < 64 * 1024);
         assert_eq!(open(&path, false).state.event_memory().handled.floor(), LamportTime(floor));
 
-        // The guard is active until the end. A disk writes whole sectors, so a crash does not cut the first lines.
+        // Simulate a crash during the overwrite, with the first line (the crash guard) still active. A disk writes
+        // whole sectors, so the first lines are never cut.
         new[..2].copy_from_slice(b"# ");
         for cut in 64..300 {
             fs::write(&path, [&new[..cut], &old[cut..300]].concat()).unwrap();
@@ -347,7 +349,7 @@ fn paths_that_are_not_regular_files_are_rejected() {
     assert!(!scratch.snapshot().exists());
 }
 
-/// Regression test: an agent with a wrong path emptied or rewrote other files.
+/// Regression test: if the snapshot path points to another program's file, the agent must not modify that file.
 #[test]
 fn file_of_another_program_is_rejected_and_unchanged() {
     let scratch = Scratch::new();

@@ -10,8 +10,9 @@ const BACKUP: &str = "wwan0=10.64.0.2";
 const BEHIND_NAT: &str = "usb0=192.168.8.2";
 const UNREACHABLE: [&str; 2] = [GUEST_WIFI, BEHIND_NAT];
 
-/// State of a host, and the address that its agent has to choose. The columns are: what has happened, the addresses,
-/// the interfaces with default routes, the sources, and the expected address.
+/// Test step: the network state of a host and the address that the agent must choose. The fields are a description, the
+/// host's addresses, the interfaces with default routes, the source addresses for traffic to members, and the expected
+/// address.
 type Step<'a> = (&'a str, &'a [&'a str], &'a [&'a str], &'a [&'a str], Option<&'a str>);
 
 /// Parses an address such as `eth0=10.0.0.5`. The interface `dead0` has no link.

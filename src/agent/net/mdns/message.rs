@@ -80,8 +80,8 @@ impl Instance {
         encode_reply(packet, answers)
     }
 
-    /// Returns the message that withdraws the records of this agent. The record that lists the service itself is not
-    /// withdrawn, because other agents of the cluster still offer the service.
+    /// Returns the mDNS goodbye message, which withdraws this agent's records. The record that lists the service itself
+    /// is kept, because other agents of the cluster still provide the service.
     pub(super) fn encode_goodbye(&self) -> Vec<u8> {
         encode_reply(Packet::new_reply(0), self.dns_records(0).into_iter().skip(1))
     }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of stored addresses. At the limit, a new address replaces an address that is waiting for a retry, or
-/// is ignored if no address is waiting. This does no harm, because joining one member is enough to find the whole
-/// cluster.
+/// Maximum number of stored peer addresses. When the list is full, a new address evicts one that is waiting for a
+/// retry. If there is none, the new address is dropped. Dropping is harmless, because joining one member is enough to
+/// find the whole cluster.
 const MAX_PEERS: usize = 256;
 /// Maximum number of addresses in one join.
 const MAX_BATCH: usize = 16;
@@ -53,8 +53,8 @@ impl Peers {
         self.next
     }
 
-    /// Returns the addresses to join now, and forgets addresses that already belong to members. Those are not needed
-    /// again: the membership protocol reconnects to failed members, and a restarted agent announces itself.
+    /// Returns the addresses to join now. Addresses that already belong to members are removed from the list for good,
+    /// because the membership protocol reconnects to failed members, and a restarted agent announces itself again.
     pub(super) fn take_due_addresses(
         &mut self,
         now: Moment,
@@ -65,7 +65,8 @@ impl Peers {
         }
         self.known.retain(|addr, _| !is_member(*addr));
         let mut due: Vec<_> = self.known.iter_mut().filter(|(_, at)| **at <= now).collect();
-        // Begin with the addresses that have waited longest, because not all may fit into one retry interval.
+        // Try the addresses that have waited longest first, because one retry interval may be too short to try them
+        // all.
         compact::sort_by_key(&mut due, |(_, at)| **at);
         let batch: Vec<SocketAddr> = due
             .into_iter()

@@ -90,8 +90,8 @@ fn srv_records_are_returned_with_their_addresses() {
     assert_eq!(query_test_server(|query| vec![build_reply(query, &[], &[])], no_reply).unwrap(), []);
 }
 
-/// A server that only refers to others cannot answer the query, but the next server may be able to. The system's
-/// resolver continues with the next server as well.
+/// A server that replies with a referral cannot answer the query, but the next server might. The system resolver also
+/// moves on to the next server in this case.
 #[test]
 fn next_server_is_queried_after_referral() {
     let referral = |query: &[u8]| Packet::parse(query).unwrap().into_reply().build_bytes_vec().unwrap();
@@ -199,7 +199,8 @@ fn number_of_resolved_addresses_is_limited() {
     assert_eq!(here, ["10.0.0.2:5".parse().unwrap()]);
 }
 
-/// Starts a name server that knows `web.example.com` or no name at all, and counts the queries that it gets.
+/// Starts a name server that counts its queries. It resolves `web.example.com` if `knows_web` is set, and no other
+/// name.
 fn host_server(knows_web: bool, delay: Duration) -> (SocketAddr, Arc<AtomicU32>) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let count = Arc::<AtomicU32>::default();

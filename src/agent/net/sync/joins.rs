@@ -1,4 +1,4 @@
-//! Turns the addresses of joins and seeds into targets for syncs, and finds the seeds that are this agent itself.
+//! Resolves join and seed addresses to sync targets, and detects seeds that point to this agent itself.
 
 use super::SyncActor;
 use crate::agent::channels::JoinRequest;
@@ -63,8 +63,8 @@ impl SyncActor {
         mut targets: Vec<JoinTarget>,
         mut errors: Vec<String>,
     ) {
-        // Record now that these seeds are this agent itself, because the regular lookup of the seeds can be half a
-        // minute away.
+        // If all addresses point to this agent itself, record that immediately. The periodic seed lookup would also
+        // detect it, but may not run for another 30 seconds.
         if errors.is_empty() && self.are_own_targets(&targets) {
             request.addrs.iter().for_each(|seed| self.stream_protocol.seeds.set_is_own(seed, true));
             self.publish_seeds();

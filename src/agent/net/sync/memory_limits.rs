@@ -4,9 +4,10 @@
 //! A full state and the event history can each be several megabytes. Therefore a full state is encoded only when there
 //! is enough free memory.
 //!
-//! The stream to close is not simply the largest one: the full state of a large cluster is large but is sent quickly,
-//! whereas an attack may consist of many small streams that never end. The decision depends on the number of buffered
-//! bytes multiplied by the time they have been buffered, summed over all streams of an address.
+//! The stream to close is not simply the largest one. The full state of a large cluster is large but transfers quickly,
+//! whereas an attacker may open many small streams that never finish. Each stream therefore has a cost: its buffered
+//! bytes multiplied by the time they have been buffered. The costs are summed per peer address, and the most expensive
+//! address loses its most expensive stream.
 
 use super::{StreamState, SyncActor};
 use crate::agent::net::stream::{OVER_BUDGET, Stream};
