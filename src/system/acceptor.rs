@@ -15,11 +15,11 @@ const ERROR_INTERVAL: Duration = Duration::from_secs(60);
 /// State of a non-blocking listener.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
-    /// Target of the log lines, and the noun for a connection in them.
+    /// Log target, and the word that log messages use for a connection (for example "a stream").
     labels: (&'static str, &'static str),
     /// Time at which to call [`Acceptor::accept`], or `NEVER` if no connection is waiting.
     pub(crate) deadline: Moment,
-    /// Number of attempts in this turn.
+    /// Number of `accept` calls in the current iteration of the event loop.
     attempts: usize,
     next_error: Moment,
 }
@@ -34,12 +34,13 @@ impl Acceptor {
         }
     }
 
-    /// Records that the poll has reported the listener.
+    /// Records that the listener is readable, so that accepting is due immediately.
     pub(crate) fn wake(&mut self) {
         self.deadline = Moment::ZERO;
     }
 
-    /// Returns the next connection from `accept`, or `None` at the end of this turn.
+    /// Returns the next connection from `accept`. Returns `None` if no connection is waiting, during the backoff after
+    /// an error, or when the limit for this iteration of the event loop is reached.
     pub(crate) fn accept<T>(&mut self, now: Moment, accept: impl Fn() -> io::Result<T>) -> Option<T> {
         while now >= self.deadline && self.attempts < ACCEPTS_PER_TURN {
             self.attempts += 1;

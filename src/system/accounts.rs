@@ -1,6 +1,7 @@
 //! Local users and groups, from `/etc/passwd` and `/etc/group`.
 //!
-//! The C library is not used, because its lookups can wait for a directory server, and differ between the builds.
+//! The files are parsed directly, because lookups through the C library can block on a directory server such as LDAP,
+//! and behave differently in glibc and musl builds.
 
 use std::fs;
 
@@ -10,7 +11,8 @@ pub(crate) struct Accounts {
     groups: String,
 }
 
-/// Line of either file. The last field is the primary group of a user, or the members of a group.
+/// Parsed line of `/etc/passwd` or `/etc/group`. `last` holds the primary group id of a user, or the member list of a
+/// group.
 struct Entry<'a> {
     name: &'a str,
     id: u32,
@@ -24,12 +26,14 @@ fn entries(text: &str) -> impl Iterator<Item = Entry<'_>> {
     })
 }
 
-/// Returns the id for a name or a number.
+/// Returns the numeric id of a user or group. `name` is either a number, or a name to look up in the file content
+/// `text`.
 fn find_id(text: &str, name: &str) -> Option<u32> {
     name.parse().ok().or_else(|| entries(text).find(|entry| entry.name == name).map(|entry| entry.id))
 }
 
-/// Returns whether the id may stand for any user outside this process's user namespace. Linux gives them all one id.
+/// Returns whether `uid` may belong to a user that is not mapped into this process's user namespace. Linux reports all
+/// such users with the same overflow uid.
 pub(crate) fn may_be_unmapped(uid: u32) -> bool {
     const OVERFLOW_UID: u32 = 65_534;
     uid == OVERFLOW_UID
@@ -37,7 +41,7 @@ pub(crate) fn may_be_unmapped(uid: u32) -> bool {
 }
 
 impl Accounts {
-    /// Reads both files. A file that cannot be read counts as empty.
+    /// Reads `/etc/passwd` and `/etc/group`. An unreadable file is treated as empty.
     pub(crate) fn read() -> Accounts {
         let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
         Accounts { users: read("/etc/passwd"), groups: read("/etc/group") }
@@ -60,14 +64,15 @@ impl Accounts {
         groups.map(|entry| entry.id).collect()
     }
 
-    /// Returns the name of a user, or else its number.
+    /// Returns the name of the user, or the uid as text if the user is unknown.
     pub(crate) fn user_name(&self, uid: u32) -> String {
         entries(&self.users)
             .find(|entry| entry.id == uid)
             .map_or_else(|| uid.to_string(), |entry| entry.name.into())
     }
 
-    /// Returns whether `name` is this user, or `@` and one of its groups. Returns `None` if the name is unknown.
+    /// Returns whether the user `uid` matches `name`, which is either a user or `@group`. Returns `None` if no such
+    /// user or group exists.
     pub(crate) fn includes(&self, name: &str, uid: u32) -> Option<bool> {
         let Some(group) = name.strip_prefix('@') else { return Some(find_id(&self.users, name)? == uid) };
         let gid = find_id(&self.groups, group)?;

@@ -1,9 +1,9 @@
 //! Atomic replacement of files. After a crash, a file has either its old or its new content. New files are readable
 //! only by their owner, except files that other programs read.
 //!
-//! If the path is a symbolic link, the target of the link is replaced and the link stays; `links.rs` has the
-//! exception for root. Some files cannot be replaced, because they are mount points or because their directory is not
-//! writable. Such a file is overwritten in place, so a crash during the write may leave it incomplete.
+//! If the path is a symbolic link, the link is kept and its target is replaced. When running as root, some links are
+//! refused (see `links.rs`). Some files cannot be replaced, because they are mount points or because their directory is
+//! not writable. Such a file is overwritten in place, so a crash during the write may leave it incomplete.
 
 use super::links;
 use rustix::fs::{Access, OFlags};

@@ -24,7 +24,8 @@ pub(crate) fn allow_addresses(warn: impl FnMut(String)) -> Result<String, Proble
             )
         ));
     }
-    // The restart would apply the operator's pending changes of the unit, so the check has to see them.
+    // Reload the unit files first. The restart below would apply any pending edits to the unit, so `check_restart` must
+    // see those edits too.
     if is_root() {
         service::systemctl(&["daemon-reload"]).context("Error")?;
     }
@@ -36,8 +37,9 @@ pub(crate) fn allow_addresses(warn: impl FnMut(String)) -> Result<String, Proble
     })?;
     warnings.into_iter().for_each(warn);
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
-    // `CapabilityBoundingSet=` extends a restricted set, but would restrict an unrestricted one. An unrestricted set is
-    // recognized by `cap_mac_override`, which nobody would grant on purpose.
+    // Add `CapabilityBoundingSet=` only if the service's bounding set is already restricted. The line extends a
+    // restricted set, but would shrink an unrestricted one. The set is assumed to be unrestricted if it includes
+    // `cap_mac_override`, which nobody would grant on purpose.
     let is_unlimited = service::systemctl(&["show", "--property=CapabilityBoundingSet", "serf.service"])
         .context("Error")?
         .split([' ', '='])

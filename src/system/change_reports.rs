@@ -1,8 +1,8 @@
-//! Reports of the kernel that the addresses or the interfaces of this host have changed (rtnetlink(7)). On systems
-//! other than Linux, [`ChangeReports::open`] fails.
+//! Kernel notifications about changes to this host's addresses and interfaces (rtnetlink(7)). On systems other than
+//! Linux, [`ChangeReports::open`] fails.
 //!
-//! The addition and the renewal of a floating address are not reported, because a leader renews it four times per
-//! second. Its removal and its expiry are reported.
+//! Notifications about adding or renewing a floating (virtual) IP address are filtered out, because the elected leader
+//! renews its address four times per second. Removal and expiry of such an address are still reported.
 
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
@@ -13,7 +13,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject {
     Addresses,
-    /// The kernel can report a lost link up to a second late, so ask for that state instead of waiting for a report.
+    /// Address and interface changes. The kernel can report a lost link up to a second late, so callers should poll the
+    /// link state instead of relying on the notification.
     AddressesAndInterfaces,
 }
 
@@ -35,7 +36,7 @@ impl ChangeReports {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         // `None` selects protocol 0, which is NETLINK_ROUTE.
         let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, None)?;
-        // Without the filter, the further reports only cost time.
+        // Failing to attach the filter is harmless: the extra notifications only cost CPU time.
         if let Err(why) = socket2::SockRef::from(&socket).attach_filter(&renewal_filter()) {
             log::debug!(target: "agent", "The kernel also reports the renewals of floating addresses: {why}");
         }
@@ -48,7 +49,7 @@ impl ChangeReports {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Lets each report wake a poll.
+    /// Registers the socket with a mio poll, so that each notification wakes the poll.
     pub(crate) fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
         registry.register(&mut SourceFd(&self.0.as_raw_fd()), token, Interest::READABLE)
     }
@@ -57,7 +58,8 @@ impl ChangeReports {
     pub(crate) fn drain(&self) -> bool {
         let mut has_changed = false;
         loop {
-            // The kernel drops the part of a report that does not fit.
+            // A one-byte buffer is enough to consume a notification, because the kernel discards the part that does not
+            // fit.
             match rustix::io::read(&self.0, &mut [0; 1]) {
                 // NOBUFS means that reports were lost, because the socket's buffer was full.
                 Ok(1..) | Err(Errno::NOBUFS) => has_changed = true,
@@ -68,8 +70,9 @@ impl ChangeReports {
     }
 }
 
-/// Returns a socket filter (classic BPF) that drops the report of a new or changed address, if the address is floating
-/// (`InterfaceAddress::is_floating`) and has no longer lifetime than the agent would give it.
+/// Returns a classic BPF socket filter that drops the notifications caused by adding or renewing the agent's floating
+/// addresses. It matches addresses that satisfy `InterfaceAddress::is_floating` and whose lifetime does not exceed the
+/// maximum that the agent sets.
 #[cfg(target_os = "linux")]
 fn renewal_filter() -> [socket2::SockFilter; 19] {
     use super::netlink::{HEADER_LEN, IFA_CACHEINFO, IFA_F_DEPRECATED, IFA_F_PERMANENT, RTM_NEWADDR};
@@ -82,11 +85,12 @@ fn renewal_filter() -> [socket2::SockFilter; 19] {
     let jump =
         |code: u32, value, if_true, if_false| socket2::SockFilter::new(code as u16, if_true, if_false, value);
     let step = |code, value| jump(code, value, 0, 0);
-    // The filter reads numbers as big-endian. A jump skips the given number of steps. The last step passes the report.
+    // BPF loads numbers as big-endian. Jump offsets are the number of instructions to skip. The last instruction
+    // accepts the message, and the one before it drops the message.
     [
         step(BPF_LD | BPF_H | BPF_ABS, 4),
         jump(BPF_JMP | BPF_JEQ, RTM_NEWADDR.to_be().into(), 0, 16),
-        // The address has to be IPv4, or a single one.
+        // Only an IPv4 address or an IPv6 address with a /128 prefix can be a floating address.
         step(BPF_LD | BPF_B | BPF_ABS, body),
         jump(BPF_JMP | BPF_JEQ, AF_INET.cast_unsigned(), 2, 0),
         step(BPF_LD | BPF_B | BPF_ABS, body + 1),
@@ -101,7 +105,8 @@ fn renewal_filter() -> [socket2::SockFilter; 19] {
         jump(BPF_JMP | BPF_JEQ, 0, 5, 0),
         step(BPF_MISC | BPF_TAX, 0),
         step(BPF_LD | BPF_W | BPF_IND, 8),
-        // Only the lowest byte of the lifetime may be set, so that the comparison works in both byte orders.
+        // BPF loads the lifetime as big-endian, but the kernel stores it in host byte order. Let lifetimes above 255
+        // pass first, so that the next comparison involves a single byte and works in either byte order.
         jump(BPF_JMP | BPF_JSET, (!0xff_u32).to_be(), 2, 0),
         jump(BPF_JMP | BPF_JGT, max_lifetime.to_be(), 1, 0),
         step(BPF_RET, 0),

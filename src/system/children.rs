@@ -25,8 +25,8 @@ pub(crate) const SERVICE_MANAGER_VARIABLES: [&str; 5] =
     ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "SERF_READY_FD", "SERF_RELOAD_FILE"];
 
 /// Ensures that child processes start with default signal handling and inherit only the standard streams, whichever
-/// thread starts them. Installs a handler that does nothing for each signal for which `survives` returns true, and for
-/// each signal that was ignored at startup, so that these signals do not end this process.
+/// thread starts them. Also installs a no-op handler for the signals that must not terminate this process: those for
+/// which `survives` returns true, and those that were ignored at startup.
 ///
 /// Must run before other threads start, because a thread inherits the signal mask of the thread that starts it.
 pub(crate) fn reset_inherited_files_and_signals(survives: impl Fn(c_int) -> bool) {

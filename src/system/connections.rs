@@ -19,10 +19,11 @@ const WAITING_STATES: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5 | 1 << 8;
 /// Identity of a socket (`struct inet_diag_sockid`): its two ports, its two addresses, an interface and a cookie.
 type SocketId = [u8; 48];
 
-/// Closes the connections that have one of these addresses at both ends. Returns the number of closed sockets.
+/// Closes the TCP connections whose local and remote addresses are both in `addresses`. Returns the number of closed
+/// sockets.
 ///
-/// This needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY. A kernel that cannot list connections, as on
-/// OpenWrt, causes no error, because there usually are none.
+/// Requires CAP_NET_ADMIN and a kernel with CONFIG_INET_DIAG_DESTROY. If the kernel cannot list connections, as on
+/// OpenWrt, the function returns 0 instead of an error, because there is usually nothing to close.
 pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize> {
     let mut netlink = match Netlink::open_protocol(NETLINK_SOCK_DIAG) {
         Err(why) if is_unsupported(&why) => return Ok(0),
@@ -46,8 +47,8 @@ pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize>
         for id in found {
             match netlink.get(SOCK_DESTROY, &build_request(family, &id), &mut |_| ()) {
                 Ok(()) => closed += 1,
-                // The socket has been closed since it was listed. The kernel may then find a listener with another
-                // cookie.
+                // The socket was closed after it was listed. The kernel then returns ENOENT, or ESTALE if its lookup
+                // finds a listening socket with a different cookie instead.
                 Err(why)
                     if matches!(
                         why.kind(),
@@ -60,7 +61,7 @@ pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize>
     Ok(closed)
 }
 
-/// Returns whether the kernel lacks sock_diag, or its part for TCP.
+/// Returns whether the error means that the kernel does not support sock_diag, or does not support it for TCP.
 fn is_unsupported(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::PROTONOSUPPORT | Errno::NOENT))
 }

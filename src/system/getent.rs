@@ -1,7 +1,7 @@
 //! Resolves host names with the program `getent`.
 //!
-//! The programs in the packages contain the C library musl, which cannot load the modules of the Name Service Switch.
-//! On a host with glibc, `getent` also finds the names that only such a module knows, for example `pi.local`.
+//! The packaged binaries are linked with musl, which cannot load Name Service Switch (NSS) modules. On a glibc host,
+//! `getent` can use these modules, so it resolves additional names such as `pi.local`.
 
 use super::spawn::spawn;
 use crate::model::{canonical_addr, format_duration};
@@ -17,9 +17,9 @@ use std::time::Duration;
 const IS_USEFUL: bool = cfg!(all(target_env = "musl", feature = "programs"));
 /// Maximum size of the output that is read, in bytes. This is enough for about 40 IPv4 addresses.
 const MAX_OUTPUT_BYTES: u64 = 4096;
-/// Maximum time to wait for `getent`. A join resolves all of its seeds before it contacts one of them, so a module that
-/// hangs would otherwise prevent the join. If the name server is silent, glibc waits for ten seconds before a module
-/// such as nss-mdns answers.
+/// Maximum time to wait for `getent`. A join resolves all seeds before it contacts any of them, so without a timeout, a
+/// hanging NSS module would block the join. The timeout exceeds the ten seconds that glibc waits for an unresponsive
+/// name server before it tries a module such as nss-mdns.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the addresses of a host that this program could not resolve itself. Returns `None` if there is no `getent`,
@@ -41,7 +41,7 @@ pub(crate) fn look_up_host(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
 
 /// Runs a program, and returns the beginning of its output. Kills the program if it is silent for `timeout`.
 fn read_output(program: &str, arguments: &[&str], timeout: Duration) -> io::Result<Vec<u8>> {
-    // Unlike a pipe, a socket has a timeout for reads.
+    // Read the output through a socket pair, because a pipe does not support read timeouts.
     let (reader, writer) = UnixStream::pair()?;
     reader.set_read_timeout(Some(timeout))?;
     let mut child = spawn(
@@ -56,7 +56,8 @@ fn read_output(program: &str, arguments: &[&str], timeout: Duration) -> io::Resu
     if read.is_err() {
         let _ = child.kill();
     }
-    // The exit status is not needed. As process 1, the agent reaps all children, so another thread may get it first.
+    // Ignore the result, because the exit status is not needed. The wait can fail if the agent runs as PID 1, where
+    // another thread reaps all child processes.
     let _ = child.wait();
     read.map(|_| output)
 }

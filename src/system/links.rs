@@ -1,11 +1,11 @@
-//! Keeps root from following symbolic links that the user of the service may have created. Any member of the cluster
-//! can run handlers as that user, who can replace each file and folder in the state folder with a named pipe or with a
-//! link to any file.
+//! Protects commands that run as root against symlink attacks by the service user. Any cluster member can trigger event
+//! handlers, which run as the service user. That user can replace any file or folder in the state folder with a named
+//! pipe or with a link to an arbitrary file.
 //!
-//! A path is *foreign* from the first component that the user of the service owns, or that any user but root owns in a
-//! folder like `/tmp`. In the foreign part, root follows no link, not even a link that root owns, because the owner of
-//! a folder can rename the links in it. For other paths, and if this process is not root, the functions of this module
-//! behave like those of the standard library.
+//! A path is *foreign* (untrusted) from the first component that is owned by the service user, or by any non-root user
+//! inside a shared folder like `/tmp`. Root follows no links in the foreign part of a path. This includes links owned
+//! by root, because the owner of a folder can rename the links in it. For other paths, and for processes that are not
+//! root, the functions in this module behave like those of the standard library.
 
 use super::accounts::may_be_unmapped;
 use super::privileges::is_root;
@@ -50,19 +50,21 @@ pub(crate) fn walk<E>(
     Ok(passed)
 }
 
-/// Users whose files and folders make the rest of a path foreign.
+/// Selects the untrusted users. Root follows no symbolic links at or below a path component that such a user owns.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Distrust {
-    /// The user of the service, and each user in a folder like `/tmp`.
+    /// The user that the service runs as, and any non-root owner of an entry in a shared folder like `/tmp`.
     Service,
-    /// Every user but root. This also covers a hand-written service, whose user is unknown.
+    /// All users except root. This also covers a custom service definition that runs the agent as an unknown user.
     AllUsers,
 }
 
-/// Returns whether a file or folder makes the rest of a path foreign.
+/// Returns whether a file or folder has an untrusted owner, so that root must not follow links from this point in the
+/// path.
 ///
-/// Two kinds of files are trusted whoever owns them: character devices, which only root can create (a terminal belongs
-/// to its user), and files with an unmapped owner, which is how the host's root appears in a user namespace.
+/// Two kinds of files are trusted regardless of their owner. Character devices are trusted because only root can create
+/// them, even though a terminal is owned by its user. Files with an unmapped owner are trusted because the host's root
+/// appears as unmapped inside a user namespace.
 fn is_foreign_file(
     path: &Path,
     file: &Metadata,
@@ -83,8 +85,8 @@ fn is_in_shared_folder(path: &Path) -> bool {
     folder.is_some_and(|it| it.mode() & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE)
 }
 
-/// Returns the path with its links resolved, if this process is root and the path has a foreign part. Otherwise returns
-/// `None`. Fails if the foreign part contains a symbolic link.
+/// Resolves the links in a path if this process is root and a component of the path has an untrusted owner. Returns
+/// `None` in all other cases. Fails if there is a symbolic link at or below that component.
 fn resolve_foreign(path: &Path, distrust: Distrust) -> io::Result<Option<PathBuf>> {
     if !is_root() {
         return Ok(None);
@@ -108,15 +110,15 @@ fn resolve_foreign(path: &Path, distrust: Distrust) -> io::Result<Option<PathBuf
 }
 
 /// Follows symbolic links and returns the path of the target, which need not exist. If the links form a loop, the
-/// returned path is still a link. A foreign path can change afterwards, so use only the functions of this module to
-/// open or change the result.
+/// returned path is still a link. An untrusted user may swap parts of the path after this call, so access the result
+/// only through the functions of this module.
 pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolve_foreign(path, Distrust::Service)?.unwrap_or_else(|| follow(path)))
 }
 
-/// Follows all links in a path that the user has passed to a command. Such a path can contain a link that a handler has
-/// made on purpose, such as `current` for the latest deployment. A path that leads through the state folder of the
-/// service gets the stricter [`resolve`].
+/// Resolves all links in a path from the command line. Links owned by the service user are followed too, because an
+/// event handler may create them on purpose, such as a `current` link to the latest deployment. If the path goes
+/// through the service's state folder, the stricter [`resolve`] is used instead.
 pub(crate) fn resolve_named(path: &Path) -> io::Result<PathBuf> {
     let state_folder = Path::new(WORKING_FOLDER).canonicalize().ok();
     let mut enters_state_folder = false;
@@ -141,13 +143,13 @@ fn follow(path: &Path) -> PathBuf {
     path
 }
 
-/// Calls `action` with an equivalent path in which the user of the service cannot replace a folder with a symbolic
-/// link. `action` itself must not follow a link in the last component.
+/// Calls `action` with a path to the same file that is safe from symlink races: the parent folder is held open, so the
+/// service user cannot swap it for a link. `action` itself must not follow a link in the last component.
 pub(super) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     in_folder_distrusting(Distrust::Service, path, action)
 }
 
-/// Does the same as [`in_folder`], with a choice of the users whose links are refused.
+/// Like [`in_folder`], but `distrust` selects the users whose links are refused.
 pub(crate) fn in_folder_distrusting<T>(
     distrust: Distrust,
     path: &Path,
@@ -157,14 +159,14 @@ pub(crate) fn in_folder_distrusting<T>(
     let flags = FOLDER_ACCESS | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let top = rustix::fs::open("/", flags, Mode::empty())?;
     let folder = parent.iter().try_fold(top, |folder, part| openat(folder, part, flags, Mode::empty()))?;
-    // This path refers to the open folder even if the folder has been renamed since. Without `/proc`, fall back to the
-    // path that was just checked.
+    // The `/proc/self/fd` path refers to the open folder even if the folder is renamed. If `/proc` is not mounted, fall
+    // back to the path that was just checked.
     let pinned = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
     action(&if pinned.exists() { pinned } else { parent }.join(path.iter().next_back().unwrap_or_default()))
 }
 
-/// Opens a file. A new file is readable only by its owner. If this process is root and the path has a foreign part, the
-/// file has to be a regular file.
+/// Opens a file. A new file is readable only by its owner. If this process is root and an untrusted user owns a
+/// component of the path, only a regular file is accepted.
 pub(crate) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let open = |path: &Path, more| {
         Ok(File::from(rustix::fs::open(path, flags | more | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?))
@@ -172,7 +174,7 @@ pub(crate) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let Some(path) = resolve_foreign(path, Distrust::Service)? else { return open(path, OFlags::empty()) };
     let file = in_folder(&path, |path| open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK))?;
     let found = file.metadata()?;
-    // Without `fs.protected_hardlinks`, every user can make a hard link to a file of root.
+    // Also reject hard links to root-owned files, because any user can create them if `fs.protected_hardlinks` is off.
     if !found.is_file() || found.uid() == 0 && found.nlink() > 1 {
         let what = if found.is_file() { "a hard link to a file of root" } else { "no regular file" };
         return Err(io::Error::other(format!("{} is {what}. Replace or delete it.", path.display())));
@@ -195,12 +197,12 @@ mod tests {
     use crate::system::atomic_file;
     use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 
-    /// User that stands for the user of the service.
+    /// Uid that plays the service user in these tests.
     const SERVICE_UID: u32 = 64_007;
 
-    /// Runs a test in a folder with `root/file`, which belongs to root, and `state/sub/file`, whose folders belong to
-    /// [`SERVICE_UID`]. Only root can prepare that. The tests cannot change the accounts of the machine, so the folder
-    /// has the mode of `/tmp`, which makes the files of every user foreign.
+    /// Runs a test in a temporary folder that contains `root/file`, owned by root, and `state/sub/file`, whose folders
+    /// are owned by [`SERVICE_UID`]. The setup requires root. Tests cannot create a real service account, so the
+    /// temporary folder gets the mode of `/tmp`, where every non-root owner is untrusted.
     fn with_folders(test: impl FnOnce(&dyn Fn(&str) -> PathBuf)) {
         let top = tempfile::tempdir().unwrap();
         let at = |name: &str| top.path().join(name);
@@ -219,7 +221,8 @@ mod tests {
         assert_eq!(fs::read_dir(at("root")).unwrap().count(), 1);
     }
 
-    /// Prints the line by which `scripts/test` lists a skipped test. The test runner would hide that of `eprintln!`.
+    /// Prints the `SKIPPED` line that `scripts/test` uses to list skipped tests. Writes to stderr directly, because the
+    /// test harness captures the output of `eprintln!`.
     fn report_lack_of_root() {
         let line =
             format!("SKIPPED: {}: needs root\n", std::thread::current().name().unwrap_or("a test of links"));

@@ -1,7 +1,7 @@
 //! Reads and changes the addresses of this host's network interfaces (rtnetlink(7)). On systems other than Linux,
 //! [`Netlink::open`] fails.
 //!
-//! The kernel has queued its reply when a request has been sent, so no function waits for one.
+//! No function blocks waiting for a reply, because the kernel queues the reply before the write of the request returns.
 
 use crate::model::{HardwareAddress, Network};
 use crate::tasks::floating::MAX_ADDRESS_LIFETIME;
@@ -45,7 +45,8 @@ const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_EXT_MASK: u16 = 29;
 const RTEXT_FILTER_SKIP_STATS: u32 = 0x8;
-/// Nested attributes that lead to the IPv4 sysctls of an interface: IFLA_AF_SPEC, AF_INET and IFLA_INET_CONF.
+/// Path of nested netlink attributes under which an interface's IPv4 sysctls are found: IFLA_AF_SPEC, then AF_INET,
+/// then IFLA_INET_CONF.
 const IPV4_SYSCTLS: [u16; 3] = [26, 2, 1];
 const IPV4_DEVCONF_PROMOTE_SECONDARIES: u16 = 20;
 const ARPHRD_ETHER: u16 = 1;
@@ -73,8 +74,9 @@ pub(crate) struct InterfaceAddress {
     /// Index of the interface.
     pub(crate) interface: u32,
     pub(crate) network: Network,
-    /// Whether the address expires and is deprecated, like those of [`Netlink::add_floating`]. DHCP clients deprecate
-    /// old leases too, so an IPv4 address with a network also needs a lifetime of at most [`MAX_ADDRESS_LIFETIME`].
+    /// Whether this looks like a floating (virtual) IP address added by [`Netlink::add_floating`], which is deprecated
+    /// and has a finite lifetime. DHCP clients also deprecate old leases, so an IPv4 address with a prefix shorter than
+    /// /32 qualifies only if its lifetime is at most [`MAX_ADDRESS_LIFETIME`].
     pub(crate) is_floating: bool,
     /// Whether the lifetime of the address has ended, although the kernel has not removed the address yet.
     pub(crate) has_expired: bool,
@@ -86,8 +88,8 @@ pub(crate) struct InterfaceAddress {
 pub(crate) struct Netlink {
     socket: OwnedFd,
     sequence: u32,
-    /// Buffer for replies. A new one for each request would need new pages, for which the renewal of a floating address
-    /// would have to wait on a host that is short of memory.
+    /// Reusable buffer for replies. Allocating a buffer per request could block under memory pressure, and delay the
+    /// renewal of a floating IP address.
     buffer: Vec<u8>,
 }
 
@@ -132,7 +134,8 @@ impl Netlink {
         let mut flags = 0;
         let mut read_flags = |body: &[u8]| flags = read_at(body, 8).map_or(0, u32::from_ne_bytes);
         match self.get(RTM_GETLINK, &link_request(interface), &mut read_flags) {
-            // The kernel deletes an interface before it reports the loss of its addresses.
+            // The interface may already be gone, because the kernel deletes an interface before it reports that its
+            // addresses were removed.
             Err(why) if why.raw_os_error() == Some(nix::libc::ENODEV) => Ok(false),
             result => result.map(|()| flags & IFF_LOWER_UP != 0),
         }
@@ -176,7 +179,8 @@ impl Netlink {
         rustix::net::netdevice::index_to_name(&self.socket, index).ok()
     }
 
-    /// Returns whether this process may change addresses. The kernel checks that before it looks for the interface.
+    /// Returns whether this process has permission to change addresses. Tests this by removing an address from a
+    /// nonexistent interface, which works because the kernel checks permissions before it looks up the interface.
     pub(crate) fn may_change_addresses(&mut self) -> bool {
         let tried = self.remove(0, Network::single([0; 4].into()));
         !tried.is_err_and(|why| why.kind() == io::ErrorKind::PermissionDenied)
@@ -184,9 +188,10 @@ impl Netlink {
 
     /// Adds or renews an address that expires after `seconds`.
     ///
-    /// The address is deprecated from the start. As a [`Network::single`], it is not chosen as the source of
-    /// connections, and no other address or route depends on it. With a shorter prefix, an IPv4 address is the source
-    /// for its network, and the kernel keeps a route there; call [`Netlink::enable_promote_secondaries`] first.
+    /// The address is added as deprecated. With a host prefix ([`Network::single`]), the kernel then does not use it as
+    /// a source address, and no other address or route depends on it. With a shorter prefix, an IPv4 address does
+    /// become the source address for its subnet, and the kernel adds a subnet route. In that case, call
+    /// [`Netlink::enable_promote_secondaries`] first.
     pub(crate) fn add_floating(&mut self, interface: u32, address: Network, seconds: u32) -> io::Result<()> {
         let mut request = address_request(interface, address);
         if !address.is_single() {
@@ -201,13 +206,15 @@ impl Netlink {
 
     /// Turns on the sysctl `promote_secondaries` of an interface. Returns whether it was off.
     ///
-    /// Without it, the first IPv4 address of a network takes all later ones with it when it is removed or expires.
-    /// Unlike a write to `/proc/sys`, this request works without root.
+    /// If the sysctl is off and the primary IPv4 address of a subnet is removed or expires, the kernel also deletes all
+    /// secondary addresses in that subnet. The sysctl is set through netlink, because writing to `/proc/sys` requires
+    /// root.
     pub(crate) fn enable_promote_secondaries(&mut self, interface: u32) -> io::Result<bool> {
         let link = [0, interface, 0, 0].map(u32::to_ne_bytes).concat();
         let mut value = None;
         self.get(RTM_GETLINK, &link, &mut |body| value = parse_promote_secondaries(body))?;
-        // A write to the sysctl wakes all programs that watch the interfaces, even if the value stays the same.
+        // Skip the write if the sysctl is already on, because even a write of the same value wakes all programs that
+        // watch the interfaces.
         if value.is_some_and(|value| value != 0) {
             return Ok(false);
         }
@@ -225,15 +232,17 @@ impl Netlink {
         ignore(io::ErrorKind::AddrNotAvailable, removed).map(drop)
     }
 
-    /// Adds a route to a network on the link of an interface, unless it exists. Returns whether the route is new.
+    /// Adds an on-link route to `network` through an interface, unless the route exists. Returns whether the route is
+    /// new.
     pub(crate) fn add_route(&mut self, interface: u32, network: Network) -> io::Result<bool> {
         let request = route_request(interface, network, RTPROT_STATIC);
         let added = self.request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE, &request, &mut |_| ());
         ignore(io::ErrorKind::AlreadyExists, added)
     }
 
-    /// Adds the route that the kernel has created for a floating address with a prefix, if it has been deleted. The
-    /// kernel still removes it together with the address. Returns whether the route was missing.
+    /// Restores the subnet route of a floating IP address if the route was deleted. The route is marked as created by
+    /// the kernel, so that the kernel still removes it together with the address. Returns whether the route was
+    /// missing.
     pub(crate) fn restore_prefix_route(&mut self, interface: u32, address: Network) -> io::Result<bool> {
         let mut request = route_request(interface, address, RTPROT_KERNEL);
         push_attribute(&mut request, RTA_PREFSRC, &octets(address.ip));
@@ -241,7 +250,8 @@ impl Netlink {
         ignore(io::ErrorKind::AlreadyExists, added)
     }
 
-    /// Removes a route of [`Netlink::add_route`]. Other routes to the network have another metric, and stay.
+    /// Removes a route that [`Netlink::add_route`] added. Other routes to the same network are kept, because they have
+    /// a different metric.
     pub(crate) fn remove_route(&mut self, interface: u32, network: Network) -> io::Result<()> {
         self.request(RTM_DELROUTE, NLM_F_ACK, &route_request(interface, network, RTPROT_STATIC), &mut |_| ())
     }
@@ -270,7 +280,8 @@ impl Netlink {
                 rest = rest.get(message.len().next_multiple_of(4)..).unwrap_or_default();
                 match (read_at(message, 4).map(u16::from_ne_bytes), read_at(body, 0).map(i32::from_ne_bytes))
                 {
-                    // This is the rest of the reply to a request that has failed.
+                    // Skip messages with another sequence number. They are left over from an earlier request that
+                    // failed.
                     _ if read_at(message, 8) != Some(sequence) => {}
                     (Some(NLMSG_ERROR | NLMSG_DONE), Some(code @ -4095..0)) => {
                         return Err(Errno::from_raw_os_error(-code).into());
@@ -283,15 +294,15 @@ impl Netlink {
     }
 }
 
-/// Returns the request for the state of an interface without its statistics, which the kernel sums up over all
-/// processors.
+/// Builds a request for the state of an interface. The request excludes the statistics, because the kernel would have
+/// to sum them over all CPUs.
 fn link_request(interface: u32) -> Vec<u8> {
     let mut request = [0, interface, 0, 0].map(u32::to_ne_bytes).concat();
     push_attribute(&mut request, IFLA_EXT_MASK, &RTEXT_FILTER_SKIP_STATS.to_ne_bytes());
     request
 }
 
-/// Returns false instead of an error of this kind.
+/// Maps success to `Ok(true)` and an error of the given kind to `Ok(false)`. Other errors are returned unchanged.
 fn ignore(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<bool> {
     result.map(|()| true).or_else(|why| if why.kind() == kind { Ok(false) } else { Err(why) })
 }
@@ -344,7 +355,7 @@ fn parse_ethernet_address(body: &[u8]) -> Option<HardwareAddress> {
 }
 
 fn parse_promote_secondaries(body: &[u8]) -> Option<u32> {
-    // In a reply, the sysctls are an array that begins with number 1.
+    // In a reply, the sysctls are an array of 32-bit values. Sysctl ids start at 1, so the index is the id minus 1.
     let sysctls = IPV4_SYSCTLS.into_iter().try_fold(body.get(16..)?, find_attribute)?;
     read_at(sysctls, 4 * usize::from(IPV4_DEVCONF_PROMOTE_SECONDARIES - 1)).map(u32::from_ne_bytes)
 }
@@ -363,7 +374,7 @@ fn find_attribute(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
 fn parse_address(body: &[u8]) -> Option<InterfaceAddress> {
     let [_, prefix_len, flags, _] = read_at(body, 0)?;
     let attributes = body.get(8..)?;
-    // If both attributes exist, IFA_ADDRESS can be the other end of a tunnel.
+    // Prefer IFA_LOCAL, because on a point-to-point interface, IFA_ADDRESS holds the address of the peer.
     let octets = find_attribute(attributes, IFA_LOCAL).or_else(|| find_attribute(attributes, IFA_ADDRESS))?;
     let ip = read_at::<16>(octets, 0).map(IpAddr::from).or(read_at::<4>(octets, 0).map(IpAddr::from))?;
     let valid_seconds =

@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{self, ErrorKind};
 
-/// Lowest port that needs no capability, if the kernel has no setting for it.
+/// Lowest unprivileged port on kernels that do not have the `ip_unprivileged_port_start` sysctl.
 const DEFAULT_FIRST_FREE_PORT: u16 = 1024;
 
 /// Capability of Linux, with its number (capabilities(7)).
@@ -22,7 +22,7 @@ impl Capability {
     pub(crate) const NET_ADMIN: Capability = Capability { name: "cap_net_admin", number: 12 };
     pub(crate) const NET_RAW: Capability = Capability { name: "cap_net_raw", number: 13 };
 
-    /// Returns whether a list in the notation of systemd or OpenRC names this capability.
+    /// Returns whether `names`, a capability list in systemd or OpenRC syntax, contains this capability.
     pub(crate) fn is_in(&self, names: &str) -> bool {
         names.to_ascii_lowercase().contains(self.name)
     }
@@ -56,7 +56,7 @@ impl ProcessRights {
         self.capabilities & (1 << capability.number) != 0
     }
 
-    /// Returns whether the process can read files that its user cannot.
+    /// Returns whether this is a non-root process with a capability that bypasses file permissions.
     pub(crate) fn exceeds_file_rights_of_user(&self) -> bool {
         self.uid != 0 && (self.has(&Capability::DAC_OVERRIDE) || self.has(&Capability::DAC_READ_SEARCH))
     }
@@ -83,7 +83,7 @@ pub(crate) fn has_file_capabilities() -> bool {
     false
 }
 
-/// Makes this process another user for good.
+/// Permanently switches this process to the given user and groups.
 #[cfg(target_os = "linux")]
 pub(crate) fn become_user(uid: u32, gid: u32, supplementary_groups: &[u32]) -> io::Result<()> {
     use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
@@ -111,7 +111,7 @@ pub(crate) fn describe_what_root_lacks(needed: &[Capability]) -> Option<String> 
     Some(format!("This command runs as root, but without {names}. In a container, use --cap-add."))
 }
 
-/// Returns the text of an error in changing a file, with a remedy if the cause is known.
+/// Formats an error from writing or changing a file, and appends advice for the user if the cause is known.
 pub(crate) fn explain_file_error(error: io::Error) -> String {
     let remedy = match error.kind() {
         ErrorKind::ReadOnlyFilesystem => Some("Mount a writable folder there.".into()),

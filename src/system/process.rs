@@ -1,4 +1,5 @@
-//! Facts about another process, from `/proc`. Most of them are readable only for root and for the user of the process.
+//! Reads information about another process from `/proc`. Most of it is readable only by root and by the process's
+//! owner.
 
 use rustix::process::Pid;
 use std::ffi::{OsStr, OsString};
@@ -11,13 +12,13 @@ use std::path::PathBuf;
 /// State of a listening socket in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
 
-/// Process with this id.
+/// Process, identified by its PID.
 #[derive(Clone, Copy)]
 pub(crate) struct Process(pub(crate) u32);
 
-/// Fields of the file `stat` of a process.
+/// Selected fields of `/proc/<pid>/stat`.
 pub(crate) struct Stat {
-    /// Whether the process only waits to be reaped.
+    /// Whether the process has exited and is a zombie.
     pub(crate) has_ended: bool,
     /// `None` if the parent is outside of the container.
     pub(crate) parent: Option<Pid>,
@@ -60,8 +61,9 @@ impl Process {
         Some(words.skip(1).map(|word| OsStr::from_bytes(word).into()).collect())
     }
 
-    /// Gives the calling process the same view of the files, which a sandbox may have changed, and the same working
-    /// folder. Fails if the two processes are in different networks.
+    /// Moves the calling process into the root directory and working directory of the process `self`, so that the
+    /// caller sees the same files even if that process runs in a sandbox. Fails if the two processes are in different
+    /// network namespaces.
     pub(crate) fn enter_surroundings(self) -> io::Result<()> {
         let folder = fs::read_link(self.path("cwd"))?;
         if fs::read_link(self.path("ns/net")).ok() != fs::read_link("/proc/self/ns/net").ok() {
@@ -84,7 +86,8 @@ impl Process {
         for table in tables.into_iter().flatten() {
             for line in BufReader::new(table).lines().map_while(Result::ok).skip(1) {
                 let columns: Vec<&str> = line.split_whitespace().collect();
-                // The listeners precede the connections, of which a load balancer has very many.
+                // Stop at the first socket that is not listening. The kernel lists listeners first, and the rest of the
+                // table can be very long on a load balancer.
                 let [_, address, _, LISTENING, _, _, _, _, _, inode, ..] = columns[..] else { break };
                 if open.contains(&format!("socket:[{inode}]").into()) {
                     addresses.push(parse_address(address)?);

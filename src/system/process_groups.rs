@@ -1,8 +1,9 @@
 //! The process groups of a script. Programs such as `timeout` move to a group of their own, where a signal to the
 //! script's group would miss them.
 //!
-//! A group belongs to the script if it is in the same session, and if the parent of its leader is in one of the script's
-//! groups. Daemons therefore never belong to it. Without `/proc`, only the script's first group is known.
+//! A group belongs to the script if it is in the same session and its leader's parent is in one of the script's groups.
+//! Daemons are therefore excluded, because they start a new session. Without `/proc`, only the script's initial group
+//! is tracked.
 
 use super::process::Process;
 use nix::unistd::{getpgid, getsid};
@@ -19,19 +20,19 @@ pub(crate) struct ProcessGroups {
     timeout_groups: TimeoutGroups,
 }
 
-/// Treatment of the groups that the program `timeout` leads, when their script is ended.
+/// Whether terminating a script also terminates the process groups that it started with the `timeout` command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimeoutGroups {
     Ended,
-    /// The groups go on, with all groups below them, until `timeout` ends them.
+    /// These groups and their descendant groups keep running until `timeout` itself terminates them.
     Spared,
 }
 
 #[derive(Debug)]
 struct Group {
     id: Pid,
-    /// Start time of the leader, which tells the group from a later one with the same id. It is unknown for the first
-    /// group, so that a script that ends by itself costs no access to `/proc`.
+    /// Start time of the group leader, used to detect reuse of the group id. `None` for the script's initial group, so
+    /// that `/proc` is never read for a script that exits on its own.
     leader_started: Option<u64>,
 }
 
@@ -49,7 +50,7 @@ struct Neighbour {
 }
 
 impl ProcessGroups {
-    /// Returns the groups of the script whose first process has led the group `id`.
+    /// Starts tracking the process groups of a script. `id` is the script's initial process group.
     pub(crate) fn below(id: Pid) -> ProcessGroups {
         ProcessGroups {
             groups: vec![Group { id, leader_started: None }],
@@ -57,22 +58,26 @@ impl ProcessGroups {
         }
     }
 
-    /// Leaves the groups of `timeout` out from now on, and returns the leaders of the current ones. Call this before
-    /// the first signal, while the groups are still linked by their parents.
+    /// Excludes the process groups led by the `timeout` command from all later signals, and returns the PIDs of their
+    /// current leaders. Call this before sending any signal, because groups are found through their parent processes,
+    /// which a signal may kill.
     pub(crate) fn spare_timeout_groups(&mut self) -> Vec<Pid> {
         self.update();
         let leaders: Vec<Pid> =
             self.groups.iter().map(|group| group.id).filter(|id| is_running_timeout(*id)).collect();
-        // The next update finds the other groups again, unless they are below a spared one.
+        // Drop all groups except the script's initial one, and drop that too if `timeout` leads it. The next update
+        // rediscovers the groups that do not descend from a `timeout` group.
         self.groups.retain(|group| group.leader_started.is_none() && !leaders.contains(&group.id));
         self.timeout_groups = TimeoutGroups::Spared;
         leaders
     }
 
-    /// Sends a signal to all groups. Parents come first, so that a shell cannot go on to its next command.
+    /// Sends a signal to all process groups of the script. Parent groups are signalled first, so that a shell cannot
+    /// start its next command when its child dies.
     pub(crate) fn send(&mut self, signal: Signal) {
         self.update();
-        // The processes are inspected first, because the first signal can end any of them.
+        // Determine all receivers before sending, because the first signal may terminate processes that still have to
+        // be inspected.
         let choose =
             |group: &Group| if signal == Signal::TERM { group.term_receiver() } else { Receiver::Group };
         let receivers: Vec<Receiver> = self.groups.iter().map(choose).collect();
@@ -130,11 +135,13 @@ impl ProcessGroups {
 }
 
 impl Group {
-    /// Returns who has to receive SIGTERM. `timeout` and `-run` forward it to the group that they have created, and a
-    /// second SIGTERM would abort the cleanup of a bash script.
+    /// Returns which processes of the group should receive SIGTERM. The `timeout` command and serf's `-run` option
+    /// forward SIGTERM to the groups that they create. Signalling those groups directly would deliver a second SIGTERM,
+    /// which aborts the cleanup trap of a bash script.
     fn term_receiver(&self) -> Receiver {
         let leader = Process::from(self.id);
-        // This process has created the first group itself.
+        // The script's initial group has no `leader_started`. This process created that group, so nothing else forwards
+        // the signal to it.
         let Some(stat) = self.leader_started.and_then(|_| leader.stat()) else { return Receiver::Group };
         if stat.parent.map(Process::from).is_some_and(|it| it.has_name("serf") || it.has_name("serf-ctl")) {
             Receiver::Nobody
@@ -145,7 +152,8 @@ impl Group {
         }
     }
 
-    /// Returns whether another process has received the id of the leader, which means that the group has ended.
+    /// Returns whether the leader's PID has been reused by another process, which means that the group no longer
+    /// exists.
     fn is_replaced(&self) -> bool {
         let Some(started) = self.leader_started else { return false };
         Process::from(self.id).stat().is_some_and(|stat| stat.started != started)
@@ -157,8 +165,8 @@ pub(crate) fn is_running_timeout(id: Pid) -> bool {
     process.has_name("timeout") && process.stat().is_some_and(|stat| !stat.has_ended)
 }
 
-/// Returns the group of a process. This uses nix, because rustix does not expect the id 0, which the kernel returns for
-/// a group outside of the container.
+/// Returns the process group of a process. Uses nix instead of rustix, because the kernel returns the id 0 for a group
+/// outside the container, and rustix cannot handle that value.
 fn read_group(id: Pid) -> Option<Pid> {
     Pid::from_raw(getpgid(Some(to_nix(id))).ok()?.as_raw())
 }
@@ -187,7 +195,7 @@ pub(crate) fn current_thread_has_children() -> bool {
 }
 
 fn list_processes() -> Option<impl Iterator<Item = Pid>> {
-    // The `/proc` of another PID namespace has other ids.
+    // Give up if `/proc` belongs to another PID namespace, because its PIDs would not be valid for this process.
     if fs::read_link("/proc/self").ok()?.to_str()?.parse() != Ok(std::process::id()) {
         return None;
     }
@@ -195,8 +203,9 @@ fn list_processes() -> Option<impl Iterator<Item = Pid>> {
     Some(entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
 }
 
-/// Lists the processes that can belong to a script. It opens no file for them, because the `stop` script of an election
-/// may be waiting on a host with thousands of processes.
+/// Lists the processes that could belong to a script: those in this session, but outside this process's group. Uses
+/// `getsid` and `getpgid` instead of reading a file per process. On a host with thousands of processes, reading the
+/// files would delay the `stop` script of an election.
 fn list_neighbours() -> Option<Vec<Neighbour>> {
     let own_session = getsid(None).ok()?;
     let own_group = read_group(getpid());

@@ -1,4 +1,4 @@
-//! The agent's service, for the commands that set it up.
+//! Detects and controls the system service that runs the agent. Used by the setup commands.
 
 use super::accounts::Accounts;
 use super::shell::SHELL;
@@ -9,15 +9,15 @@ use std::process::{Command, Stdio};
 
 /// User that the packages create for the service.
 pub(crate) const USER: &str = "serf";
-/// User of Debian's own package, whom the init script prefers.
+/// User that the official Debian package creates. The init script prefers this user if it exists.
 const DEBIAN_USER: &str = "_serf";
 pub(crate) const CONFIG_FOLDER: &str = "/etc/serf";
 /// Folder in which the service runs, except on OpenWrt.
 pub(crate) const WORKING_FOLDER: &str = "/var/lib/serf";
 
-/// Shell commands of a service manager besides systemd.
+/// Shell commands for a service manager other than systemd.
 struct OtherManager {
-    /// Path that exists if this manager has the service.
+    /// Path that exists if the service is installed under this manager.
     marker: &'static str,
     restart: &'static str,
     stop: &'static str,
@@ -43,7 +43,7 @@ const OTHER_MANAGERS: [OtherManager; 3] = [
 const RUNIT_MARKER: &str = "/etc/sv/serf/supervise";
 const S6_MARKER: &str = "/etc/s6/serf/supervise";
 
-/// Shell commands that decide whether the service starts when the host boots.
+/// Shell commands that enable or disable starting the service at boot.
 #[derive(Clone, Copy)]
 pub(crate) struct BootSwitch {
     disable: &'static str,
@@ -63,13 +63,14 @@ impl BootSwitch {
         } else if exists("/etc/rc.common") {
             BootSwitch { disable: "/etc/init.d/serf disable", enable: "/etc/init.d/serf enable" }
         } else if exists("/run/openrc") {
-            // `rc-update` fails for each runlevel that lacks the service, so only the result counts.
+            // `rc-update` fails for runlevels that do not contain the service, so ignore its exit status and check that
+            // no runlevel link remains.
             let disable =
                 "rc-update --all delete serf 2> /dev/null; ! ls /etc/runlevels/*/serf > /dev/null 2>&1";
             BootSwitch { disable, enable: "rc-update add serf" }
         } else {
-            // Prefer `disable`, because a package upgrade restores removed links but not disabled ones. `disable` fails
-            // if there are no links.
+            // Prefer `disable` to `remove`, because a package upgrade restores removed rc links but leaves disabled
+            // ones alone. Fall back to `remove`, because `disable` fails if there are no links.
             BootSwitch {
                 disable: "update-rc.d serf disable 2> /dev/null || update-rc.d -f serf remove",
                 enable: "update-rc.d serf defaults && update-rc.d serf enable",
@@ -108,8 +109,8 @@ pub(crate) fn state_folder() -> &'static Path {
     Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { WORKING_FOLDER })
 }
 
-/// Returns whether the service may run as this user: a user of the packages, or the owner of [`WORKING_FOLDER`]. The
-/// services of the packages give that folder to their configured user when they start the agent.
+/// Returns whether the service might run as `uid`. This is true for the users that the packages create, and for the
+/// owner of [`WORKING_FOLDER`], because the packaged services chown that folder to their configured user at startup.
 pub(super) fn may_run_as(uid: u32) -> bool {
     if Path::new(WORKING_FOLDER).metadata().is_ok_and(|folder| folder.uid() == uid) {
         return true;
@@ -135,7 +136,7 @@ fn control(systemctl_verb: &str, other_command: fn(&OtherManager) -> &str) -> Op
     Some(run_shell_command(other_command(find_other_manager()?)))
 }
 
-/// Returns whether any service manager has the agent's service.
+/// Returns whether the agent's service is installed under any service manager.
 pub(crate) fn exists() -> bool {
     find_other_manager().is_some() || is_installed()
 }
@@ -145,7 +146,8 @@ fn find_other_manager() -> Option<&'static OtherManager> {
 }
 
 fn run_shell_command(command: &str) -> io::Result<()> {
-    // Do not capture the output. The agent may inherit it from an init script, so the pipe might never be closed.
+    // Do not capture the output. An agent started by an init script may inherit the pipe and keep it open, so reading
+    // it would never finish.
     let status = Command::new(SHELL).args(["-c", command]).stdin(Stdio::null()).status()?;
     status.success().then_some(()).ok_or_else(|| io::Error::other(format!("'{command}' has failed")))
 }

@@ -1,4 +1,5 @@
-//! Supervision of a shell command: enforces its time limit by sending SIGTERM and then SIGKILL. Only its start blocks.
+//! Runs a shell command and enforces its time limit by sending SIGTERM and then SIGKILL. Starting the command is the
+//! only blocking operation.
 //!
 //! A command usually leads its own process group, so that it can be ended together with the processes that it has
 //! started (`process_groups.rs`). After SIGTERM, the shell process is not reaped until the group has also received
@@ -22,7 +23,8 @@ pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 /// Time between SIGTERM and SIGKILL for a command that has run for too long.
 pub(crate) const TERM_GRACE: Duration = Duration::from_secs(2);
 
-/// Interval at which the processes of a command are checked after SIGTERM. No signal reports the exit of a grandchild.
+/// Interval for polling whether a command's processes have exited after SIGTERM. Polling is necessary because there is
+/// no SIGCHLD for grandchildren.
 const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum time to wait until a killed command has ended. Only a process that hangs in the kernel takes longer.
@@ -42,7 +44,8 @@ pub(crate) fn own_program(name: &str) -> Command {
     command
 }
 
-/// Adds the name of the shell and a hint to an error of [`ShellProcess::spawn`]. The result has no error number.
+/// Adds the shell's path and a hint to an error from [`ShellProcess::spawn`]. The returned error keeps its kind, but
+/// loses the OS error code.
 pub(crate) fn explain_shell_error(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{SHELL}: {}", explain_spawn_error(error)))
 }
@@ -69,11 +72,13 @@ pub(crate) struct ShellProcess {
     child: Child,
     /// `None` with [`ProcessGroup::Inherited`].
     groups: Option<ProcessGroups>,
-    /// Process of the caller in the command's group, for which SIGKILL does not wait.
+    /// Helper process that the caller has placed in the command's process group. It is ignored when checking whether
+    /// all of the command's processes have exited.
     pub(crate) guard: Option<Pid>,
-    /// Rule for the time limit. [`ShellProcess::terminate`] before that time always ends all groups.
+    /// Whether process groups started with the `timeout` command are also terminated when the time limit expires. An
+    /// earlier call to [`ShellProcess::terminate`] always terminates all groups.
     pub(crate) at_time_limit: TimeoutGroups,
-    /// Processes of `timeout` that the time limit has spared.
+    /// PIDs of the `timeout` commands that were left running when the time limit expired.
     pub(crate) spared: Vec<Pid>,
     stage: ProcessStage,
 }
@@ -92,7 +97,8 @@ enum ProcessStage {
     Killed {
         give_up_at: Moment,
     },
-    /// The shell has replaced itself with `timeout`, which goes on beyond the time limit.
+    /// The time limit has expired, but the process is left running, because the shell has exec'd the `timeout` command,
+    /// which enforces its own limit.
     Spared,
     /// The process has been reaped. The status is `None` if the system did not report it.
     Reaped(Option<ExitStatus>),
@@ -102,7 +108,8 @@ enum ProcessStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Running,
-    /// The time limit was reached, and all groups that are not spared have received SIGTERM. Reported once.
+    /// The time limit has expired, and SIGTERM was sent to all process groups except exempt `timeout` groups. Reported
+    /// once.
     TimedOut,
     /// The process has not ended although it was killed. Reported once.
     Hanging,
@@ -147,7 +154,8 @@ impl ShellProcess {
     /// Checks whether the process has ended, and sends the signals that are due.
     pub(crate) fn poll(&mut self, now: Moment, output: Output) -> Progress {
         if let ProcessStage::Ending { kill_at, .. } = self.stage {
-            // Without `/proc`, only an open pipe shows that other processes may be left.
+            // Wait until the grace period ends or all processes have exited. Without `/proc`, assume that processes are
+            // still running as long as the output pipe is open.
             if now < kill_at
                 && (!self.has_exited() || self.has_running_process().unwrap_or(output == Output::Open))
             {
@@ -189,7 +197,8 @@ impl ShellProcess {
         }
     }
 
-    /// Returns whether the process itself goes on beyond its time limit. The caller has to reap it later.
+    /// Returns whether the process was left running after its time limit because it is a `timeout` command. The caller
+    /// must reap it later.
     pub(crate) fn is_spared(&self) -> bool {
         self.stage == ProcessStage::Spared
     }

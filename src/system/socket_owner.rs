@@ -1,4 +1,4 @@
-//! Finds the user at the other end of a connection from this host.
+//! Finds the local user who owns the client end of a connection.
 
 use super::connections::{IPPROTO_TCP, NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY};
 use super::netlink::{Netlink, family, octets, read_at};
@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 
-/// Record of the kernel about a TCP socket.
+/// Kernel information about a TCP socket.
 struct SocketFacts {
     state: u8,
     uid: u32,
@@ -15,22 +15,25 @@ struct SocketFacts {
 }
 
 impl SocketFacts {
-    /// Returns the owner if this is a client that is still open.
+    /// Returns the owner's uid if the socket is a connected client that is still open.
     ///
-    /// A closed socket has no inode, and appears to belong to root. If no connection matches, the kernel reports a
-    /// listener on the port instead. A socket that is only connecting may have reused the port of a closed client.
+    /// Other sockets would give the wrong user. A closed socket has no inode and appears to belong to root. A listening
+    /// socket is what the kernel returns if no connection matches. A socket that is still connecting may have reused
+    /// the port of a closed client.
     fn client_owner(self) -> Option<u32> {
-        // The last two are the states of a client that has closed its sending side.
+        // The states are ESTABLISHED, FIN_WAIT1 and FIN_WAIT2. A client is in FIN_WAIT after it has shut down its
+        // sending side.
         const ESTABLISHED_OR_FIN_WAIT: [u8; 3] = [1, 4, 5];
         (self.inode != 0 && ESTABLISHED_OR_FIN_WAIT.contains(&self.state)).then_some(self.uid)
     }
 }
 
-/// Lookup of TCP sockets, by sock_diag(7), or in `/proc/net` if the kernel lacks it.
+/// Looks up the owners of TCP sockets with sock_diag(7), or in `/proc/net` if the kernel does not support sock_diag.
 #[derive(Debug, Default)]
 pub(crate) struct TcpOwners {
     netlink: Option<Netlink>,
-    /// Whether sock_diag has ever found a socket. A kernel without it gives the same error as for a missing socket.
+    /// Whether a sock_diag lookup has ever succeeded. Support cannot be detected from errors, because a kernel without
+    /// sock_diag returns the same error as for a socket that does not exist.
     has_sock_diag: bool,
 }
 
@@ -50,7 +53,7 @@ impl TcpOwners {
         for end in ends {
             request.extend(octets(end.ip()).into_iter().chain([0; 12]).take(16));
         }
-        // Any interface, and no cookie.
+        // Match any interface (index 0) and any socket cookie (`INET_DIAG_NOCOOKIE`).
         request.extend([0; 4].into_iter().chain([0xff; 8]));
         let parse = |body: &[u8]| {
             let number = |at| read_at(body, at).map(u32::from_ne_bytes);
@@ -62,7 +65,8 @@ impl TcpOwners {
     }
 }
 
-/// Searches both tables, because a client with an IPv6 socket can connect to an IPv4 address.
+/// Looks up the owner of the client socket in `/proc/net/tcp` and `/proc/net/tcp6`. Both are searched, because an IPv6
+/// socket can connect to an IPv4 address.
 fn search_proc(ends: [SocketAddr; 2]) -> Option<u32> {
     let files =
         ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().filter_map(|path| std::fs::File::open(path).ok());
@@ -78,7 +82,8 @@ fn search_proc(ends: [SocketAddr; 2]) -> Option<u32> {
     })
 }
 
-/// Parses an address that is written as hexadecimal words in the byte order of this host, and a port.
+/// Parses an `address:port` field of `/proc/net/tcp`. The address consists of hexadecimal 32-bit words in host byte
+/// order.
 fn parse_proc_address(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
@@ -89,8 +94,8 @@ fn parse_proc_address(text: &str) -> Option<SocketAddr> {
     Some(canonical_addr(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
 }
 
-/// Returns the user that has connected to a Unix socket. The function of `rustix` fails for a peer in another PID
-/// namespace.
+/// Returns the uid of the peer of a Unix socket. Uses `nix`, because the `rustix` equivalent fails if the peer is in
+/// another PID namespace.
 #[cfg(target_os = "linux")]
 pub(crate) fn unix_peer(socket: impl AsFd) -> Option<u32> {
     nix::sys::socket::getsockopt(&socket, nix::sys::socket::sockopt::PeerCredentials)

@@ -169,7 +169,8 @@ mod tests {
             TcpListener::bind(addr)
         });
         assert_eq!(bind_with_retry(|| TcpListener::bind(addr)).unwrap_err().kind(), io::ErrorKind::AddrInUse);
-        // A child process of another test can hold the socket for a moment, which costs further attempts.
+        // The number of attempts can exceed 3, because a child process forked by another test may briefly keep the
+        // socket open.
         assert!(bound.is_ok() && tries.get() >= 3);
     }
 }

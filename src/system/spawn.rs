@@ -1,4 +1,4 @@
-//! Creates and reaps child processes in a program in which several threads do that at the same time.
+//! Spawns and reaps child processes safely when several threads do so concurrently.
 
 use rustix::process::{Pid, WaitOptions, wait};
 use std::io;
@@ -12,16 +12,17 @@ static SPAWNS: RwLock<()> = RwLock::new(());
 /// Starts a command. Blocks until the kernel has opened the program, which can take long on a busy disk, but does not
 /// keep other threads from starting commands meanwhile.
 pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
-    // musl's `posix_spawn` holds a lock during `execve`, for which all other calls of it and of `fork` wait. This hook
-    // has nothing to do, but any hook makes the standard library use `fork` instead.
+    // Force the standard library to use `fork` instead of `posix_spawn`, by adding a pre-exec hook that does nothing.
+    // musl's `posix_spawn` holds a global lock until `execve` completes, which would block all other threads that start
+    // a process.
     #[cfg(target_env = "musl")]
     command_fds::CommandFdExt::preserved_fds(command, Vec::new());
     let _spawning = SPAWNS.read();
     command.spawn()
 }
 
-/// Reaps any child process that has ended. Returns `None` while another thread is in [`spawn`], because the standard
-/// library panics if it cannot reap a child whose `execve` has failed.
+/// Reaps one child process that has exited, if there is any. Returns `None` while another thread is in [`spawn`]. If
+/// `execve` fails, the standard library reaps the child itself, and panics if the child has already been reaped.
 pub(crate) fn reap_any_child() -> Option<(Pid, ExitStatus)> {
     let _no_spawns = SPAWNS.try_write().ok()?;
     let (pid, status) = wait(WaitOptions::NOHANG).ok()??;

@@ -7,10 +7,10 @@
 //! * A [`Thread`] is the handle. It has a name, a waker and a stop flag, and it waits for the end of the thread for a
 //!   limited time.
 //!
-//! A thread is stopped by a flag instead of a message, because a channel can be full, and because its senders are
-//! spread over all threads, so that nobody can close it. All messages that were sent before the flag was raised are
-//! in the channel when the thread sees the flag. A thread that must not lose messages therefore checks the flag after
-//! each wait, handles the messages in the channel, and then ends.
+//! A thread is stopped with a flag. A stop message would not work, because the channel can be full. Closing the channel
+//! is not possible either, because every other thread holds a sender. When a thread sees the flag, all messages sent
+//! before the flag was raised are already in its channel. A thread that must not lose messages therefore checks the
+//! flag after each wait, drains its channel, and then exits.
 //!
 //! The thread `serf-log` (`telemetry/logger.rs`) has the same structure but its own code, because `telemetry` must
 //! not depend on the agent. Short-lived threads that end by themselves are started with [`spawn_named`].
@@ -144,7 +144,8 @@ pub(crate) fn spawn_named(
     thread_builder(name).spawn(run).map_err(explain_spawn_error)
 }
 
-/// Changes the name under which Linux lists this thread, and the processes that it creates. Does nothing elsewhere.
+/// Sets the Linux thread name of the calling thread. Processes that the thread forks inherit the name. Does nothing on
+/// other systems.
 #[cfg(feature = "programs")]
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux gets the name"))]
 pub(crate) fn rename_current(name: &str) {
