@@ -1,9 +1,9 @@
-//! Client with which `serf init` asks members whether they would accept this host. It has sockets, but no threads and
-//! no membership table, and the members do not list it.
+//! Client that `serf init` uses to ask existing members whether they would accept this host. The client does not join
+//! the cluster: it opens sockets, but has no threads and no membership table.
 //!
-//! This file asks the seeds to ping this host (a *call back*), `answer` interprets their responses, and `firewall`
-//! checks that the pings pass in both directions. `wire/call_back.rs` has the messages, and
-//! `node/stream_protocol/call_back.rs` is the member's side.
+//! This file sends call-back requests, which ask the seeds to ping this host. `answer` interprets the responses, and
+//! `firewall` checks that pings get through in both directions. The messages are defined in `wire/call_back.rs`, and
+//! the responding side is in `node/stream_protocol/call_back.rs`.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod answer;
@@ -26,7 +26,8 @@ use std::time::Duration;
 /// Maximum time for a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Condition on which [`Newcomer::ask_seeds`] stops asking further seeds. It always stops at a refusal.
+/// When [`Newcomer::ask_seeds`] stops contacting further seeds. In either mode, it also stops if a seed refuses this
+/// host.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AskUntil {
     /// Stop when one seed has accepted this host. This is faster, because each seed that is down delays the check by
@@ -36,7 +37,7 @@ pub(crate) enum AskUntil {
     LastSeed,
 }
 
-/// This host as a future member.
+/// Client that checks whether this host can join a cluster, before its agent is started.
 pub(crate) struct Newcomer {
     envelope: Envelope,
     keys_checksum: u32,

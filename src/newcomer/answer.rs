@@ -9,13 +9,13 @@ use crate::wire::stream::StreamMessage;
 use std::net::{IpAddr, SocketAddr};
 use std::{fmt, io};
 
-/// Second cause for the errors that advise opening a firewall, because a late packet looks like a blocked one. It names
-/// no profile, because the timeouts of these checks are fixed.
+/// Hint that is appended to errors that advise opening a firewall, because a late packet looks the same as a blocked
+/// one. The hint does not suggest a different timing profile, because these checks use fixed timeouts.
 pub(super) const SLOW_LINK_HINT: &str = "If the port is open, the link may be too slow.";
 
 /// Result of asking one seed.
 pub(super) enum Answer {
-    /// The seed accepts this host, and has named these members.
+    /// The seed accepts this host. Contains the addresses of some members of the cluster.
     Accepted(Vec<SocketAddr>),
     Refused(RefusalReason),
     /// The seed runs a release that does not support call-back requests.
@@ -24,7 +24,8 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    /// Interprets the response to a request of `source`, whose keyring has the checksum `own_keys`.
+    /// Interprets a seed's response. `source` is the name and address that this host sent in its request, and
+    /// `own_keys` is the checksum of this host's keyring.
     pub(super) fn from_message(message: StreamMessage, source: &Source, own_keys: u32) -> Answer {
         let reason = match read_response(message) {
             CallBackResponse::Reply(CallBackReply::Accepted { keys_checksum, seeds }) => {
@@ -82,7 +83,7 @@ pub(crate) enum RefusalReason {
     Other(Problem),
 }
 
-/// Writes the rest of a sentence that begins with the address of the seed, without a full stop.
+/// Formats the reason as a sentence fragment without a final period. The caller puts the seed's address in front of it.
 impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -109,7 +110,7 @@ impl fmt::Display for RefusalReason {
     }
 }
 
-/// Way in which a seed has failed to respond.
+/// Reason why no response was received from a seed.
 pub(super) enum Silence {
     ConnectionRefused,
     NoConnection,
@@ -147,8 +148,8 @@ pub(super) fn describe_too_old(seed: SocketAddr) -> Problem {
     problem!("{seed} runs an agent that is too old for 'serf init'.")
 }
 
-/// Returns the commands that open a port in ufw and in firewalld, in quotes. By default, firewalld blocks both
-/// protocols, so its command opens both at once.
+/// Returns the quoted ufw and firewalld commands that open a port, for use in error messages. The firewalld command
+/// opens both TCP and UDP, because firewalld blocks both by default.
 pub(super) fn firewall_commands(from: IpAddr, to: SocketAddr, protocol: &str) -> String {
     let port = to.port();
     format!(
@@ -174,7 +175,7 @@ pub(crate) enum SeedsError {
     Unanswered(Vec<Problem>),
 }
 
-/// Writes the message for a host that has got the seeds from a token.
+/// Formats the error for the user. The wording assumes that the seeds came from a join token.
 impl fmt::Display for SeedsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -14,7 +14,7 @@ const MAX_ATTEMPTS: usize = 4;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Sockets at the address of the future agent, which receive the pings of a member.
+/// Sockets that receive a seed's test pings. They are bound to the address that the agent will use later.
 pub(crate) struct GossipPorts {
     udp: UdpSocket,
     tcp: TcpListener,
@@ -31,8 +31,8 @@ impl GossipPorts {
 }
 
 impl Newcomer {
-    /// Opens the ports of the future agent. Call this before [`Newcomer::ask_seeds`], because a seed sends its pings at
-    /// once.
+    /// Opens the gossip ports that the agent will use later. Call this before [`Newcomer::ask_seeds`], because a seed
+    /// sends its pings as soon as it is asked.
     pub(crate) fn listen(&self) -> Result<GossipPorts, Problem> {
         GossipPorts::open(self.bind).map_err(|why| match why.kind() {
             ErrorKind::AddrInUse => {
@@ -42,8 +42,8 @@ impl Newcomer {
         })
     }
 
-    /// Waits for the pings of a seed that has accepted this host, and then pings the seed. In the opposite order, a
-    /// stateful firewall would treat the seed's datagram as a response and let it pass.
+    /// Waits for the pings from a seed that has accepted this host, and then pings the seed. The order matters: if this
+    /// host sent first, a stateful firewall would let the seed's ping through as a reply, and hide a blocked port.
     pub(crate) fn check_firewalls(&self, seed: SocketAddr, ports: &GossipPorts) -> Result<(), Problem> {
         let seed_name =
             self.wait_for_pings(seed, ports).map_err(|why| problem!("{why}\n{SLOW_LINK_HINT}"))?;
@@ -84,8 +84,9 @@ impl Newcomer {
 
     /// Pings the seed over UDP. Returns whether an ack has arrived.
     fn responds_to_ping(&self, seed: SocketAddr, seed_name: NodeName) -> io::Result<bool> {
-        // Use a new port, for which the seed's firewall has no connection state yet. The ping names this port as its
-        // source, because a member that still lists this host would otherwise send its ack to the gossip address.
+        // Send from a new port, so that the seed's firewall has no connection state that would let the ping through.
+        // Put this port into the ping as its source address. If the ping carried the gossip address, a seed that still
+        // lists this host as a member would send the ack there.
         let udp = UdpSocket::bind((self.bind.ip(), 0))?;
         udp.set_read_timeout(Some(POLL_INTERVAL))?;
         let source = Source { addr: udp.local_addr()?, ..self.source.clone() };
