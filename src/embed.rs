@@ -1,5 +1,5 @@
-//! The public API for programs that are members of a cluster themselves. It wraps [`Handle`](crate::agent::Handle),
-//! which never blocks, in functions that wait for their result.
+//! The public API for programs that embed a cluster member. It wraps the non-blocking [`Handle`](crate::agent::Handle)
+//! in blocking functions that return the result.
 //!
 //! Architecture invariant: public names in this module are never removed or renamed. Internal types are therefore
 //! converted and not exported, and each public type has private fields or is `non_exhaustive`.

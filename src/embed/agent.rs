@@ -114,14 +114,15 @@ impl Agent {
     /// Waits until the member has joined its cluster through [`Config::seeds`] or [`Config::snapshot`]. Until then,
     /// user events and queries reach only this member, and log a warning.
     ///
-    /// A member that has no other member to look for does not wait. After the timeout, the result is [`Error::Join`],
-    /// and the attempts continue in the background.
+    /// Returns immediately if the member has no other members to look for. On timeout, returns [`Error::Join`], and the
+    /// join attempts continue in the background.
     pub fn wait_until_joined(&self, timeout: Duration) -> Result<(), Error> {
         let start = self.handle.now();
         loop {
             self.check_is_running()?;
             let join = self.handle.first_join();
-            // A member lists the others a moment before it has the clocks of their cluster, which its events need.
+            // During a join, the member list arrives slightly before the cluster's Lamport clocks. Wait for the clocks
+            // too, because the member needs them to send events.
             let lacks_clocks = join.has_joined && !self.handle.has_cluster();
             if !join.is_pending() && !lacks_clocks {
                 return Ok(());
@@ -152,8 +153,8 @@ impl Agent {
         Member::new(&self.handle.members().local_row().to_member())
     }
 
-    /// Returns the estimated round-trip time between this member and another one. Returns `None` until this member has
-    /// probed the other one, which takes about a second for each member of the cluster, and after either is gone.
+    /// Returns the estimated round-trip time to the member called `name`. Returns `None` if that member has not been
+    /// probed yet, or if either member is no longer running. Probing all members takes about one second per member.
     pub fn round_trip_time(&self, name: &str) -> Option<Duration> {
         let members = self.handle.members();
         members
@@ -194,8 +195,8 @@ impl Agent {
 
     /// Sends a query, and returns its responses as they arrive.
     ///
-    /// This member receives the query as well, unless a filter excludes it. Read subscriptions in another thread: a
-    /// thread that waits for the responses cannot respond, so the query would last until its timeout.
+    /// This member also receives the query, unless a filter excludes it. Read subscriptions on a separate thread. A
+    /// thread that is blocked on the responses cannot answer the query, so the query would run until its timeout.
     pub fn query(&self, request: QueryRequest) -> Result<Responses, Error> {
         self.warn_before_first_join("query");
         let replies = self.submit_request(EventRequest::StartQuery(Box::new(request.validate()?)))?;
@@ -216,8 +217,9 @@ impl Agent {
         if *reason == StopReason::Left { Ok(()) } else { Err(Error::Stopped(reason.clone())) }
     }
 
-    /// Marks a failed member as left, so that the others stop trying to reconnect to it. With `prune`, they remove it
-    /// from their lists. A member that is still running objects, and stays. An unknown name is an error.
+    /// Marks a failed member as left, so that other members stop trying to reconnect to it. With `prune`, they also
+    /// remove it from their member lists. A member that is still running refutes the leave and stays in the cluster.
+    /// Returns an error if the name is unknown.
     pub fn force_leave(&self, name: &str, prune: bool) -> Result<(), Error> {
         self.check_is_running()?;
         let known = self.handle.members().row(name).map(|row| row.name.clone());
@@ -229,12 +231,14 @@ impl Agent {
     /// Changes or lists the encryption keys of all members, like `serf keys`, and waits for their responses. `key` is
     /// encoded in base64; [`KeyAction::List`] ignores it.
     ///
-    /// To replace a key, install the new one, use it, and remove the old one. Stop after an error: some members may not
-    /// have taken the step. Each step can be repeated, so removing an unknown key succeeds.
+    /// To rotate a key, install the new key, use it, and then remove the old key. If a step fails, do not go on to the
+    /// next one, because some members may not have applied the step. All steps are idempotent, so removing an unknown
+    /// key succeeds.
     ///
-    /// A change reaches only the running members in [`Agent::members`], and others cannot return without the new key.
-    /// It is therefore refused while this member is alone, or lists a failed member (see [`Agent::force_leave`]).
-    /// A member does not list those that failed before it started, so prefer one that has been running for long.
+    /// A key change reaches only the running members in [`Agent::members`]. A member that misses it cannot rejoin
+    /// without the new key. Changes are therefore refused while this member is alone or lists a failed member (see
+    /// [`Agent::force_leave`]). Prefer to make changes on a long-running member, because a member does not list those
+    /// that failed before it started.
     pub fn manage_keys(&self, action: KeyAction, key: &str) -> Result<KeyResponse, Error> {
         self.check_is_running()?;
         if action != KeyAction::List {

@@ -67,19 +67,19 @@ impl Config {
         self
     }
 
-    /// Encrypts gossip with the first key, and accepts messages with any of them. Each key is encoded in base64, as
-    /// `serf keygen` prints it. An empty list is an error.
+    /// Sets the encryption keys. The first key encrypts gossip, and all keys are accepted for decryption. Each key is
+    /// encoded in base64, as printed by `serf keygen`. An empty list is an error.
     ///
-    /// The member applies key changes made with `serf keys`. Without [`Config::keyring_file`], it keeps them only in
-    /// memory, and cannot reach the others if it restarts with a key that they have removed.
+    /// The member applies key changes made with `serf keys`. Without [`Config::keyring_file`], these changes are lost
+    /// on restart. If the cluster has removed the configured key in the meantime, the member can no longer reach it.
     pub fn encryption_keys(mut self, keys: impl IntoIterator<Item = impl Into<String>>) -> Config {
         self.keys = Some(keys.into_iter().map(|key| Zeroizing::new(key.into())).collect());
         self
     }
 
-    /// Sets the file from which the member reads its keys, and in which it saves their changes. The file has the same
-    /// format as for `serf agent`. If it does not exist, it is created with [`Config::encryption_keys`]; otherwise
-    /// these are only validated.
+    /// Sets the file from which the member loads its keys and in which it saves key changes. The format is the same as
+    /// for `serf agent`. A missing file is created with the keys from [`Config::encryption_keys`]. If the file exists,
+    /// those keys are validated but not used.
     pub fn keyring_file(self, path: impl AsRef<Path>) -> Config {
         self.with_path("keyring_file", path.as_ref())
     }
@@ -112,7 +112,7 @@ impl Config {
     }
 
     /// Sets addresses of other members, in the formats accepted by [`Agent::join`](crate::Agent::join). The member
-    /// joins them in the background until one of them responds, and again if it is separated from them later.
+    /// retries joining them in the background until one responds. It also rejoins them after a network partition.
     pub fn seeds(mut self, addrs: impl IntoIterator<Item = impl ToString>) -> Config {
         self.settings.insert("retry_join", addrs.into_iter().map(|addr| addr.to_string().into()).collect());
         self
@@ -147,7 +147,7 @@ impl Config {
     }
 }
 
-/// Returns the method of [`Config`] that sets a setting.
+/// Returns the name of the [`Config`] method that corresponds to a configuration key, for error messages.
 fn method_for(key: &'static str) -> &'static str {
     match key {
         "node_name" => "new",

@@ -30,7 +30,7 @@ pub enum Error {
         /// Maximum size of the encoded message, in bytes.
         limit: usize,
     },
-    /// The query accepts no response: it has timed out, its sender is gone, or this member has already responded.
+    /// The query can no longer be answered: it has timed out, its sender is gone, or this member has already responded.
     #[error("the query has ended, or this member has already responded")]
     QueryClosed,
     /// Too many requests are waiting. Nothing was sent; try again.
@@ -40,7 +40,7 @@ pub enum Error {
     /// reasons.
     #[error("{0}")]
     Keys(String),
-    /// The member no longer runs. To take part again, start a new one.
+    /// The member has stopped. To rejoin the cluster, start a new agent.
     #[error("the member has stopped: {0}")]
     Stopped(StopReason),
 }
@@ -63,7 +63,8 @@ pub enum StopReason {
 
 // These conversions do not use `From`, because trait implementations would become part of the public API.
 impl Error {
-    /// Converts an error about the addresses. Its advice names the methods of `Config` instead of flags.
+    /// Converts an error from opening the sockets. If the message advises setting an address, it names the `Config`
+    /// methods instead of the command-line flags.
     pub(super) fn from_sockets(error: io::Error) -> Error {
         let Some(needed) = error.get_ref().and_then(|cause| cause.downcast_ref::<AddressNeeded>()) else {
             return Error::Start(error);

@@ -19,8 +19,9 @@ pub enum Event {
     Lagged(u64),
 }
 
-/// Change that applies to one or more members. A change is reported at once if there was no other in the last second.
-/// Otherwise changes are coalesced for up to three seconds, and so is the member's own join at its start.
+/// Membership change that affects one or more members. A change is delivered immediately if there was no other change
+/// in the last second. Changes in quick succession are coalesced for up to three seconds. The local member's own join
+/// event at startup is always coalesced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberEvent {

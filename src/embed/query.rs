@@ -144,8 +144,7 @@ impl Query {
         Query(Arc::new(ReceivedQuery { sender, name, payload, key, deadline, handle }))
     }
 
-    /// Returns the name of the member that has sent the query. The sender states it itself, so it is no proof of
-    /// identity.
+    /// Returns the name of the member that sent the query. The name is supplied by the sender and is not authenticated.
     pub fn sender(&self) -> &str {
         &self.0.sender
     }
@@ -168,8 +167,8 @@ impl Query {
 
     /// Sends the response. A member can respond only once.
     ///
-    /// The payload and the name of this member together can have 970 bytes. The encoding needs nearly all the rest of
-    /// the limit of 1,024 bytes.
+    /// The payload and this member's name can total up to 970 bytes. The encoded response is limited to 1,024 bytes,
+    /// and encoding overhead takes up nearly all of the difference.
     pub fn respond(&self, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let (sender, replies) = reply_channel();
         if let Err(SubmitError::Busy) = self.0.handle.respond_to_query(self.0.key, payload.into(), sender) {
