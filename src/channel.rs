@@ -170,8 +170,8 @@ struct Parking {
     woken: AtomicBool,
     /// The sleeping thread. Set when it waits for the first time.
     thread: OnceLock<Thread>,
-    /// End of the current wait according to [`sleep_clock_after`], or 0 while the thread is running. If it is 0, senders
-    /// always wake the thread, because the thread may already have checked its channel.
+    /// Time at which the thread's current sleep ends, on the clock of [`sleep_clock_after`], or 0 while the thread is
+    /// running. Senders always wake a running thread, because it may already have checked its channel.
     waits_until: AtomicU64,
 }
 
@@ -192,10 +192,10 @@ impl Parking {
     }
 }
 
-/// Returns the time at which a sleep of this duration ends, in nanoseconds of the clock that times the sleep.
+/// Returns the `CLOCK_MONOTONIC` time, in nanoseconds, at which a sleep of `duration` that starts now would end.
 ///
-/// That clock stops while the host is suspended, but the agent's clock does not. After a suspend, a deadline on the
-/// agent's clock can therefore have passed although the thread will sleep for much longer.
+/// The agent's own clock is unsuitable here, because it keeps running while the host is suspended, whereas sleep timers
+/// stop. After a resume, that clock could show a deadline as passed while the thread still has a long time to sleep.
 fn sleep_clock_after(duration: Duration) -> u64 {
     let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
     u64::try_from(now.saturating_add(duration).as_nanos()).unwrap_or(u64::MAX)
@@ -278,8 +278,8 @@ impl<T> Mailbox<T> {
         sent
     }
 
-    /// Sends a message like [`Mailbox::send`], but does not wake the thread. The caller has to do so, unless the thread
-    /// checks its channel in time anyway.
+    /// Sends a message like [`Mailbox::send`], but does not wake the receiving thread. The caller must wake the thread,
+    /// unless it is due to check its channel soon enough.
     pub(crate) fn send_without_waking(&self, message: T) -> Result<(), T> {
         self.sender.try_send(message).map_err(TrySendError::into_inner)
     }

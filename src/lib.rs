@@ -51,9 +51,9 @@
 //!   such.
 //! * It has no health checks and no elections. `serf run` reports it as `no-handler`; use queries instead.
 //! * It opens one port, for UDP and TCP, and no RPC port. Several members can run in one process.
-//! * It installs no signal handler, logger or panic hook, prints nothing, and starts no process. It reads no settings
-//!   from the environment. Only the lookup of host names follows the system, including `LOCALDOMAIN` and `RES_OPTIONS`:
-//!   with musl and the feature `programs`, it runs `getent` for a name that it cannot resolve.
+//! * It installs no signal handler, logger or panic hook, prints nothing, starts no process, and reads no settings from
+//!   the environment. Host name lookups are the only exception: they honour `LOCALDOMAIN` and `RES_OPTIONS`, and musl
+//!   builds with the `programs` feature run `getent` for names that they cannot resolve.
 //! * It logs through the crate [`log`](https://docs.rs/log), with the targets `agent`, `serf` and `memberlist`. Your
 //!   logger runs in the threads of the member: it must not call the agent, and if it blocks for seconds, other members
 //!   report this one as failed.
@@ -65,9 +65,10 @@
 
 // `.clippy.toml` sets the maximum length of a function. Tests are exempt, because they read best as one sequence.
 #![cfg_attr(not(test), warn(clippy::too_many_lines))]
-// Items are `pub` if the tests outside the crate need them. Without `internals`, the lint for dead code checks them all.
+// Some items are `pub` only for the tests outside the crate. Without the `internals` feature their modules are private,
+// so that the dead-code lint covers these items too. `unreachable_pub` must be allowed in that case.
 #![cfg_attr(not(any(test, feature = "internals")), allow(unreachable_pub))]
-// Parts of the shared modules serve only the programs.
+// Some code in the shared modules is used only by the executables, so it is unused without the `programs` feature.
 #![cfg_attr(not(feature = "programs"), allow(dead_code, unused_imports))]
 
 #[cfg(doc)]
