@@ -3,8 +3,8 @@
 //!
 //! A burst ends when no event has arrived for [`QUIESCENT_PERIOD`], and at the latest [`COALESCE_PERIOD`] after its
 //! first event. Unlike in Serf, the first member event after a quiet period is delivered at once, and only the
-//! following ones are delayed. A member that is drained ends the burst at once. `member_groups` decides how the member
-//! events of a burst are combined.
+//! following events are delayed. A burst also ends at once when a rollout takes a member out of service (drains it).
+//! `member_groups` decides how the member events of a burst are combined.
 
 mod member_groups;
 
@@ -18,8 +18,8 @@ use std::time::Duration;
 pub const COALESCE_PERIOD: Duration = Duration::from_secs(3);
 /// Time without events after which a burst ends.
 pub const QUIESCENT_PERIOD: Duration = Duration::from_secs(1);
-/// Maximum number of member events, or of names of user events, in one burst. A larger burst is delivered early. This
-/// limits peak memory use, which matters because the process would keep that memory after the burst.
+/// Maximum number of member events, or of distinct user event names, in one burst. A larger burst is delivered early.
+/// The limit bounds peak memory use, which matters because the process does not release that memory after the burst.
 pub const MAX_PENDING: usize = 1_000;
 /// Maximum size of the user events in one burst, in bytes. Larger bursts are delivered early.
 pub const MAX_PENDING_BYTES: usize = 512 * 1024;
@@ -52,8 +52,9 @@ pub struct MemberCoalescer {
 impl MemberCoalescer {
     /// Adds an event. Returns the events that have to be delivered at once.
     pub fn coalesce(&mut self, event: MemberEvent, now: Moment) -> Vec<MemberEvents> {
-        // The agent's start is no quiet period. Its own join waits for the members that it is about to find, or a
-        // handler that reads `serf members` would write an empty pool.
+        // The first event after startup, which is the agent's own join, is never delivered at once. Delaying it gives
+        // the agent time to discover the other members. Otherwise a handler that builds a server pool from
+        // `serf members` would write an empty pool.
         let is_quiet = self.last_event.is_some_and(|last| now.since(last) >= QUIESCENT_PERIOD);
         self.last_event = Some(now);
         let is_due = is_quiet && self.pending.num_events() == 0 || event.is_drain();
@@ -92,7 +93,7 @@ pub struct UserCoalescer {
 pub struct Coalesced {
     /// Events to deliver immediately, such as an event that does not allow coalescing.
     pub due: Vec<UserEvent>,
-    /// Events that are never delivered, because there is a later one with the same name.
+    /// Events that will never be delivered, because a later event with the same name supersedes them.
     pub replaced: Vec<UserEvent>,
 }
 

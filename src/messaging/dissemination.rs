@@ -53,11 +53,11 @@ use tree::{TreeChild, all_ring_members, split_range};
 
 /// Maximum time between the first receipt of a broadcast and its forwarding.
 pub const FORWARD_WINDOW: Duration = Duration::from_secs(2);
-/// Maximum ratio of active members to members that support tree broadcast. If the ratio is higher, all broadcasts are
-/// gossiped.
+/// Maximum ratio of all active members to the members that support tree broadcast. If the ratio is higher, too few
+/// members support tree broadcast, and all broadcasts are gossiped instead.
 const MAX_MEMBERS_PER_PARTICIPANT: usize = 5;
-/// Maximum number of members on the ring, including this agent, for which the origin sends a broadcast directly to all
-/// of them.
+/// Maximum ring size, including this agent, at which the origin of a broadcast sends it directly to every member
+/// instead of through a tree.
 const MAX_DIRECT_RING_SIZE: usize = 17;
 
 /// Input and output of the dissemination rules.
@@ -77,7 +77,8 @@ pub struct DisseminationContext<'a> {
 pub struct ReceivedPacket {
     /// Messages that are not broadcasts, in the order of their arrival.
     pub messages: Vec<Message>,
-    /// Broadcasts by id. The message is `None` if it was already stored when the packet was read.
+    /// Broadcasts with their ids. The message is `None` for a duplicate that was already in the store, because
+    /// duplicates are not decoded.
     broadcasts: Vec<(BroadcastId, Option<EncodedMessage>)>,
     pub control_messages: Vec<DisseminationMessage>,
 }
@@ -92,8 +93,12 @@ pub enum Delivery {
 }
 
 impl ReceivedPacket {
-    /// An agent that is alone gets the copies for members without tree broadcast, if it is still listed from before a
-    /// restart. It cannot tell these from a repair, which reaches it only within moments of a crash.
+    /// Returns whether the packet carries original broadcasts or retransmissions.
+    ///
+    /// If this agent is the only active member in its table, the packet is treated as an original broadcast. Other
+    /// members may still list the agent from before a restart, and send it the copies meant for members without tree
+    /// broadcast. These copies look like retransmissions, but real retransmissions reach such an agent only in the
+    /// first moments after a crash.
     pub fn delivery(&self, members: &Members) -> Delivery {
         let is_broadcast = forward_range_end(&self.control_messages).is_some() || members.num_active() == 1;
         if is_broadcast { Delivery::Broadcast } else { Delivery::Repair }
@@ -215,8 +220,8 @@ impl Disseminator {
     ) -> Vec<Message> {
         let sender = ctx.members.active_row_at(from).filter(|row| row.name != *ctx.members.local_name());
         let supporting_sender = sender.filter(|row| row.versions.supports_tree_broadcast());
-        // A leaving member requests confirmations of its leave. These requests may arrive after the table has marked
-        // the member as left.
+        // Also accept control messages from a member that has left. A leaving member asks its neighbours to confirm its
+        // leave message, and the request may arrive after the table has marked the member as left.
         let departed_sender = || ctx.members.rows_at(from).find(|row| matches!(row.state, State::Left));
         let control_sender = supporting_sender
             .or_else(|| departed_sender().filter(|row| row.versions.supports_tree_broadcast()));
@@ -234,15 +239,16 @@ impl Disseminator {
         messages.reserve(packet.broadcasts.len());
         let mut accepted = Vec::new();
         for (id, broadcast) in packet.broadcasts {
-            // The message was stored when the packet was read, and has expired since.
+            // Skip a duplicate whose stored message has expired since the packet was read.
             let Some(broadcast) = broadcast.or_else(|| self.store.get(id).map(|item| item.message.clone()))
             else {
                 continue;
             };
             let message = broadcast.message();
             let age = self.received_age((id, message), from, &packet.control_messages, ctx);
-            // After a stall of this process, the age of a query is only an upper bound. If the query has expired only
-            // by that estimate, it is not stored, so that repair resends it with its exact age.
+            // If this process was paused, the age of a query includes an upper bound for its wait in the socket buffer.
+            // If the query appears expired only because of that estimate, do not store it. Repair then resends the
+            // query with its exact age.
             let is_uncertain = is_expired(message, age.total()) && !is_expired(message, age.when_sent);
             let is_new = if is_uncertain {
                 !self.store.contains(id, message)
@@ -285,8 +291,8 @@ impl Disseminator {
         let now = ctx.now;
         let has_lamport_time = store::lamport_time_of(message).is_some();
         if let Some(item) = self.store.get(id) {
-            // The table handles a repeated membership message again after a while, because the member's state may have
-            // changed. Events and queries are delivered only once.
+            // Pass a duplicate membership message to the table again once `FORWARD_WINDOW` has elapsed, because the
+            // member's state may have changed in the meantime. Events and queries are delivered only once.
             return now.since(item.received_at) >= FORWARD_WINDOW && !has_lamport_time;
         }
         if self.store.contains(id, message) {
@@ -296,7 +302,8 @@ impl Disseminator {
         item.age = age;
         let ceiling = ctx.members.config().ceilings.max_lamport_time(now);
         if has_lamport_time && !self.store.is_plausible(message, ctx.clocks, ceiling) {
-            // The event protocol rejects the message and reports the reason.
+            // Do not store or forward the message. Pass it on to the event protocol, which rejects it and reports the
+            // reason.
             return true;
         }
         // When many members join, a push/pull can add a member to the table before the tree broadcast arrives. The
@@ -515,8 +522,8 @@ fn fits_in_datagram(broadcast: &EncodedMessage, members: &Members) -> bool {
         <= datagram::max_broadcast_size(members.config().datagram_budget)
 }
 
-/// Encodes a new broadcast. If a user event with its stamp is too large for a datagram, the stamp is removed, because
-/// otherwise only syncs could deliver the event.
+/// Encodes a new broadcast. If a user event is too large for a datagram, its timestamp is removed to save space. An
+/// event that does not fit into a datagram could only be delivered by push/pull.
 fn encode_to_fit(message: Message, members: &Members) -> EncodedMessage {
     let broadcast = EncodedMessage::new(message);
     match broadcast.message() {

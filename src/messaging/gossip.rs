@@ -22,7 +22,8 @@ const BURST_SPACING: Duration = Duration::from_millis(5);
 const SECONDARY_INTERVAL_FACTOR: u32 = 5;
 /// Maximum number of rounds on one gossip tick. In each round, a few members are sent one datagram each.
 const MAX_ROUNDS: usize = 8;
-/// A datagram with fewer than this many free bytes counts as full, because hardly any message would still fit.
+/// Minimum free space in a datagram, in bytes. A datagram with less space is considered full, because hardly any
+/// message would fit.
 const MIN_FREE_BYTES: usize = 64;
 
 /// Maximum total size of the broadcasts that are added to a ping or an ack, in bytes.

@@ -16,8 +16,8 @@ pub const PING_QUERY: &str = "_serf_ping";
 /// Returns the response to `_serf_conflict`: the member that holds the name. A member does not respond if the query is
 /// for its own name.
 ///
-/// In two cases the holder is reported as failed, so that the response does not count as a vote for it. (HashiCorp
-/// agents ignore the status and only compare the address.)
+/// In two cases the holder is reported as failed, so that the response is not a vote for the holder. (HashiCorp agents
+/// ignore the status and only compare the address.)
 ///
 /// * The holder has not responded to this agent's last ping. Any process could have claimed the name while the real
 ///   holder was unreachable. A successful push/pull does not prove the holder's identity, because any member at the

@@ -84,8 +84,9 @@ impl KeyChange {
         Some(read_key_request(payload).map(|request| KeyChange { step, request }))
     }
 
-    /// Changes the keyring. A step of a rotation is refused if the keyring has a key that the rotation does not list.
-    /// That key may belong to a later rotation, which is about to remove the key of this rotation.
+    /// Applies the change to the keyring. Refuses a step of a key rotation if the keyring contains a key that the step
+    /// does not list as known. The unknown key may belong to a later rotation, which is about to remove the new key of
+    /// this rotation.
     pub fn apply(&self, ring: &mut Keyring) -> Result<(), KeyError> {
         if let Some(known_keys) = &self.request.known_keys {
             for key in ring.keys() {
@@ -113,7 +114,8 @@ const MAX_ORDERED_CHANGES: usize = 64;
 /// undo a newer one. Otherwise this member could switch back to a key that the others have removed. The order is the
 /// same on all members, even for changes that were sent at the same time.
 ///
-/// The order does not have to outlast a restart: a new process drops all queries from before its first sync.
+/// The order does not need to be persisted, because a restarted agent drops all queries that were sent before its first
+/// sync.
 #[derive(Debug, Default)]
 pub struct KeyOrder {
     /// For each change, its operation and a hash of its key. Only a hash is kept, so that a key does not stay in memory

@@ -1,23 +1,23 @@
-//! Vote on a name that two agents claim.
+//! Resolves a name conflict between two agents by a vote among the members.
 //!
-//! If somebody else claims the name of this agent, the cause may be an earlier process of this agent that other members
-//! still list as alive. Therefore the vote starts only after the other members have had time to detect the end of that
-//! run. Then this agent asks a few members which process holds the name (`_serf_conflict`, as in Serf). A response with
-//! the address of this agent is a vote for it, and a response with another address is a vote against it. If the name is
-//! unknown, or its holder has failed or left, the response is no vote. Members that have not received an ack from the
-//! holder themselves report it as failed.
+//! If another process appears to claim this agent's name, it may be an earlier process of this agent that other members
+//! still list as alive. The vote therefore starts only after the other members have had time to detect that the earlier
+//! process is gone. This agent then asks a few members which process holds the name (`_serf_conflict`, as in Serf). A
+//! response with this agent's address is a vote for this agent, and a response with another address is a vote against
+//! it. A response is undecided if the name is unknown, or if its holder has failed or left. Members that have not
+//! received an ack from the holder themselves report the holder as failed.
 //!
-//! This agent loses its name and exits if the votes against it outnumber all other voters together: those for it,
-//! undecided ones, and those that have not responded. If exactly half of the voters are against it, and the other half
-//! for it, the agent with the lower address keeps the name, provided that each has more than one vote.
+//! This agent loses its name and exits if more than half of all voters vote against it. Undecided voters and voters
+//! that do not respond are included in the total. If the voters are split exactly in half and each agent has more than
+//! one vote, the agent with the lower address keeps the name.
 //!
 //! In Serf, all members vote, and any process can respond in the names of others. Here each voter gets a direct query
-//! with a random id, which identifies its response. Voters must have responded to a probe. Members that have been in
-//! the table longest are selected first, and only one per host. Hosts that have not responded to a probe count as
-//! undecided. A single voter can decide only if this agent has known no other member for over a minute, and if the
-//! voter did not join more than a minute after this agent.
+//! with a random id, which identifies its response. Only members that have responded to a probe are asked; the others
+//! are counted as undecided. Each host has one voter, and members that have been in the table longest are selected
+//! first. A single voter can decide only if this agent has known no other member for over a minute, and if the voter
+//! joined at most a minute after this agent.
 //!
-//! If a vote decides nothing, both agents continue, and the vote is repeated at growing intervals. Only one vote takes
+//! If a vote is inconclusive, both agents keep running, and the vote is repeated with backoff. Only one vote takes
 //! place at a time. Conflicts that are reported during a vote are only logged.
 
 use super::internal_queries::CONFLICT_QUERY;
@@ -31,7 +31,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 const ON_ITS_WAY: &str = "Resolution enabled: true; a vote is on its way";
-/// Maximum time between two votes that decide nothing.
+/// Maximum delay before an inconclusive vote is repeated.
 const MAX_REPETITION_DELAY: Duration = Duration::from_secs(300);
 
 /// State of the vote on the name of this agent.
@@ -39,7 +39,7 @@ const MAX_REPETITION_DELAY: Duration = Duration::from_secs(300);
 pub struct NameVote {
     enabled: bool,
     stage: VoteStage,
-    /// Time at which a vote on the current conflict first decided nothing.
+    /// Time of the first inconclusive vote on the current name conflict.
     undecided_since: Option<Moment>,
 }
 
@@ -98,8 +98,8 @@ impl VoteTally {
     }
 
     /// Returns whether the agent at the address `ours` loses the name. Undecided voters count in that agent's favour.
-    /// Otherwise an attacker could win with a single vote, by forging a message about the agent that briefly leaves all
-    /// other voters undecided.
+    /// If they were ignored, an attacker could forge a message that briefly makes all other voters undecided, and then
+    /// win with its own single vote.
     fn is_lost_by(&self, ours: SocketAddr) -> bool {
         let (matching, responses) = self.count_votes(ours);
         let against = responses - matching;
@@ -146,8 +146,8 @@ impl NameVote {
         );
     }
 
-    /// Returns whether the first vote on a name conflict has not ended yet. Repeated votes do not count, because they
-    /// can continue indefinitely.
+    /// Returns whether the first vote on a name conflict is scheduled or in progress. Returns false during the
+    /// repetitions of an inconclusive vote, because they can continue indefinitely.
     pub fn is_pending(&self) -> bool {
         !matches!(self.stage, VoteStage::Idle) && self.undecided_since.is_none()
     }
@@ -187,7 +187,7 @@ impl NameVote {
             VoteStage::Collecting { asked, claimant, tally: VoteTally { voters, votes: BTreeMap::new() } };
     }
 
-    /// Schedules the repetition of a vote that has decided nothing.
+    /// Schedules another vote after an inconclusive one.
     fn repeat_vote(&mut self, claimant: SocketAddr, members: &Members, now: Moment) {
         if self.undecided_since.is_none() {
             log_undecided(members, claimant);
@@ -264,8 +264,8 @@ const MAX_VOTERS_ON_ONE_HOST: usize = 3;
 /// Members that have never responded to a probe are not asked, because an attacker may have forged them. They still
 /// count as undecided voters, because a new agent has probed only a few of the real members.
 fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
-    // Members that have just failed or left count as well. Otherwise an attacker could report all other members as
-    // failed, and vote alone.
+    // Include members that have recently failed or left. Otherwise an attacker could report all other members as
+    // failed, and become the only voter.
     let recent = members.config().gossip_to_failed_time;
     let is_recent = |row: &&Row| row.is_active() || now.since(row.state_since) <= recent;
     let mut others: Vec<&Row> =

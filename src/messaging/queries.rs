@@ -1,8 +1,8 @@
 //! Sends queries, collects the responses, and responds to the queries of other agents.
 //!
 //! The agent that sends a query expects a response from every alive member that matches the filters. As in Serf, the
-//! query ends at its timeout. It ends earlier if all of these members have responded or declined. HashiCorp agents
-//! never decline.
+//! query ends at its timeout. It ends earlier if each of these members has responded, or has declined by reporting that
+//! it will not respond. HashiCorp agents never decline.
 
 mod filters;
 mod inbound;
@@ -46,8 +46,8 @@ const MAX_SEEN_QUERIES: usize = 8 * QUERY_BUFFER_SIZE;
 /// Maximum memory for stored queries, in bytes.
 #[cfg(any(test, feature = "internals"))]
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN_QUERIES * 16;
-/// The default timeout of a query is this multiple of the gossip interval, scaled by the logarithm of the cluster size
-/// (Serf's `QueryTimeoutMult`).
+/// Multiplier for the default timeout of a query (Serf's `QueryTimeoutMult`). The timeout is this value times the
+/// gossip interval times the logarithm of the cluster size.
 const TIMEOUT_MULT: u32 = 16;
 /// Maximum number of members that relay a response, even if the query requests more. Each relay costs two datagrams.
 pub const MAX_RELAY_FACTOR: u8 = 5;
@@ -447,7 +447,8 @@ fn fits_in_datagram(response: &QueryResponse, versions: &Versions, budget: usize
 /// source, returns the response.
 pub fn relay_response(msg: Relay, members: &Members, effects: &mut Effects) -> Option<QueryResponse> {
     if msg.to == members.local_source() {
-        // The responder also sends the response directly. The relayed copy is marked, because it could be forged.
+        // Mark the response as relayed, because the relaying member could have forged it. The responder also sends the
+        // response directly.
         return Some(QueryResponse { is_relayed: true, ..msg.response });
     }
     match members.member_versions(&msg.to) {

@@ -36,7 +36,7 @@ pub enum BroadcastKind {
     Event,
 }
 
-/// Id that the sender of a broadcast chooses, and gets back as a notification when the broadcast is finished.
+/// Id of a broadcast whose sender wants to be notified when the broadcast has finished. The sender chooses the id.
 pub type NotifyId = u64;
 
 /// Order of transmission: broadcasts with the fewest transmissions come first, then the newest.

@@ -77,7 +77,8 @@ fn broadcast_is_sent_at_once_then_on_ticks_up_to_the_retransmit_limit() {
     assert_eq!(at_once.len(), 3, "the first receivers are not different");
 }
 
-/// With independent random choices, 12 transmissions would miss one of 9 members in every fourth run.
+/// If the targets were chosen independently at random, 12 transmissions would miss one of 9 members in a quarter of all
+/// runs.
 #[test]
 fn transmissions_of_a_broadcast_go_to_different_members() {
     for n in [3, 9, 12, 40] {

@@ -1,14 +1,15 @@
-//! Combines the member events of a burst into few groups of one kind each.
+//! Combines the member events of a burst into a few groups, each of which contains events of one kind.
 //!
-//! **A burst leaves out no departure and no return, and no join overtakes a departure. Events about one name or one
-//! address keep their order.** The exception is a member that flaps: its second join at one address cancels the first
-//! one and the events between them, so that the member cannot overflow the queue of a handler.
+//! **Every departure and every rejoin is delivered, and a join is never moved ahead of a departure. Events about the
+//! same name or the same address keep their order.** The exception is a flapping member: its second join at the same
+//! address cancels its first join and the events in between, so that the member cannot overflow the queue of a handler.
 //!
-//! No join overtakes a departure, because the new member may be the successor of the departed one, for example as the
-//! host of a service. A script that got the departure last would remove the entry of the successor.
+//! A join must not move ahead of a departure because the new member may replace the departed member, for example as the
+//! host of a service. If a script received the departure last, it would remove the entry of the new member.
 //!
-//! A *wave* is a series of departures with the joins and updates that follow it. Waves stay apart as far as
-//! [`MAX_WAVES`] allows. Otherwise a rolling restart would remove all hosts from a pool before it added the first one.
+//! A *wave* is a series of departures together with the joins and updates that follow them. Waves are delivered
+//! separately, up to [`MAX_WAVES`] per burst. If all waves were merged, a rolling restart would remove every host from
+//! a server pool before adding any of them back.
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -17,11 +18,12 @@ use crate::model::{MemberEvent, MemberEventKind, MemberEvents, NodeName, compact
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Maximum number of waves in which a burst is delivered. If there are more, neighbouring waves are merged evenly, so
-/// that the restart of many hosts causes only a few runs of the handlers.
+/// Maximum number of waves in which a burst is delivered. A wave is a series of departures with the joins and updates
+/// that follow them. If a burst has more waves, adjacent waves are merged evenly, so that restarting many hosts runs
+/// the handlers only a few times.
 const MAX_WAVES: usize = 4;
 
-/// Member event with its number in the order of arrival.
+/// A member event, paired with a sequence number that records the order of arrival.
 type NumberedEvent = (usize, MemberEvent);
 
 #[derive(Debug, Default)]
@@ -68,11 +70,12 @@ impl MemberGroups {
     }
 }
 
-/// Removes or changes those earlier events of a member that `event` makes outdated.
+/// Removes or updates the member's earlier events that `event` supersedes.
 fn supersede(earlier: &mut Vec<NumberedEvent>, event: &MemberEvent) {
     match event.kind {
         MemberEventKind::Join => {
-            // A join at another address stays, because its leave may have to remove an entry from before a restart.
+            // Cancel an earlier join only if it has the same address. A join at another address is kept together with
+            // its leave, because a handler may need that leave to remove an entry that dates from before a restart.
             let is_same_join =
                 |(_, it): &NumberedEvent| it.kind == event.kind && it.member.addr == event.member.addr;
             if let Some(first_join) = earlier.iter().position(is_same_join) {
@@ -81,7 +84,7 @@ fn supersede(earlier: &mut Vec<NumberedEvent>, event: &MemberEvent) {
         }
         MemberEventKind::Update => {
             earlier.pop_if(|(_, it)| it.kind == MemberEventKind::Update);
-            // A handler that selects joins but no updates gets the latest tags too.
+            // Copy the new tags into the pending join, so that a handler that subscribes only to joins also sees them.
             if let Some((_, join)) = earlier.last_mut().filter(|(_, it)| it.kind == MemberEventKind::Join) {
                 join.member = event.member.clone();
             }
@@ -90,7 +93,8 @@ fn supersede(earlier: &mut Vec<NumberedEvent>, event: &MemberEvent) {
     }
 }
 
-/// Returns the wave of each event, as a number below [`MAX_WAVES`].
+/// Assigns each event to a wave, and returns the wave numbers, which are all below [`MAX_WAVES`]. A departure that
+/// follows a join or an update starts a new wave.
 fn merged_waves(events: &[NumberedEvent]) -> Vec<usize> {
     let mut waves = Vec::new();
     let mut wave = 0;
@@ -101,14 +105,16 @@ fn merged_waves(events: &[NumberedEvent]) -> Vec<usize> {
         } else if !event.is_missed_departure() && std::mem::take(&mut has_arrivals) {
             wave += 1;
         }
-        // A missed departure has happened before all other events of the burst.
+        // A missed departure happened while this agent was down, before all other events of the burst. It therefore
+        // belongs to the first wave.
         waves.push(if event.is_missed_departure() { 0 } else { wave });
     }
     waves.into_iter().map(|it| it * MAX_WAVES / (wave + 1)).collect()
 }
 
-/// Place of a group in the order of delivery. A round has one group of each kind, the departures first. A wave needs
-/// several rounds if it has several events about one name or address.
+/// Position of a group of events in the delivery order. Groups are sorted by wave (a series of departures and the joins
+/// and updates after them), then by round, then by the rank of their kind, with departures first. A round has at most
+/// one group of each kind, so several events about the same name or address may need several rounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     wave: usize,
@@ -117,7 +123,7 @@ struct Place {
 }
 
 impl Place {
-    /// Returns the first place for events of this kind that is not earlier than `self`.
+    /// Returns the earliest position, at or after `self`, at which events of `kind` can be delivered.
     fn first_for(self, kind: MemberEventKind) -> Place {
         let rank = match kind {
             MemberEventKind::Failed => 0,
@@ -130,7 +136,8 @@ impl Place {
     }
 }
 
-/// Places of the latest events that later ones must not overtake.
+/// Delivery positions of the latest event for each name and each address, and of the latest departure. They keep later
+/// events from being delivered ahead of these events.
 #[derive(Debug, Default)]
 struct DeliveryOrder {
     by_name: BTreeMap<NodeName, Place>,
@@ -139,7 +146,8 @@ struct DeliveryOrder {
 }
 
 impl DeliveryOrder {
-    /// Gives the next event the earliest place that the rules allow.
+    /// Returns the earliest delivery position for the next event that does not move it ahead of an earlier event about
+    /// the same name or address. Joins and updates also stay behind all earlier departures.
     fn place(&mut self, MemberEvent { kind, member }: &MemberEvent, wave: usize) -> Place {
         let by_name = self.by_name.entry(member.name.clone()).or_default();
         let by_addr = self.by_addr.entry(member.addr).or_default();

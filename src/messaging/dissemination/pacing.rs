@@ -13,10 +13,12 @@ const TREE_BROADCAST_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_mi
 /// the allowed message rate is this budget divided by the cluster size. Above that rate, for example when hundreds of
 /// members join at once, the messages are gossiped in large batches instead.
 const MAX_MEMBERSHIP_PER_SECOND: usize = 5000;
-/// Rate of membership messages per second that may always use tree broadcast, however large the cluster is.
+/// Minimum limit on the number of membership messages per second that use tree broadcast, regardless of the cluster
+/// size.
 const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
-/// Time for which the load still counts as heavy after the rate was too high. Congestion itself lowers the rate of new
-/// messages, and would otherwise bring back tree broadcast and repair just when members have no time for them.
+/// Time for which the load is still considered heavy after the message rate has exceeded its limit. Congestion itself
+/// lowers the rate of new messages. Without this delay, tree broadcast and repair would resume while the members are
+/// still overloaded.
 const HEAVY_LOAD_AFTERMATH: Duration = Duration::from_secs(5);
 /// Delay between receiving a broadcast and announcing its id to the neighbours on the repair ring, in milliseconds.
 const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
@@ -30,17 +32,17 @@ const BUSY_REPAIR_SPACING: Duration = Duration::from_secs(1);
 /// Maximum number of bytes per second that are resent on request.
 const MAX_RESEND_BYTES: usize = 512 * 1024;
 
-/// Rate of membership messages.
+/// Tracks the rate of membership messages, to detect when it is too high for tree broadcast.
 #[derive(Debug, Default)]
 pub(super) struct MembershipLoad {
-    /// Start of the second in which `count` messages have been recorded.
+    /// Start of the current one-second window. `count` is the number of messages in this window.
     since: Moment,
     count: usize,
     heavy_until: Moment,
 }
 
 impl MembershipLoad {
-    /// Records a message in a cluster with this number of members.
+    /// Counts a membership message. `members` is the cluster size, which determines the allowed rate.
     pub(super) fn record_message(&mut self, members: usize, now: Moment) {
         if now.since(self.since) >= Duration::from_secs(1) {
             self.since = now;
@@ -66,8 +68,8 @@ struct BurstLimit {
 }
 
 impl BurstLimit {
-    /// Records an action at `now`: returns the earliest time at which the next action is allowed. `free_at` is the
-    /// value that the previous call returned.
+    /// Returns the earliest time at which the next action is allowed, given that an action takes place at `now`.
+    /// `free_at` is the value that the previous call returned.
     fn next_allowed_at(&self, free_at: Moment, now: Moment) -> Moment {
         let earliest = now.since_start().saturating_sub(self.spacing * (self.burst - 1));
         free_at.max(Moment::from_start(earliest)) + self.spacing

@@ -35,7 +35,7 @@ pub(super) struct Stall {
 pub(super) struct ReceivedAge {
     /// Age of the query when the previous member sent it.
     pub(super) when_sent: Duration,
-    /// Upper bound for the time that the query has waited in the socket buffer during a stall.
+    /// Upper bound for the time that the query has waited in the socket buffer while this process was paused.
     pub(super) waited: Duration,
 }
 
@@ -69,8 +69,8 @@ impl Transmission {
         self.message.bytes_in(Dialect::Native).len() + if self.age.is_some() { AGE_BYTES } else { 0 }
     }
 
-    /// Returns whether the broadcast may be sent to the member. Old queries are withheld if their age cannot be
-    /// included, because the member would restart their timeout.
+    /// Returns whether the broadcast may be sent to the member. An old query is withheld if its age cannot be sent with
+    /// it, because the member would give the query its full timeout again.
     pub(super) fn may_be_sent_to(&self, row: &Row) -> bool {
         if row.versions.supports_query_ages() || row.versions == Versions::STOPPED {
             // Messages to suspected and stopped members use HashiCorp's dialect, which cannot carry a query's age.

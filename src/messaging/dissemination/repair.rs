@@ -42,7 +42,7 @@ const MAX_REQUESTED: usize = 1024;
 const MIN_COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of members that forward broadcasts directly to each member that does not support tree broadcast.
 const SENDERS_PER_OFF_RING_MEMBER: usize = 3;
-/// Limits how many members that do not support tree broadcast get their broadcasts directly from this agent.
+/// Limit on the number of members without tree broadcast to which this agent sends broadcasts directly.
 const MAX_OFF_RING_TARGETS: usize = 8;
 /// Delay before a broadcast is sent a second time to members that do not support tree broadcast, in milliseconds.
 const OFF_RING_RESEND_DELAY_MS: std::ops::Range<u64> = 200..400;
@@ -68,8 +68,8 @@ fn nearest_neighbour(members: &Members, side: usize) -> Option<&Row> {
     neighbours_on_side(members, side).next().and_then(|name| members.row(name))
 }
 
-/// Returns the number of sides (0 to 2) on which this agent has a neighbour on the repair ring. If there is only one
-/// other member, only side 0 counts.
+/// Returns the number of sides (0 to 2) on which this agent has a neighbour on the repair ring. If the ring has only
+/// one other member, that member is the neighbour on side 0.
 fn num_neighbour_sides(members: &Members) -> usize {
     // An agent that has left or is stopping is not on the ring itself.
     let me = members.local_row();
@@ -312,7 +312,8 @@ impl Disseminator {
         send_broadcasts(row, None, &broadcasts, ctx);
     }
 
-    /// Sends the ids of the latest broadcasts to a member. Both `max_ids` and [`MAX_LISTED_IDS`] limit their number.
+    /// Sends the ids of the latest broadcasts to a member. Sends at most `max_ids` ids, and never more than
+    /// [`MAX_LISTED_IDS`].
     fn announce_recent_ids(&mut self, max_ids: u32, row: &Row, ctx: &mut DisseminationContext) {
         let max_ids = (max_ids as usize).min(MAX_LISTED_IDS);
         // Check the rate limit before searching the store, because the search is expensive even if it finds nothing.
@@ -320,7 +321,8 @@ impl Disseminator {
             return;
         }
         let mut ids: Vec<BroadcastId> = self.store.latest_ids(max_ids, ctx.clocks, ctx.now).collect();
-        // The member requests the broadcasts in this order, and thus receives the oldest first.
+        // List the oldest id first. The member requests the broadcasts in the listed order, so it receives them oldest
+        // first.
         ids.reverse();
         send_ihave(row, &ids, ctx);
     }
@@ -376,9 +378,9 @@ impl Disseminator {
             let Some(row) = members.row(name) else { continue };
             let confirmer = Confirmer::new(name);
             let items = due.iter().filter_map(|id| Some((*id, self.store.get(*id)?)));
-            // Do not forward broadcasts that arrived by repair to a member that supports stamps. Such a member is off
-            // the ring only because it has stopped. If it has restarted without a snapshot, it would treat an old event
-            // as new.
+            // Do not forward broadcasts that arrived by repair, and so may be old, to a member that supports event
+            // timestamps. Such a member also supports tree broadcast, and is off the ring only because it has stopped.
+            // If it has since restarted without a snapshot, it would treat an old event as new.
             let may_be_old = |item: &StoredBroadcast| {
                 row.versions.supports_stamps() && item.received_via == ReceivedVia::Repair
             };

@@ -1,7 +1,8 @@
 //! Rules for the retries of a broadcast that a neighbour on the repair ring has not confirmed.
 //!
-//! Under overload, confirmations arrive late and look like lost datagrams. Overload also causes membership messages, so
-//! most of these get few retries, and under a heavy load none. Gossip and the digests of the table deliver them too.
+//! Under overload, confirmations arrive late, which looks like packet loss and triggers retries. Overload also produces
+//! many membership messages. To avoid adding to the load, most membership messages get only a few retries, and none
+//! while the load is heavy. Gossip and the membership digests still deliver them.
 
 use super::pacing::MembershipLoad;
 use super::store::StoredBroadcast;
@@ -10,34 +11,36 @@ use crate::model::Moment;
 use crate::wire::message::{MembershipMessage, Message};
 use std::time::Duration;
 
-/// Delay before each retry, in milliseconds. The last delay is the wait for a confirmation of the last retry. From then
-/// on, only the digests in pings and acks can reveal that the neighbour lacks the broadcast.
+/// Delay before each retry, in milliseconds. The last entry is how long the agent waits for a confirmation after the
+/// final retry. After that, only the digests in pings and acks can reveal that the neighbour lacks the broadcast.
 const DELAYS_MS: [u64; 8] = [50, 50, 100, 200, 400, 800, 1600, 3200];
-/// Maximum delay before the first retry, which also waits for the neighbour's last round trip.
+/// Maximum delay before the first retry. The delay grows with the last measured round-trip time to the neighbour, up to
+/// this limit.
 const MAX_FIRST_DELAY: Duration = Duration::from_millis(500);
-/// Number of retries that any membership message gets, unless the load is heavy. With fewer, a lossy network would
-/// delay some of these messages by many seconds.
+/// Number of retries that every membership message gets, unless the load is heavy. With fewer retries, packet loss
+/// would delay some membership messages by many seconds.
 const EARLY_RETRIES: u8 = 2;
-/// Number of the first of the two late retries, which are due 1.6 and 3.2 seconds after the broadcast.
+/// Number of the first late retry, counted from 1. The two late retries are due 1.6 and 3.2 seconds after the
+/// broadcast.
 const FIRST_LATE_RETRY: u8 = 6;
-/// Maximum number of members on the ring with which refutations keep all their retries. A small cluster accepts more
-/// traffic under overload to prevent false failures. With more members, packet loss soon causes a heavy load, which ends
-/// the retries anyway.
+/// Maximum ring size at which refutations get the full number of retries. In a small cluster, preventing false failure
+/// detections is worth the extra traffic under overload. In a larger cluster, packet loss soon causes a heavy load,
+/// which stops the retries anyway.
 const MAX_MEMBERS_FOR_REFUTATION_RETRIES: usize = 100;
 /// Maximum number of neighbours on each side to which a broadcast is resent.
 pub(super) const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
 
-/// Kind of a broadcast, as far as it matters for its retries.
+/// Category of a broadcast, which determines how many retries the broadcast gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RetryClass {
     /// An event, a query, or a message whose confirmation a local caller is waiting for.
     Essential,
-    /// A leave, which overload does not cause.
+    /// A leave message. It gets more retries than most membership messages, because overload does not produce leaves.
     Leave,
-    /// An alive message that contradicts an accusation. Its loss causes a false failure.
+    /// An alive message that refutes a suspect or dead message. If it is lost, a healthy member is declared failed.
     Refutation,
-    /// Any other alive message about this agent, such as new tags. If a short outage swallows the early retries, no
-    /// other member can repeat the message.
+    /// Any other alive message about this agent, for example with new tags. It also gets late retries: if the early
+    /// retries are lost in a short outage, no other member has the message to resend it.
     OwnChange,
     /// Any other membership message.
     Ordinary,
@@ -46,7 +49,8 @@ pub(super) enum RetryClass {
 impl RetryClass {
     pub(super) fn from_broadcast(item: &StoredBroadcast, members: &Members) -> RetryClass {
         let Message::Membership(message) = item.message.message() else { return RetryClass::Essential };
-        // The member's row describes an alive message, because a newer one would have replaced it in the store.
+        // The member's row in the table shows why this alive message was sent. The row cannot refer to a newer alive
+        // message, because a newer message would have replaced this one in the store.
         let is_refutation =
             |node| members.row(node).is_some_and(|row| row.alive_cause == AliveCause::Refutation);
         match message {
@@ -63,7 +67,7 @@ impl RetryClass {
 /// Retry of a broadcast on one side of the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Retry {
-    /// Number of neighbours that get the broadcast, beginning with the nearest. Zero if this retry is left out.
+    /// Number of neighbours to which the broadcast is resent, starting with the nearest. Zero if this retry is skipped.
     pub(super) num_targets: usize,
     /// Time until the next retry.
     pub(super) delay: Duration,
@@ -74,7 +78,8 @@ pub(super) fn first_retry_delay(round_trip: Duration) -> Duration {
     MAX_FIRST_DELAY.min(Duration::from_millis(DELAYS_MS[0]) + round_trip)
 }
 
-/// Returns the retry with this number, counted from 1, in a ring with `members` members. Returns `None` if repair ends.
+/// Returns the targets and the delay for retry `number` (counted from 1) on a ring of `members` members. Returns `None`
+/// if the broadcast gets no more retries.
 pub(super) fn permitted_retry(
     class: RetryClass,
     number: u8,

@@ -18,7 +18,7 @@ const MEMBERSHIP_RETENTION: Duration = Duration::from_secs(5);
 const MAX_ITEMS: usize = 8192;
 /// Maximum memory for stored broadcasts, in bytes.
 pub const MAX_BYTES: usize = 2560 * 1024;
-/// `Store::latest_ids` scans at most this many times as many entries as the number of ids requested.
+/// Limits the search in `Store::latest_ids`, which scans at most this many entries for each requested id.
 const SEARCH_FACTOR: usize = 4;
 /// The agent schedules a wake-up to remove expired broadcasts only if at least this many broadcasts are stored.
 const MIN_EXPIRY_BATCH: usize = 256;
@@ -38,7 +38,8 @@ const FEW_SEEN: usize = 1024;
 /// and each hash table slot takes 9.
 #[cfg(any(test, feature = "internals"))]
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN * 16 + MAX_SEEN.next_power_of_two() * 9;
-/// Time resolution of `Store::settling`: ids that arrive within this interval share one entry.
+/// Time resolution of `Store::settling`, the list of Lamport times that are too recent for the digests. Ids that arrive
+/// within this interval share one entry.
 const SETTLING_STEP: Duration = Duration::from_millis(50);
 /// Number of Lamport times that a digest covers.
 const DIGEST_TIMES: u64 = 256;
@@ -50,11 +51,12 @@ const MAX_CONFIRMERS: usize = 8;
 /// The way in which a broadcast reached this agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReceivedVia {
-    /// By tree broadcast, which is already on its way to the other members.
+    /// The broadcast arrived by tree broadcast, so it is already on its way to the other members.
     Tree,
-    /// By repair or push/pull, from a member that supports tree broadcast.
+    /// The broadcast arrived by repair or push/pull, from a member that supports tree broadcast.
     Repair,
-    /// From this agent itself, or from a member without tree broadcast. This agent has to start a tree broadcast.
+    /// The broadcast comes from this agent itself, or from a member without tree broadcast. This agent has to start a
+    /// tree broadcast for it.
     OffTree,
 }
 
@@ -235,9 +237,9 @@ impl Store {
         self.seen.iter().any(|seen| seen.ids.contains(&id))
     }
 
-    /// Returns whether an event or a query may be forwarded before the event protocol has checked it. This excludes
-    /// messages that the event protocol would reject for their size or Lamport time, and messages so old that
-    /// duplicates cannot be detected.
+    /// Returns whether an event or a query may be forwarded before the event protocol has checked it. Returns false if
+    /// the event protocol would reject the message for its size or Lamport time, or if the message is too old for
+    /// duplicate detection.
     pub(super) fn is_plausible(
         &self,
         message: &Message,
@@ -270,8 +272,8 @@ impl Store {
         self.seen[kind as usize].insert(id, ltime);
         let last = self.settling.iter_mut().rev().take(2).find(|(_, of, _)| *of == kind);
         match last {
-            // Merge this Lamport time into the latest entry of the same kind. As a result, the digest may cover it up
-            // to `SETTLING_STEP` early.
+            // Merge this Lamport time into the latest entry of the same kind. The digest may then include the new id up
+            // to `SETTLING_STEP` earlier than usual.
             Some((at, _, latest)) if now < *at => *latest = (*latest).max(ltime),
             _ => self.settling.push_back((now + SETTLING_STEP, kind, ltime)),
         }

@@ -161,11 +161,11 @@ fn broadcasts_in_quick_succession_share_datagrams() {
     later.extend(many.run(MS(300)));
     let later = later.iter().filter(|(_, sent)| !forwarded(std::slice::from_ref(sent)).is_empty()).count();
     assert!((1..=FANOUT).contains(&at_once));
-    // In 290 ms, three more tree broadcasts start at once, and then one every 50 ms.
+    // Within 290 ms, the rate limit allows three more tree broadcasts without delay, and then one every 50 ms.
     assert!((7 * at_once..=9 * at_once).contains(&later), "{later} after {at_once}");
 }
 
-/// Otherwise the neighbours would request the broadcasts and forward them one by one.
+/// If the broadcasts were announced earlier, the neighbours would request them and forward them one by one.
 #[test]
 fn broadcasts_are_announced_only_after_their_tree_broadcast_has_started() {
     let mut many = TestDisseminator::with_many(99);
@@ -232,7 +232,7 @@ fn many_membership_messages_are_gossiped_and_announced_once() {
     assert_eq!(many.disseminator.take_gossip_broadcasts().len(), 200);
     // The messages are announced once to both neighbours.
     assert!(later.len() <= 4 && later.iter().all(|(_, (_, messages))| messages.len() == 1), "{later:?}");
-    // Events are not affected, and five seconds later, neither are membership messages.
+    // Events still use tree broadcast under heavy load. Membership messages use it again after five seconds.
     many.member.now = start + MS(4800);
     assert!(forwarded(&many.broadcast(alive("early", 1).into(), None)).is_empty());
     assert!(!forwarded(&many.broadcast(event(1, "x"), None)).is_empty());
@@ -400,8 +400,8 @@ fn responses_to_id_requests_are_rate_limited() {
     assert!((100..200).contains(&count), "{count}");
 }
 
-/// A forged message or a merge of clusters can raise a clock. Without this, the member would reject the messages of all
-/// others as too old.
+/// A forged message or a cluster merge can raise a member's Lamport clock far ahead. Unless the other members adopt
+/// that clock, the member rejects all their messages as too old.
 #[test]
 fn clock_that_is_far_ahead_is_announced_and_adopted() {
     let mut w = TestDisseminator::with_many(50);
@@ -434,7 +434,8 @@ fn clock_that_is_far_ahead_is_announced_and_adopted() {
     );
 }
 
-/// An agent that stops announces versions without tree broadcast, which takes it off its own rings.
+/// A stopping agent announces protocol versions without tree broadcast, and so no longer appears on its own copy of the
+/// rings.
 #[test]
 fn stopping_agent_still_announces_broadcasts_to_its_neighbours() {
     for others in 0..=3 {

@@ -1,24 +1,27 @@
-//! The clocks of a cluster, which give each user event a timestamp. A member compares that timestamp with the time of
-//! its own join, and runs only the later events.
+//! Cluster clocks, which give each user event a timestamp (*stamp*). A member compares the stamp with the time of its
+//! own join, and runs only the events that were sent later.
 //!
-//! An agent that belongs to no cluster starts a new clock at zero, with a random id. Members advance the
-//! clock with their monotonic clocks, and adopt a later time from each other.
+//! An agent that belongs to no cluster starts a new clock at zero, with a random id. Each member advances its copy of
+//! the clock with its monotonic clock, and jumps forward if another member reports a later time.
 //!
-//! **Only a running clock dates events.** A restarted member does not know for how long it was stopped, so the time from
-//! its snapshot is only a lower bound. Usually another member corrects it within milliseconds. If the member has to
-//! record the time of an event or a join before that, it starts a further clock for its cluster.
+//! **Only a running clock, whose time is exact, is used for stamps.** A restarted member does not know how long it was
+//! stopped, so the time in its snapshot is only a lower bound. Another member usually corrects the time within
+//! milliseconds. If the member has to record the time of an event or a join before that, it starts an additional clock
+//! for its cluster.
 //!
-//! **Members with a common clock belong to one cluster**, and exchange their other clocks. A member calculates its own
-//! join time on each clock that it adopts.
+//! **Members that share a clock belong to the same cluster**, and exchange their other clocks. A member calculates its
+//! own join time on each clock that it adopts.
 //!
-//! **Members without a common clock** merge their clusters if both have met others since their start. Otherwise the
-//! member with the weaker [`ClusterAttachment`] gives up its clocks, and joins the cluster of the other member.
+//! **Members that share no clock** merge their clusters if each has synced with some other member since it started.
+//! Otherwise the member with the weaker [`ClusterAttachment`] gives up its clocks, and joins the cluster of the other
+//! member.
 //!
-//! A member stamps its events with its oldest running clock, so all members soon use the same one. The other clocks
-//! are still needed for the events that they have dated, so they travel with these events.
+//! A member stamps its events with its oldest running clock, so all members soon use the same clock. The other clocks
+//! are still needed to interpret the stamps of existing events, so a sync sends them along with those events.
 //!
-//! The simulation `event_law::members_run` fails without the further clocks, without borrowed ones (seed 29), and
-//! without those that were given up (seed 31).
+//! The simulation `event_law::members_run` shows that each mechanism is needed. It fails without the additional clocks,
+//! without the clocks borrowed from restarted members (seed 29), and without keeping the clocks that were given up
+//! (seed 31).
 
 mod clock;
 mod relation;
@@ -37,13 +40,13 @@ use relation::{Relation, relation_from_shared_clock};
 use std::cmp::Ordering;
 use std::time::Duration;
 
-/// Maximum age of a clock: a thousand years. Only a false time from another member can advance a clock that far. The
-/// members then replace the clock, so that it never gets stuck at the largest representable time.
+/// Maximum age of a cluster clock: a thousand years. A clock gets that far only if another member reports a bogus time.
+/// The members then replace the clock, so that it never gets stuck at the largest representable time.
 pub const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
 /// Minimum forward jump of a clock that is written to the snapshot. Smaller jumps only correct for network latency.
 const MIN_RECORDED_JUMP: Duration = Duration::from_millis(100);
-/// Maximum time by which a running clock is assumed to be behind because of the latency of syncs, even on a slow
-/// network.
+/// Maximum time by which this member's copy of a running cluster clock is assumed to lag because of network latency,
+/// even on a slow network.
 const MAX_LAG: Duration = Duration::from_secs(1);
 /// Maximum number of clocks of former clusters that are kept in `ClusterClocks::given_up`.
 const MAX_GIVEN_UP: usize = 8;
@@ -51,7 +54,7 @@ const MAX_GIVEN_UP: usize = 8;
 /// Time at which an event was sent, relative to the time at which this member joined the event's cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dating {
-    /// The stamp is from a cluster to which this member has no record of having belonged.
+    /// The event's timestamp comes from a cluster that this member has no record of ever joining.
     OtherCluster,
     /// The event was sent this long before this member joined.
     BeforeJoin(Duration),
@@ -67,8 +70,8 @@ pub struct ClockComparison {
     pub has_new_clock: bool,
     /// Whether this member has received a clock that is older than all of its own.
     pub has_changed_cluster: bool,
-    /// Time for which the cluster has run while this member was stopped, if that has become known since the last
-    /// sync. Otherwise zero.
+    /// Time for which the cluster kept running while this member was stopped. Zero unless this member has discovered
+    /// the gap since the previous sync.
     pub lag: Duration,
 }
 
@@ -85,7 +88,8 @@ pub struct ClusterClocks {
     attachment: ClusterAttachment,
     /// Whether the clocks have changed since they were last passed to the snapshot.
     has_changed: bool,
-    /// Value of [`ClockComparison::lag`] for the next sync. A datagram can correct a clock before the next sync does.
+    /// Downtime of this member that the next sync reports as [`ClockComparison::lag`]. It is stored here because a
+    /// datagram can correct a clock, and so reveal the downtime, before that sync.
     lag: Duration,
     started_at: Moment,
     rng: Rng,
@@ -134,8 +138,8 @@ impl ClusterClocks {
         self.given_up.extend(self.current.drain(..).rev());
     }
 
-    /// Returns whether the result of [`ClusterClocks::belonging`] has changed since the last call, other than by the
-    /// passing of time.
+    /// Returns whether the clock state for the snapshot ([`ClusterClocks::belonging`]) has changed since the last call.
+    /// The normal advance of the clocks is not a change.
     pub fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }
@@ -143,8 +147,8 @@ impl ClusterClocks {
     /// Returns the cluster membership and the main clocks, as the snapshot stores them.
     pub fn belonging(&self, now: Moment) -> Belonging {
         match self.attachment {
-            // The clock is not stored, so that hosts that are cloned from an installed but unused image do not share a
-            // clock.
+            // The clock of a member that has never synced is not stored. If it were, all hosts cloned from a machine
+            // image with a fresh installation would share that clock.
             ClusterAttachment::Alone => Belonging::Alone,
             ClusterAttachment::Undated => Belonging::Undated,
             ClusterAttachment::Resumed | ClusterAttachment::Connected => {
@@ -177,8 +181,9 @@ impl ClusterClocks {
         self.present(now)
     }
 
-    /// Returns the current time on the oldest running clock. Returns `None` if this member is [`ClusterAttachment::Undated`],
-    /// because the other members do not share its clock and would attribute the stamp to another cluster.
+    /// Returns the current time on the oldest running clock. Returns `None` if this member shares no clock with its
+    /// cluster ([`ClusterAttachment::Undated`]), because the other members would attribute the timestamp to another
+    /// cluster.
     pub fn present(&self, now: Moment) -> Option<Stamp> {
         let clock = self.oldest_running(now).filter(|_| self.attachment != ClusterAttachment::Undated)?;
         Some(clock.stamp(now))
@@ -201,8 +206,9 @@ impl ClusterClocks {
         self.current.iter_mut().chain(&mut self.given_up).find(|clock| clock.id() == id)
     }
 
-    /// Returns whether this member has the clock that `stamp` refers to, and that clock is running. Only then may the
-    /// member store the event, so that each sync that forwards the event also carries the clock's exact time.
+    /// Returns whether this member has the clock that `stamp` refers to, and knows its exact time (the clock is
+    /// running). An event may be stored with its stamp only in that case, because each sync that forwards the stamp
+    /// must also carry the exact time of the clock.
     pub fn has_running_clock_for(&self, stamp: Stamp) -> bool {
         self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() == Accuracy::Running)
     }
@@ -210,10 +216,11 @@ impl ClusterClocks {
     pub fn date(&self, stamp: Stamp) -> Dating {
         match self.find(stamp.cluster) {
             None => Dating::OtherCluster,
-            // No clock advances past `MAX_AGE`, so every future member would treat this event as sent after its join,
-            // and run it.
+            // Reject a stamp at or beyond `MAX_AGE`. No clock advances that far, so the event would look new to every
+            // member that ever joins, and each of them would run it.
             Some(_) if stamp.time >= MAX_AGE => Dating::OtherCluster,
-            // The join time on a borrowed clock is only a lower bound, so the event may precede the join by any amount.
+            // A borrowed clock was copied from a member that did not know the exact time, so the join time on it is
+            // only a lower bound. Assume that the event was sent arbitrarily long before the join.
             Some(clock) if clock.accuracy() == Accuracy::Borrowed => Dating::BeforeJoin(Duration::MAX),
             Some(clock) if stamp.time < clock.joined() => {
                 Dating::BeforeJoin(clock.joined().since(stamp.time))
@@ -229,7 +236,7 @@ impl ClusterClocks {
         clock.is_some_and(|clock| clock.time(now).since(stamp.time) + MAX_LAG < now.since(self.started_at))
     }
 
-    /// Advances a clock to a time that another member has read from it.
+    /// Advances this member's copy of a clock to the time in `stamp`, which comes from another member.
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
         let Some(clock) = self.find_mut(stamp.cluster).filter(|_| stamp.time <= MAX_AGE) else { return };
         let jump = clock.advance_to(stamp.time, now);
@@ -237,12 +244,12 @@ impl ClusterClocks {
             return;
         }
         self.has_changed = true;
-        // Only the oldest clock measures this member's absence. Another clock can be behind because this member has
-        // copied it from a host that had just restarted.
+        // Only a jump of the oldest clock shows how long this member was down. Other clocks can also jump because this
+        // member copied them from a host that had just restarted and was itself behind.
         let is_outdated =
             |oldest: &Clock| oldest.id() == stamp.cluster && oldest.accuracy() != Accuracy::Running;
         if self.oldest(now).is_some_and(is_outdated) {
-            // Take the largest jump instead of the sum, because several clocks can jump for the same absence.
+            // Take the largest jump instead of the sum, because the same downtime can make several clocks jump.
             self.lag = self.lag.max(jump);
         }
     }
@@ -269,8 +276,8 @@ impl ClusterClocks {
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
             return ClockComparison::default();
         };
-        // If a clock has exceeded `MAX_AGE` here but the other member still uses it, this member's copy was advanced by
-        // a false time. Forget that copy.
+        // This member may have given up a clock for exceeding `MAX_AGE` while the other member still uses it. In that
+        // case, a bogus time has corrupted the local copy, so discard the copy.
         let is_in_use = |clock: &Clock| readings.iter().any(|reading| reading.cluster == clock.id());
         self.given_up.retain(|clock| clock.time(now) <= MAX_AGE || !is_in_use(clock));
         for reading in &readings {
@@ -289,8 +296,9 @@ impl ClusterClocks {
                 self.give_up_current();
             }
             for mut theirs in readings {
-                // This member may still have a copy of the clock that is far ahead of the estimate of a restarted peer.
-                // The clock continues from that copy, so `joined` and `linked` have to be calculated from its time.
+                // If this member already has a copy of the clock, use the time of that copy, which can be far ahead of
+                // the time that a restarted peer reports. The clock continues from the local copy, so `joined` and
+                // `linked` must be calculated from its time.
                 theirs.time = self.find(theirs.cluster).map_or(theirs.time, |clock| clock.time(now));
                 let mut reading = relation.own_reading(theirs, known_for);
                 if let Some(former) = former_relation {
@@ -302,7 +310,8 @@ impl ClusterClocks {
         let is_new = |clock: &Clock| before.iter().all(|old| old.id() != clock.id());
         let has_changed_cluster = self.oldest(now).is_some_and(is_new);
         if shared_relation.is_none() {
-            // Only a running clock records the time of this join exactly.
+            // Recording the exact time of this join requires a running clock. A clock restored from a snapshot may be
+            // behind.
             self.ensure_running_clock(now);
         }
         self.enforce_limits(now);
@@ -329,8 +338,8 @@ impl ClusterClocks {
         if clock.accuracy() == Accuracy::Borrowed
             && let Some(relation) = shared_relation
         {
-            // Each jump of a borrowed clock also advances its join time, possibly too far. Correct the join time from
-            // the other clocks that both members share.
+            // While the clock's time was only an estimate (`Borrowed`), each forward jump also advanced the join time,
+            // possibly too far. Recalculate the join time from the clocks that both members share.
             clock.keep_earlier_join_and_link_times(relation.own_reading(theirs, known_for));
         }
         if clock.confirm() {

@@ -20,7 +20,8 @@ pub struct EventMemory {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub belonging: Belonging,
-    /// Minimum Lamport time of the events to run, if their stamps cannot decide.
+    /// Minimum Lamport time that an event needs in order to run. It applies only to events whose timestamp is missing
+    /// or inconclusive.
     pub min_time: LamportTime,
     /// Fingerprint of the member's primary key, or `None` without encryption.
     pub primary_key: Option<u32>,
@@ -52,7 +53,7 @@ impl ClusterRecord {
 /// Events that must not be delivered again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandledEvents {
-    /// The events with the latest Lamport times. None is below `floor`.
+    /// Keys of the most recent handled events. All have a Lamport time of at least `floor`.
     keys: BTreeSet<EventKey>,
     /// Lamport time below which events are no longer remembered one by one. Any of them may have been handled.
     floor: LamportTime,
@@ -61,8 +62,8 @@ pub struct HandledEvents {
 impl HandledEvents {
     /// Adds an event. Returns whether it was not yet recorded as handled.
     ///
-    /// A key with a stamp does not replace the same key without a stamp. Both events were delivered, so they are
-    /// different events.
+    /// A key with a timestamp does not replace the same key without a timestamp. Both were delivered, so they must
+    /// belong to different events.
     pub fn insert(&mut self, key: EventKey) -> bool {
         let is_new = key.ltime >= self.floor && self.keys.insert(key);
         if self.keys.len() > MAX_HANDLED_EVENTS
@@ -113,7 +114,7 @@ mod tests {
     #[test]
     fn stamps_tell_handled_events_apart_unless_one_is_missing() {
         let mut handled = HandledEvents::default();
-        // The low bits of this stamp cancel out, which must not look like a missing stamp.
+        // The cluster id and the time of this stamp XOR to zero, which must not be mistaken for a missing stamp.
         handled.insert(key("a", Some(7)));
         handled.insert(key("b", None));
         handled.insert(key("b", Some(1)));

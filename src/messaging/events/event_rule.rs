@@ -1,14 +1,14 @@
 //! Decides whether a user event runs. A member runs each event exactly once if the event was sent in its cluster after
 //! the member joined.
 //!
-//! The stamp of an event states in which cluster and when it was sent, and [`ClusterClocks`] has the time of the join.
-//! The store in `event_store` drops the events that this process has received before, and [`HandledEvents`] lists the
-//! events that earlier processes have handled.
+//! The timestamp (*stamp*) of an event states when and in which cluster the event was sent, and [`ClusterClocks`] has
+//! the time of the join. The store in `event_store` drops the events that this process has received before, and
+//! [`HandledEvents`] lists the events that earlier processes have handled.
 //!
-//! **If the stamp cannot decide, the rule of HashiCorp's Serf applies**: a member skips the events whose Lamport time
-//! is lower than the cluster's Lamport clock at its join. This rule covers events without a stamp, including broadcasts
-//! whose clock this member does not have. It also covers a datagram that is stamped shortly before the join, because
-//! the clocks of two members can differ slightly.
+//! **If the stamp is missing or inconclusive, the rule of HashiCorp's Serf applies**: a member skips the events whose
+//! Lamport time is lower than the cluster's Lamport clock was when the member joined. A broadcast whose stamp refers to
+//! an unknown clock is treated as having no stamp. A stamp is inconclusive if the event arrives in a datagram and is
+//! stamped shortly before the join, because the clocks of two members can differ slightly.
 
 #[cfg(test)]
 mod tests;
@@ -79,12 +79,14 @@ impl PastEvents {
     }
 }
 
-/// Reason for a sync, as far as it matters for a member without a common clock.
+/// Reason why a sync takes place. If the two members share no cluster clock, the reason helps to decide which past
+/// events this agent runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncReason {
     /// This agent has joined an address that is neither in its membership table nor in its snapshot.
     JoinOfStranger,
-    /// The other member has started the sync, and lists this lone agent as suspected or failed.
+    /// The other member has started the sync and lists this agent as suspected or failed, while this agent has not
+    /// synced with any member yet.
     Reconnect,
     Other,
 }
@@ -96,7 +98,8 @@ pub struct PeerClocks<'a> {
     pub cluster: Option<&'a ClusterView>,
     /// Lamport clock of the other member.
     pub event_ltime: LamportTime,
-    /// Time for which the membership table has listed the other member as active, or the other's table this one.
+    /// Time for which this agent's membership table has listed the other member as active. For a reconnect, it is the
+    /// time since this agent's own start, because the other member has listed this agent all along.
     pub known_for: Duration,
     pub sync_reason: SyncReason,
     /// Whether the join that has caused this sync has requested a replay of past events.
@@ -108,7 +111,8 @@ pub struct EventRule {
     pub(super) clocks: ClusterClocks,
     /// Events that earlier processes of this agent have handled.
     handled: HandledEvents,
-    /// Minimum Lamport time of the events to run, if their stamps cannot decide.
+    /// Minimum Lamport time that an event needs in order to run. It applies only to events whose timestamp is missing
+    /// or inconclusive.
     min_time: LamportTime,
     /// Fingerprint of the primary key.
     primary_key: Option<u32>,
@@ -117,8 +121,9 @@ pub struct EventRule {
     /// Cluster record of a previous process that used other encryption keys. The snapshot keeps this record until this
     /// member meets another member, because the new keys may be a configuration mistake.
     former_record: Option<ClusterRecord>,
-    /// Time until which events that are stamped before the join are decided by their Lamport time instead. A member
-    /// that was [`ClusterAttachment::Undated`] has belonged to its cluster for longer than its clocks show.
+    /// Until this time, an event whose timestamp precedes the join is judged by its Lamport time instead. This is
+    /// needed after a member that shared no clock with its cluster ([`ClusterAttachment::Undated`]) adopts the
+    /// cluster's clocks: the member really joined earlier than the recorded join time.
     undated_until: Moment,
     /// Time until which events from before the join are replayed. A large number of such events takes several syncs to
     /// arrive.
@@ -138,9 +143,9 @@ impl EventRule {
         rng: Rng,
     ) -> EventRule {
         let mut clocks = ClusterClocks::new(&memory.cluster.belonging, now, rng);
-        // A host that no longer has its former primary key has probably moved to another cluster. It must not bring its
-        // old clocks along. Otherwise the next host that moves would mistake the new cluster for its old one, and run
-        // the past events of the new cluster.
+        // A host that no longer has its former primary key has probably moved to another cluster, so it gives up its
+        // old clocks. If the new cluster adopted those clocks, the next host to move would mistake the new cluster for
+        // its old one, and would run the new cluster's past events.
         let has_lost_key =
             memory.cluster.primary_key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former));
         let may_have_moved = has_lost_key && matches!(memory.cluster.belonging, Belonging::Dated(_));
@@ -229,8 +234,9 @@ impl EventRule {
             self.replay_until = Moment::ZERO;
         }
         let has_changed_cluster = if peer_clocks.cluster.is_none() || now < self.undated_until {
-            // A member that has belonged to its cluster without a shared clock receives new clocks without changing
-            // clusters. So only a member that was alone counts as having joined.
+            // Without shared clocks, receiving a new clock does not prove a change of cluster: the member may have
+            // belonged to this cluster all along. Assume that the member has joined a cluster only if it was alone
+            // before.
             attachment == ClusterAttachment::Alone
         } else {
             comparison.has_changed_cluster
@@ -254,7 +260,7 @@ impl EventRule {
         self.clocks.witness(Stamp { time: stamp.time.plus(Duration::from_micros(1)), ..stamp }, now);
     }
 
-    /// Returns the clocks for a sync that offers these events.
+    /// Returns the cluster clocks to send in a sync together with `events`.
     pub fn view(&mut self, events: &[Arc<UserEvent>], now: Moment) -> ClusterView {
         self.clocks.view(events.iter().filter_map(|event| event.stamp), now)
     }

@@ -3,8 +3,9 @@
 //! HashiCorp agents store the last 512 Lamport times and drop older events, so that a burst of two thousand events is
 //! mostly lost. This agent stores all recent events, limited only by memory.
 //!
-//! Members that are cut off from each other use the same Lamport times, so these times alone neither identify an event
-//! nor show its age. Events that differ only in their stamps are called twins, and are stored side by side.
+//! Members on different sides of a network partition reuse the same Lamport times, so a Lamport time neither identifies
+//! an event nor shows its age. Events that differ only in their timestamps are called *twins*, and each twin is stored
+//! separately.
 
 mod evicted;
 #[cfg(test)]
@@ -59,7 +60,8 @@ struct Entry {
     /// Start of the retention time, which is usually the time at which the event was received.
     since: Moment,
     event: Arc<UserEvent>,
-    /// Stamp that was removed from the event, because this member could not date it.
+    /// Timestamp that was removed from the event because this member lacks the exact time of the cluster clock that it
+    /// refers to. The timestamp is restored once that time is known.
     unknown_stamp: Option<Stamp>,
 }
 
@@ -72,7 +74,7 @@ pub(super) struct EventStore {
     /// Number of stored events that differ from an earlier entry only in their stamp (twins).
     num_twins: usize,
     evicted: EvictedEvents,
-    /// Record of the events that were recently evicted or reported as too old. It prevents repeated reports.
+    /// Fingerprints of the events that were recently evicted or reported as too old. They prevent repeated reports.
     traces: Traces,
 }
 
@@ -141,10 +143,11 @@ impl EventStore {
         end - count..end
     }
 
-    /// Restarts the retention time of the events directly before `position` that were sent later than `stamp`.
+    /// Restarts the retention time of the events directly before `position` whose timestamps are later than `stamp`.
     ///
-    /// A member that was partitioned gives its new events low Lamport times, so they are evicted first. Without the
-    /// restart, the events that it receives after the partition would evict its own events before they have spread.
+    /// A partitioned member gives its new events low Lamport times, and events with low Lamport times are evicted
+    /// first. When the partition heals, the member receives many events with higher Lamport times. Without the restart,
+    /// those events would evict the member's own events before they have reached the rest of the cluster.
     fn retain_later_events(&mut self, stamp: Stamp, position: usize, now: Moment) {
         let is_later = |other: Stamp| other.cluster == stamp.cluster && other.time > stamp.time;
         for entry in self.entries.range_mut(..position).rev().take(EVENT_BUFFER_SIZE) {
@@ -155,9 +158,9 @@ impl EventStore {
         }
     }
 
-    /// Returns whether to report an event that was refused as too old. Each event is reported only once. An event that
-    /// this store has recently evicted is not reported, because members evict at different times, so even the syncs of
-    /// a healthy cluster contain such events.
+    /// Returns whether to report an event that was refused as too old. Each event is reported only once. Events that
+    /// this store has recently evicted are not reported at all: members evict at different times, so syncs contain such
+    /// events even in a healthy cluster.
     pub(super) fn should_report(&mut self, too_old: &UserEvent) -> bool {
         let is_unknown = !self.traces.contains(too_old);
         if is_unknown {
@@ -176,7 +179,7 @@ impl EventStore {
         }
     }
 
-    /// Gives back the stamps that were set aside, if they can be dated now.
+    /// Restores the timestamps that were removed from events, for each cluster clock whose exact time is now known.
     pub(super) fn restore_stamps(&mut self, has_running_clock_for: impl Fn(Stamp) -> bool) {
         for entry in &mut self.entries {
             if let Some(stamp) = entry.unknown_stamp.take_if(|stamp| has_running_clock_for(*stamp)) {
@@ -204,9 +207,9 @@ impl EventStore {
         Some(event)
     }
 
-    /// Returns the number of events, counting events that differ only in their stamps (twins) once. Earlier releases
-    /// store only one of the twins, and the digests in a sync with such a release match only if both sides keep the
-    /// same events.
+    /// Returns the number of events, where events that differ only in their timestamps (twins) count as one. Earlier
+    /// releases store only one of the twins. Counting the same way makes this agent keep the same events as such a
+    /// release, so that their digests match in a sync.
     fn len_without_twins(&self) -> usize {
         self.entries.len() - self.num_twins
     }

@@ -58,7 +58,7 @@ pub struct UserEventSettings {
 
 #[cfg(any(test, feature = "internals"))]
 impl Default for UserEventSettings {
-    /// Returns the settings of an agent without a configuration, a key and a snapshot.
+    /// Returns the settings of an agent that has no configuration, no encryption key and no snapshot.
     fn default() -> UserEventSettings {
         UserEventSettings {
             size_limit: 512,
@@ -161,8 +161,9 @@ impl UserEvents {
         state.insert(event, now).ok()
     }
 
-    /// Keeps the stamp of a stored event until this member can date it. A sync that passes the clock on must also pass
-    /// on the stamp, because the new clock raises the other member's minimum Lamport time.
+    /// Saves the timestamp that was removed from a stored event, so that it can be restored once this member has the
+    /// cluster clock that it refers to. A sync that sends this clock must also send the timestamp. Adopting the clock
+    /// raises the other member's minimum Lamport time, so that member could skip the event if it had no timestamp.
     pub fn set_stamp_aside(&self, event: &UserEvent, stamp: Stamp) {
         self.0.lock().store.set_stamp_aside(event, stamp);
     }
@@ -220,8 +221,8 @@ impl UserEvents {
         self.0.lock().rule.clocks.present(now)
     }
 
-    /// Returns whether this agent has the running clock that `stamp` refers to. Otherwise it needs a sync before it can
-    /// decide about the event.
+    /// Returns whether this agent knows the exact time of the cluster clock that `stamp` refers to. If not, the agent
+    /// needs a sync before it can tell from the timestamp whether to run the event.
     pub fn has_running_clock_for(&self, stamp: Stamp) -> bool {
         self.0.lock().rule.clocks.has_running_clock_for(stamp)
     }
@@ -513,7 +514,7 @@ mod tests {
         let e = UserEvents::new(settings, NOW, &mut Rng::with_seed(1));
         join(&e, LamportTime(u64::MAX));
         assert!(is_delivered(&e, &event(1, "new", ""), NOW));
-        // The highest clock that a member can have.
+        // Join a member whose Lamport clock has the highest valid value.
         join(&e, ceilings.max_lamport_time(NOW).next());
         assert!(!is_delivered(&e, &event(2, "old", ""), NOW));
     }

@@ -1,4 +1,4 @@
-//! Commands of an operator, and the queries that they become.
+//! An operator's key commands, and the internal queries that carry them out.
 
 use super::rotation_query::RotationQuery;
 use super::{KeyOperation, LIST_KEYS_QUERY};
@@ -30,9 +30,9 @@ impl fmt::Debug for KeyCommand {
 }
 
 impl KeyCommand {
-    /// Returns the parameters of the internal query for this command. The length of the key is validated here only for
-    /// a removal. The members validate it for the other operations, but removing a truncated key would succeed and
-    /// leave the real key valid.
+    /// Returns the parameters of the internal query for this command. The key length is validated here only for a
+    /// removal, because the members validate it for the other operations. Without this check, removing a truncated key
+    /// would report success although the real key is still on the keyring.
     pub fn query_params(&self) -> Result<QueryParams, Problem> {
         let (name, key) = match self {
             KeyCommand::Change(step, text) => {

@@ -1,18 +1,21 @@
-//! The decisions of `serf keys -rotate`. They run in the command, so that a rotation outlasts a restart of its agent.
+//! Decision logic of `serf keys -rotate`. It runs in the command rather than in the agent, so that a rotation survives
+//! a restart of the agent.
 //!
-//! A rotation installs a new key, uses it, and removes each old key. Before and after each step, a *survey* asks all
-//! members for their keys. The next step is always the first one that some member has not confirmed, or that its keys
-//! do not show. A member that has restarted, joined or lost a message therefore only causes a repetition. The keyring
-//! files are the only state, and a repeated command treats all keys that it finds there as old ones.
+//! A rotation installs a new key, makes it the primary key, and removes each old key. Before and after each step, a
+//! *survey* asks all members for their keys. The next step is always the first step that some member has not confirmed,
+//! or that is not reflected in its keyring. If a member restarts, joins or loses a message, the rotation therefore just
+//! repeats some steps. The keyring files are the only persistent state. If the command is run again, it treats all keys
+//! in the keyrings as old keys.
 //!
 //! # Two rotations at once
 //!
-//! A rotation cannot tell whether a key belongs to an interrupted rotation or to a running one, and a survey is outdated
-//! by the time of the next step. The members therefore protect themselves: each step lists the keys that its rotation
-//! knows, and a member with any other key refuses it. A rotation knows only keys that were created before its own. Once
-//! all members have its key, no earlier rotation can change anything, and the keys of those can be removed safely.
+//! A rotation cannot tell whether a key belongs to an interrupted rotation or to a running one, and a survey may be
+//! stale by the time of the next step. The members therefore check each step themselves: a step lists the keys that its
+//! rotation knows, and a member that has any other key refuses the step. Besides its own new key, a rotation knows only
+//! older keys. Once all members have the new key, they refuse the steps of all earlier rotations, so the keys of those
+//! rotations can be removed safely.
 //!
-//! If a survey finds a foreign key, `Plan::judge_foreign_keys` decides which rotation continues.
+//! If a survey finds a key of another rotation, `Plan::judge_foreign_keys` decides which rotation continues.
 
 use super::KeyOperation;
 use super::rotation_query::{MemberReport, MemberResponse, RotationReport, RotationStep};
@@ -22,7 +25,7 @@ use crate::wire::payload::keys::KeyStorage;
 use std::fmt;
 use std::time::Duration;
 
-/// Length of [`RotationAction::Pause`].
+/// Time for which the caller waits when it receives [`RotationAction::Pause`].
 pub const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -34,14 +37,15 @@ pub struct RotationSettings {
     pub assumes_keyring_files: bool,
 }
 
-/// Next action for the owner of a [`Rotation`]. The first action is `Survey`.
+/// Next action that the caller of a [`Rotation`] has to perform. The first action is always `Survey`, which asks all
+/// members for their keys.
 pub enum RotationAction {
     /// Ask all members for their keys, and pass the report to [`Rotation::handle_survey`].
     Survey,
     /// Wait for [`PAUSE`], and then ask all members for their keys again. The field lists the members that block the
     /// rotation.
     Pause(Vec<Blocker>),
-    /// Send the step, and pass its report to [`Rotation::handle_step`].
+    /// Send the key change to all members, and pass the report of their responses to [`Rotation::handle_step`].
     Step(RotationStep),
     /// Pass a random key to [`Rotation::begin`].
     CreateKey,
@@ -67,7 +71,8 @@ pub enum Obstacle {
     Refused(Text),
     /// The member was asked for its keys, and has responded with this error or with an incomplete list.
     UnlistedKeys(Text),
-    /// The member has joined too late to confirm the new key, and the other members already encrypt with that key.
+    /// The member joined too late to confirm that it has installed the new key, and the other members already encrypt
+    /// with that key.
     MissedKey,
     /// The member has the key of a later rotation, which has not finished.
     ForeignKey,
@@ -88,20 +93,20 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Reason why a rotation has ended early. In each case, all members that took part from its start can still decrypt the
-/// messages of all others.
+/// Reason why a rotation was aborted. In every case, the members that took part from the start can still decrypt each
+/// other's messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RotationError {
     /// These members were not running at the start, or cannot take part.
     Refused(Vec<Blocker>),
     /// These members have not completed a step in time.
     TimedOut(Vec<Blocker>),
-    /// Another change of the key is in progress. This rotation has not removed any key.
+    /// The rotation was aborted in favour of another key change that is in progress. It has not removed any key.
     GaveWay,
 }
 
-/// Member that the agent has listed at any time during the rotation. A member that disappears from the list stays a
-/// participant, because a restarted agent may not have rediscovered it yet.
+/// A member that has appeared in the agent's member list at any time during the rotation. It remains a participant if
+/// it disappears from the list, because the agent may have restarted and not rediscovered the member yet.
 struct Participant {
     name: Text,
     /// Checksums of the keys that the member has reported since the latest step, or the reason why its keys are
@@ -123,7 +128,7 @@ struct Plan {
     furthest: usize,
 }
 
-/// Reaction to keys that belong to another rotation.
+/// Action to take when members have keys of a concurrent rotation.
 enum Contest {
     GiveWay,
     /// This rotation restarts with a newly generated key, and treats the keys of both rotations as old keys.
@@ -161,11 +166,12 @@ impl Plan {
         self.old_keys.iter().chain([&self.new_key]).map(KeyText::checksum).collect()
     }
 
-    /// Decides how to continue if the members have keys that this rotation does not know. Returns `None` if `found` has
-    /// no such checksum.
+    /// Decides how to continue if the members have keys that this rotation does not know. `found` contains the
+    /// checksums of all reported keys. Returns `None` if all of them are known.
     ///
-    /// If all members already had the new key, the unknown key belongs to a later rotation, which wins. Otherwise each
-    /// rotation may have reached some of the members first, and the key with the higher checksum wins.
+    /// If all members have already installed this rotation's new key, the unknown key belongs to a later rotation, and
+    /// the later rotation wins. If not, the two rotations are racing to install their keys, and the key with the higher
+    /// checksum wins.
     fn judge_foreign_keys(&self, found: &[u32]) -> Option<Contest> {
         let known = self.known_keys();
         let highest_foreign = *found.iter().filter(|key| !known.contains(key)).max()?;
@@ -216,8 +222,8 @@ impl Rotation {
         self.decide(now)
     }
 
-    /// Returns whether to pause and retry after the agent has failed to send a query. If the agent has delivered a
-    /// report before, it may only be restarting.
+    /// Returns whether to pause and retry after the agent has failed to send a query. Retrying is worthwhile if the
+    /// agent has returned a report before, because the agent may just be restarting.
     pub fn waits_for_agent(&self, now: Moment) -> bool {
         !self.participants.is_empty() && now < self.deadline
     }
@@ -269,7 +275,8 @@ impl Rotation {
         }
     }
 
-    /// Returns the obstacle that aborts the rotation immediately, if the member's response to the key survey shows one.
+    /// Checks a member's response to the request for its keys. Returns the problem if there is one that aborts the
+    /// rotation immediately.
     fn find_refusal(&self, member: &MemberReport, is_start: bool) -> Option<Obstacle> {
         match &member.response {
             MemberResponse::Refused(message) => Some(Obstacle::UnlistedKeys(message.clone())),
@@ -375,7 +382,7 @@ impl Rotation {
         }
     }
 
-    /// Returns the participants that have not completed a step.
+    /// Returns the participants that have not completed the step with the number `step`.
     fn list_members_behind(&self, step: usize) -> Vec<Blocker> {
         self.list_blockers(&|participant| {
             let obstacle = || participant.refusal.clone().map_or(Obstacle::NoResponse, Obstacle::Refused);

@@ -1,5 +1,5 @@
-//! The queries of a rotation, and their reports. In contrast to a single key command, a rotation needs the response of
-//! each member by name, and the members that have not responded.
+//! The queries that a key rotation sends, and the reports of their results. Unlike an individual key command, a
+//! rotation needs to know how each member has responded, and which members have not responded.
 
 use super::{KeyOperation, LIST_KEYS_QUERY, MAX_LISTED, decode_response};
 use crate::membership::Members;
@@ -54,14 +54,14 @@ impl RotationQuery {
 pub struct RotationReport {
     /// All members in the agent's list, and all others that have responded, sorted by name.
     pub members: Vec<MemberReport>,
-    /// All keys that the responses to a survey contain, in base64.
+    /// All keys that members have listed in their responses, in base64.
     pub keys: Vec<Text>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberReport {
     pub name: Text,
-    /// Status at the end of the query.
+    /// Status of the member when the query ended.
     pub status: Status,
     pub response: MemberResponse,
 }
@@ -69,11 +69,11 @@ pub struct MemberReport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberResponse {
     Missing,
-    /// The member has not made the change, or has not listed all of its keys, for this reason.
+    /// The member has not made the change, or has not listed all of its keys. The field is the reason.
     Refused(Text),
     /// The member has made the change.
     Confirmed,
-    /// Response to a survey.
+    /// The member has listed its keys.
     Keys {
         /// Checksums of the member's keys, beginning with the primary key.
         checksums: Vec<u32>,
@@ -97,7 +97,8 @@ impl RotationResponses {
 
     pub fn add(&mut self, from: NodeName, payload: &[u8]) {
         let response = decode_response(payload);
-        // Treat any message as a refusal. A successful response has a message only if its list of keys is truncated.
+        // Treat a response with any message text as a refusal. The only successful response that has a message is a
+        // truncated key list, which is of no use to a rotation.
         let response = if !response.done || !response.message.is_empty() {
             MemberResponse::Refused(response.message.into())
         } else if self.is_survey {

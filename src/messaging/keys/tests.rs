@@ -160,7 +160,8 @@ fn key_report_counts_responses_like_serf() {
     assert_eq!(report.messages[&b"a"[..]], "truncated key list response, showing first 1 of 2 keys");
 }
 
-/// A late change could undo one that the member no longer remembers.
+/// A very late key change must be refused, because it could undo a newer change that was already evicted from
+/// `KeyOrder`.
 #[test]
 fn change_that_is_older_than_all_remembered_ones_is_refused() {
     let query = |ltime| QueryKey { ltime: crate::model::LamportTime(ltime), id: 0 };

@@ -119,7 +119,7 @@ fn agent_continues_if_no_response_is_a_vote() {
         vec![],
         vec![unknown_name(), unknown_name()],
         vec![b"".to_vec(), b"\x07".to_vec(), b"\x06\x81".to_vec()],
-        // An earlier run of this agent, which has failed or left.
+        // The voters list an earlier process of this agent, which has failed or left.
         vec![names(claimant(), Status::Failed), names(claimant(), Status::Left)],
     ] {
         assert_eq!(outcome(&responses), None, "{responses:?}");
@@ -170,7 +170,8 @@ fn claimant_that_was_added_after_evictions_gets_no_votes() {
     }
 }
 
-/// An attacker reports the holder as failed, so that the other voters are undecided, and votes against it.
+/// An attacker reports the holder of the name as failed, which makes the other voters undecided. The attacker then
+/// votes against the holder.
 #[test]
 fn single_vote_among_undecided_voters_does_not_decide() {
     let unknown_name = || write_conflict_response(None);
@@ -201,7 +202,7 @@ fn lower_address_wins_a_tie() {
     let lower = addr("me").min(claimant()) == addr("me");
     assert_eq!(outcome(&[ours(), theirs(), theirs(), ours()]).is_none(), lower);
     assert_eq!(outcome(&[ours(), theirs()]), None, "a tie of one vote each has a result");
-    // The other agent comes to the opposite result.
+    // Of the two agents in a tie, exactly one loses.
     let tally = VoteTally { votes: [(addr("me"), 2), (claimant(), 2)].into(), voters: 4 };
     assert_ne!(tally.is_lost_by(addr("me")), tally.is_lost_by(claimant()), "both agents stay or both exit");
 }
@@ -283,7 +284,8 @@ fn no_vote_starts_if_disabled_or_while_leaving() {
     assert_eq!((start_vote(&mut vote, &mut bench, at), vote.next_deadline()), (None, Moment::NEVER));
 }
 
-/// An attacker waits until all other members are down, or until the agent has started alone.
+/// An attacker tries to become the only voter, either by waiting until all other members are down, or by joining an
+/// agent that has started alone.
 #[test]
 fn single_voter_does_not_decide_if_there_were_others_or_it_joined_later() {
     let asked = |bench: &TestMember| select_voters(&bench.members, bench.now);

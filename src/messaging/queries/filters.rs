@@ -29,7 +29,7 @@ impl CompiledFilters {
         filters.iter().map(compile).collect::<Result<_, _>>().map(CompiledFilters)
     }
 
-    /// Returns whether a member matches all filters. A missing tag counts as empty.
+    /// Returns whether a member matches all filters. A missing tag is treated as an empty string.
     pub(super) fn matches(&self, row: &Row) -> bool {
         let tags = LazyCell::new(|| row.meta.tags());
         self.0.iter().all(|test| match test {

@@ -24,14 +24,14 @@ pub(super) struct InboundQuery {
     pub(super) responded: bool,
     /// Whether this agent has notified the source that it will not respond.
     pub(super) declined: bool,
-    /// Whether the response may be sent even though the sender is not a member, because it claims the name of another
-    /// member and is holding a vote on that name.
+    /// Whether the response may be sent although the query's sender is not a member. This is allowed if the sender has
+    /// a name conflict with a member, and the query asks for a vote on that name.
     pub(super) for_claimant: bool,
 }
 
 /// All queries to which this agent may still respond. If there is no room for a new query, the queries that no longer
-/// need a response are evicted first, then the oldest queries of the senders that have sent the most. This way, a
-/// sender cannot crowd out the queries of other members with many queries or long timeouts.
+/// need a response are evicted first. Next come the oldest queries of the senders that have the most queries stored.
+/// This keeps one sender from crowding out the others by sending many queries or using long timeouts.
 #[derive(Debug, Default)]
 pub(super) struct InboundQueries {
     entries: BTreeMap<QueryKey, InboundQuery>,

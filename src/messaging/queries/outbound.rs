@@ -43,7 +43,7 @@ enum ResponderState {
     Relayed(PayloadHash),
     /// No response is expected: the member has declined, has left, or was not a target of the query.
     Declined,
-    /// Another member has relayed a response, but the query is not waiting for a direct response from the member.
+    /// Another member has relayed a response, and no direct response from the member is expected.
     Late(PayloadHash),
     Responded,
 }
@@ -158,7 +158,7 @@ impl OutboundQuery {
         }
         self.responders.insert(from.clone(), state.max(previous.unwrap_or(ResponderState::Pending)));
 
-        // A member's first message of any kind counts as its ack, in case the actual ack was lost.
+        // Treat a member's first message of any kind as its ack, in case the actual ack was lost.
         if previous.unwrap_or(ResponderState::Pending) > ResponderState::Pending {
             if matches!(msg.kind, ResponseKind::Ack | ResponseKind::AckOnly) {
                 counters::QUERY_DUPLICATE_ACKS.inc();

@@ -388,8 +388,8 @@ fn large_response_is_sent_over_tcp_if_the_receiver_supports_it() {
     }
 }
 
-/// An attacker relays forged responses in the names of all members. Their own responses must still be awaited and
-/// reported.
+/// An attacker relays forged responses in the names of all members. The query must still wait for the real responses
+/// and report them.
 #[test]
 fn forged_relayed_response_neither_ends_the_query_nor_hides_the_real_response() {
     let mut b = TestMember::with(&["a", "b"]);

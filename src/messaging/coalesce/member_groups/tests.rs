@@ -5,8 +5,8 @@ use crate::model::{Incarnation, Member, Status, Tags, Versions};
 use MemberEventKind::{Failed, Join, Leave, Reap, Update};
 use fastrand::Rng;
 
-/// Reads an event such as `join a@1` or `update a@1/passing`: the kind, the name, the port, and the tag `web`.
-/// A final `!` marks a missed departure.
+/// Parses an event such as `join a@1` or `update a@1/passing`. The parts are the kind, the name, the port, and the
+/// value of the tag `web`. A trailing `!` marks a departure that happened while the agent was down.
 pub(in crate::messaging::coalesce) fn parse_event(text: &str) -> MemberEvent {
     let words: Vec<&str> = text.trim_end_matches('!').split([' ', '@', '/']).collect();
     let tags = Tags::from_pairs(words.get(3).map(|value| format!("web={value}")).as_deref()).unwrap();
@@ -46,12 +46,13 @@ fn combine(events: impl IntoIterator<Item = MemberEvent>) -> Vec<MemberEvents> {
 #[test]
 fn bursts_are_combined_by_the_rule() {
     for (burst, expected) in [
-        // A restart, a move, and a new name at an old address.
+        // A member restarts, a member moves to a new address, and a new member takes over an old address.
         ("failed a@1, join a@1", "failed a@1, join a@1"),
         ("leave a@1, join a@2", "leave a@1, join a@2"),
         ("leave z@1, join a@1", "leave z@1, join a@1"),
         ("leave b@2, failed c@5, leave a@1, join b@4, join a@3", "failed c@5, leave a@1 b@2, join a@3 b@4"),
-        // Only a missed departure overtakes a join, and only that of another name and address.
+        // Only a departure that the agent missed while it was down (`!`) may move ahead of a join, and only if the join
+        // has a different name and address.
         ("join a@1, leave b@2, join b@2", "join a@1, leave b@2, join b@2"),
         ("update a@1, leave b@2", "update a@1, leave b@2"),
         ("join a@1, leave b@2!, join c@3, failed d@4!", "failed d@4, leave b@2, join a@1 c@3"),
@@ -60,14 +61,14 @@ fn bursts_are_combined_by_the_rule() {
         ("join a@1, failed b@1", "join a@1, failed b@1"),
         ("join a@1, leave a@1, join b@2", "join a@1, leave a@1, join b@2"),
         ("join a@1, leave a@1, update b@2", "join a@1, leave a@1, update b@2"),
-        // A reaping replaces no leave.
+        // A reap event does not replace the leave event before it.
         ("failed a@1, leave a@1, reap a@1, join a@2", "failed a@1, leave a@1, reap a@1, join a@2"),
         // Members that flap.
         ("join a@1, failed a@1, join a@1", "join a@1"),
         ("join a@1, failed a@1, join a@2", "join a@1, failed a@1, join a@2"),
         ("failed a@1, join a@2, update a@2/x, leave a@2, join a@2/y", "failed a@1, join a@2/y"),
         ("failed a@1, join a@1, failed a@1, join a@1, failed a@1", "failed a@1, join a@1, failed a@1"),
-        // Tags.
+        // Tag updates are merged.
         ("update a@1/x, update a@1/y", "update a@1/y"),
         ("join a@1/x, update a@1/y, update a@1/z", "join a@1/z, update a@1/z"),
         ("update a@1/x, leave a@1/x", "update a@1/x, leave a@1/x"),
@@ -87,7 +88,8 @@ fn rolling_restart_takes_out_at_most_a_quarter_of_the_hosts_at_once_and_causes_f
     }
 }
 
-/// Returns a burst in which five members come and go at six ports, and the members that are alive before it.
+/// Returns a random burst in which five members join and depart on six ports. Also returns the members that are alive
+/// before the burst.
 fn random_burst(rng: &mut Rng) -> (Vec<MemberEvent>, BTreeMap<usize, u16>) {
     let before = BTreeMap::from([(0, 1), (1, 2), (2, 3)]);
     let mut alive = before.clone();

@@ -5,7 +5,8 @@ use crate::wire::message::{Query, QueryAge, SerfMessage, Source};
 
 const S: fn(u64) -> Duration = Duration::from_secs;
 
-/// Creates a member that has been running for a minute with the members `new` and `old`.
+/// Creates a member that has been running for a minute. Its peer `new` supports query ages, and its peer `old` does
+/// not.
 fn mixed_cluster() -> TestDisseminator {
     let mut member = TestMember::with(&["new"]);
     let versions = Versions { protocol_max: Versions::LARGE_RESPONSES, ..Versions::OURS };
@@ -33,7 +34,7 @@ fn age(query: &Message, age_ms: u32) -> Message {
     QueryAge { id: id(query), age_ms }.into()
 }
 
-/// Returns the time that a received query has left in milliseconds, or `None` if it is not passed on.
+/// Returns the remaining timeout of a received query in milliseconds, or `None` if the query is not delivered.
 fn time_left(w: &mut TestDisseminator, from: &str, messages: Vec<Message>) -> Option<u64> {
     match w.receive(from, messages).0.pop()? {
         Message::Serf(SerfMessage::Query(query)) => Some(query.timeout_ms),

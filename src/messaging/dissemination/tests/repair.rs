@@ -30,7 +30,7 @@ fn unconfirmed_broadcast_is_resent_to_more_and_more_neighbours() {
 
 #[test]
 fn each_kind_of_broadcast_gets_its_retries() {
-    /// Changes the table, and returns the message that follows from that.
+    /// Function that changes the membership table, and returns the resulting broadcast.
     type Origin = fn(&mut TestMember) -> Message;
     fn alive_of(member: &TestMember, node: &str) -> Message {
         member.members.row(name(node)).unwrap().alive_message().into()
@@ -66,7 +66,8 @@ fn each_kind_of_broadcast_gets_its_retries() {
         OWN_REFUTATION(m);
         OWN_TAGS(m)
     };
-    // Each retry is its time after the announcement in milliseconds, and its number of receivers on both sides.
+    // Each pair describes a retry: the milliseconds since the announcement, and the total number of receivers on both
+    // sides of the ring.
     let all = &[(50, 2), (100, 4), (200, 6), (400, 8), (800, 8), (1600, 8), (3200, 8)][..];
     let early = &all[..2];
     let early_and_late = &[(50, 2), (100, 4), (1600, 2), (3200, 2)][..];
@@ -217,7 +218,7 @@ fn different_digests_cause_a_comparison_of_ids_once_per_second() {
     assert!(w.receive("m2", received(other)).1.is_empty(), "more than one comparison per second");
     w.member.now += Duration::from_secs(1);
     assert!(compares_ids(&mut w));
-    // The digest begins before this member joined, so the two cannot be compared here.
+    // A digest that covers Lamport times from before this member joined is not compared.
     let earlier = BroadcastDigest { from: LamportTime::ZERO, ..other };
     w.disseminator.store.raise_digest_floor([LamportTime(3); 2]);
     w.member.now += Duration::from_secs(1);

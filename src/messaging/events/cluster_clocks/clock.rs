@@ -3,7 +3,8 @@
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, Moment, Stamp};
 use std::time::Duration;
 
-/// Process of this agent that has joined the cluster of a clock.
+/// Which process of this agent joined the cluster that a clock belongs to: the current process, or possibly an earlier
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Joiner {
     /// The current process has joined, so no earlier process can have received an event that was sent after the join.
@@ -13,7 +14,7 @@ pub(super) enum Joiner {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
-    /// Reading at the moment `read_at`.
+    /// State of the clock at the time `read_at`. The current time is extrapolated from it.
     last: ClockReading,
     read_at: Moment,
     pub(super) joiner: Joiner,
@@ -64,7 +65,7 @@ impl Clock {
         ClockReading { time: self.time(now), ..self.last }
     }
 
-    /// Adopts a later time. Returns the size of the jump.
+    /// Advances the clock to `time` if that is later than its current time. Returns the size of the jump.
     pub(super) fn advance_to(&mut self, time: ClusterTime, now: Moment) -> Duration {
         let jump = time.since(self.time(now));
         if jump.is_zero() {
@@ -72,8 +73,8 @@ impl Clock {
         }
         self.last.time = time;
         self.read_at = now.max(self.read_at);
-        // A borrowed clock may already have been behind by `jump` when `joined` and `linked` were read from it, so
-        // advance them too.
+        // A borrowed clock was copied from a member that did not know the exact time. It may already have been behind
+        // by `jump` when the times `joined` and `linked` were recorded, so advance them too.
         if self.last.accuracy == Accuracy::Borrowed {
             if self.last.linked >= self.last.joined {
                 self.last.linked = self.last.linked.plus(jump);
@@ -83,8 +84,8 @@ impl Clock {
         jump
     }
 
-    /// Marks the clock as running, after it was compared with a running copy. Returns whether it was not running
-    /// before.
+    /// Marks the clock as running (exact), after it was compared with an exact copy on another member. Returns whether
+    /// its accuracy has changed.
     pub(super) fn confirm(&mut self) -> bool {
         std::mem::replace(&mut self.last.accuracy, Accuracy::Running) != Accuracy::Running
     }

@@ -15,7 +15,7 @@ pub(super) enum Relation {
     SharedClock {
         /// Time for which this member has been in the same cluster as the other member.
         joined_for: Duration,
-        /// Time since the parts of the cluster to which the two members belong have merged.
+        /// Time since this member's cluster merged with the other member's cluster.
         linked_for: Duration,
     },
 }
@@ -44,8 +44,8 @@ impl Relation {
     }
 }
 
-/// Returns [`Relation::SharedClock`] if the other member's `readings` include one of the clocks in `own`, and otherwise
-/// `None`. The durations in the result are lower bounds unless a shared clock is running.
+/// Returns [`Relation::SharedClock`] if the other member's `readings` include one of the clocks in `own`, and `None` if
+/// they do not. The durations in the result are only lower bounds unless the exact time of a shared clock is known.
 pub(super) fn relation_from_shared_clock(
     own: &[Clock],
     readings: &[ClockReading],
@@ -54,8 +54,8 @@ pub(super) fn relation_from_shared_clock(
     let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
         let common = readings.iter().filter_map(|theirs| {
             let mine = own.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
-            // Advance the other member's copy to this member's time first, as the other member will do itself. For a
-            // borrowed clock, that also moves `joined` and `linked`.
+            // First advance the other member's copy of the clock to this member's time, as the other member will also
+            // do. If that copy is only an estimate (`Borrowed`), this also advances its `joined` and `linked` times.
             let mut theirs = Clock::new(*theirs, Joiner::AnyProcess, now);
             theirs.advance_to(mine.time, now);
             Some(mine.time.since(own_mark(&mine).max(theirs.reading(now).linked)))

@@ -6,7 +6,8 @@ fn at(seconds: u64) -> Moment {
     Moment::ZERO + S(seconds)
 }
 
-/// Starts an agent without a snapshot. The time also seeds its id.
+/// Creates the clocks of an agent that starts at `seconds` without a snapshot. `seconds` also seeds the random clock
+/// id.
 fn found(seconds: u64) -> ClusterClocks {
     ClusterClocks::new(&Belonging::Alone, at(seconds), Rng::with_seed(seconds))
 }
@@ -45,7 +46,7 @@ fn is_due(clocks: &ClusterClocks, stamp: Stamp) -> bool {
 #[test]
 fn new_host_takes_the_clock_of_the_cluster_whoever_starts_the_sync() {
     for is_added in [false, true] {
-        // The new host is older than the cluster.
+        // The new host started before the cluster was founded, so its clock is older than the cluster's.
         let mut new = found(0);
         let [mut member, _] = pair(10);
         let lone = stamp(&mut new, 20);
@@ -99,7 +100,8 @@ fn members_that_learn_of_a_merge_later_date_their_join_back_to_it() {
     let before = [stamp(&mut other_old, 99), stamp(&mut other_young, 99)];
     sync(&mut young, &mut old, 100);
     let after = [stamp(&mut other_old, 101), stamp(&mut other_young, 101)];
-    // One member was off, and has only the common clock. The other has listed its partner since the merge.
+    // Two members learn of the merge late. `returned` was down during the merge, and has only the clock of its own
+    // cluster. `other_young` has listed `other_old` as a member since the merge, but syncs with it only now.
     let mut returned = restart(&other_young, 90, 300);
     sync(&mut returned, &mut young, 300);
     sync_known(&mut other_old, &mut other_young, 205, 305);

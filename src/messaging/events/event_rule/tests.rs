@@ -22,7 +22,7 @@ fn peer_clocks(cluster: Option<&ClusterView>, event_ltime: u64, sync_reason: Syn
     }
 }
 
-/// Returns a member of a cluster that was founded at the start of time.
+/// Returns a member of a cluster that was founded at time zero.
 fn member() -> EventRule {
     let mut founder = start(EventMemory::default(), 0);
     let second = start(EventMemory::default(), 1).view(&[], at(1));
@@ -30,7 +30,8 @@ fn member() -> EventRule {
     founder
 }
 
-/// Returns the memory that a snapshot of an earlier release leaves, whose last event had the Lamport time 9.
+/// Returns the state that is restored from the snapshot of an earlier release. The last event in that snapshot has the
+/// Lamport time 9.
 fn upgraded() -> EventMemory {
     let mut handled = HandledEvents::default();
     handled.raise_floor(LamportTime(10));
@@ -147,7 +148,7 @@ fn upgraded_member_runs_the_stamped_events_that_it_has_missed_during_its_upgrade
     assert_eq!(rule.clocks.stamp_event(at(21)), member.clocks.stamp_event(at(21)));
 }
 
-/// Returns the memory of a member that has stopped at this time.
+/// Returns the snapshot state of a member that stops at the time `seconds`.
 fn memory_of(rule: &mut EventRule, seconds: u64) -> EventMemory {
     EventMemory { cluster: rule.take_record(at(seconds)).unwrap(), ..EventMemory::default() }
 }
@@ -163,7 +164,7 @@ fn sync(from: &mut EventRule, to: &mut EventRule, seconds: u64) {
     );
 }
 
-/// Returns the memory of a member whose primary key had this fingerprint.
+/// Returns the snapshot state of a member whose primary key has this fingerprint.
 fn memory_with_key(fingerprint: u32) -> EventMemory {
     let mut member = member();
     member.set_primary_key(Some(fingerprint));

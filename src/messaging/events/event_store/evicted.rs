@@ -11,7 +11,7 @@ pub(super) const MAX_CLOCKS: usize = 2 * MAX_MAIN_CLOCKS;
 #[derive(Clone, Copy, Debug)]
 struct ClockLimits {
     cluster: ClusterId,
-    /// Lowest Lamport time that is later than all evicted events of this clock.
+    /// One more than the highest Lamport time among the evicted events of this clock.
     floor: LamportTime,
     /// Latest cluster time among the stamps of the evicted events of this clock.
     latest: ClusterTime,
@@ -19,10 +19,10 @@ struct ClockLimits {
 
 #[derive(Debug, Default)]
 pub(super) struct EvictedEvents {
-    /// Lowest Lamport time that is later than all evicted events.
+    /// One more than the highest Lamport time among all evicted events.
     floor: LamportTime,
-    /// Lowest Lamport time that is later than all evicted events that `clocks` does not cover. Below this time, an
-    /// event may be a duplicate whatever its stamp is.
+    /// One more than the highest Lamport time among the evicted events that have no timestamp, or whose clock has no
+    /// entry in `clocks`. Any event below this Lamport time may be a duplicate, regardless of its timestamp.
     undated_floor: LamportTime,
     clocks: Vec<ClockLimits>,
 }

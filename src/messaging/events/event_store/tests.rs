@@ -1,4 +1,5 @@
-//! Tests of the store with twins and with the events of members that were cut off.
+//! Tests of the event store with events that differ only in their timestamps (twins), and with events from partitioned
+//! members.
 
 use super::evicted::MAX_CLOCKS;
 use super::traces::MAX_TRACES;
@@ -21,7 +22,7 @@ fn event(ltime: u64, name: &str, stamp: Option<Stamp>) -> UserEvent {
     UserEvent { ltime: LamportTime(ltime), name: name.into(), payload: Vec::new(), coalesce: false, stamp }
 }
 
-/// Returns an event of a connected cluster, in which the stamps rise with the Lamport times.
+/// Returns an event from a cluster without partitions, where the timestamps rise with the Lamport times.
 fn tick(ltime: u64) -> UserEvent {
     event(ltime, "tick", stamp(CLOCK, ltime))
 }
@@ -34,7 +35,7 @@ fn offer_ticks(store: &mut EventStore, ltimes: impl Iterator<Item = u64>, now: M
     ltimes.for_each(|ltime| offer(store, &tick(ltime), now).unwrap());
 }
 
-/// Returns a store that has evicted the ticks from 1 to 88, and has those up to 600.
+/// Returns a store that has evicted the `tick` events 1 to 88, and still holds the events 89 to 600.
 fn store_after_evictions() -> EventStore {
     let mut store = EventStore::default();
     offer_ticks(&mut store, 1..=600, at(0));
@@ -184,7 +185,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// A copy without a stamp can stand for any of the twins, so the runs of twins are counted together.
+    /// A copy without a timestamp matches all events that differ only in their timestamps (twins). The test therefore
+    /// counts the deliveries for each set of twins together.
     #[test]
     fn no_event_is_new_twice_in_any_order_and_with_evictions(
         events in prop::collection::vec(any_event(), 1..80),

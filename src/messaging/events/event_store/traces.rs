@@ -4,8 +4,8 @@
 use crate::model::{LamportTime, StampTag, UserEvent};
 use std::collections::VecDeque;
 
-/// Maximum number of traces, which take 64 KiB. This is far more than the number of events by which the stores of two
-/// members usually differ.
+/// Maximum number of event fingerprints (traces), which take 64 KiB in total. The stores of two members usually differ
+/// by far fewer events.
 pub(super) const MAX_TRACES: usize = 4096;
 
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ impl Trace {
     }
 }
 
-/// Traces of the events that were added last.
+/// Fingerprints of the most recently added events, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Traces(VecDeque<Trace>);
 

@@ -1,4 +1,4 @@
-//! Tests of single decisions of a rotation. The simulator runs whole rotations with restarts.
+//! Tests of the individual decisions of a key rotation. Complete rotations with restarts are tested in the simulator.
 
 use super::*;
 use KeyOperation::{Install, Remove, Use};
@@ -48,7 +48,7 @@ fn assert_step(decision: Decision, operation: KeyOperation, number: u8) {
     assert_eq!(step.key.as_str(), key(number).as_str());
 }
 
-/// Returns a rotation of two members that has sent this step.
+/// Returns a rotation with two members that has just sent the step `operation`.
 fn rotation_at(operation: KeyOperation, new: u8) -> Rotation {
     let mut rotation = new_rotation();
     assert!(matches!(
@@ -92,7 +92,7 @@ fn members_that_could_be_locked_out_are_named_at_the_start() {
     }
 }
 
-/// HashiCorp's agent lists a key although it has failed to write its keyring file.
+/// A HashiCorp agent lists a new key even if it has failed to write the key to its keyring file.
 #[test]
 fn listed_key_does_not_replace_the_confirmation() {
     let mut rotation = rotation_at(Install, NEW);
