@@ -1,4 +1,4 @@
-//! Basic types, such as members, tags, times and texts. They are independent of dialects, sockets, system clocks and
+//! Basic types, such as members, tags, times and texts. They do not depend on wire formats, sockets, system clocks or
 //! threads.
 
 mod address;

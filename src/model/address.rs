@@ -24,8 +24,8 @@ impl HostPort {
         HostPort::parse_substring(text.trim(), text.trim(), default_port)
     }
 
-    /// Parses `text`, which is a part of the user's input `whole`. The suggestion in an error message is based on the
-    /// whole input, such as 10.0.0.5/24, and not only on the invalid part.
+    /// Parses `text`, which is a substring of the user's input `whole`. If the host is invalid, the error message and
+    /// its suggested correction refer to the whole input, such as `10.0.0.5/24`.
     fn parse_substring(whole: &str, text: &str, default_port: u16) -> Result<HostPort, Problem> {
         let bad_brackets = || problem!("'{text}' has unbalanced brackets (expected [v6]:port)");
         if text.is_empty() {
@@ -146,7 +146,7 @@ impl SeedAddress {
     /// Parses a seed in one of three forms: `host:port`, `member-name/host:port` or `srv:service-name`.
     pub fn parse(text: &str, default_port: u16) -> Result<SeedAddress, Problem> {
         match text.trim().strip_prefix("srv:") {
-            // If only digits follow `srv:`, the text is a host with the name `srv` and a port.
+            // If only digits follow `srv:`, parse the text as the host name `srv` with a port.
             Some(name) if !name.bytes().all(|byte| byte.is_ascii_digit()) => {
                 if is_dns_name(name.strip_suffix('.').unwrap_or(name)) {
                     Ok(SeedAddress::Service(name.to_string()))

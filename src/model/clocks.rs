@@ -66,9 +66,9 @@ impl fmt::Display for LamportTime {
 const CEILING_EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// Ceiling of incarnations at [`CEILING_EPOCH`]. It rises by one per second.
 const INCARNATION_BASE: u64 = 1 << 31;
-/// Suspect and dead messages have an incarnation limit that is this much lower than the limit for alive messages, which
-/// leaves room for a refutation. Both limits rise by this amount in an hour, so all members accept the refutation even
-/// if their wall clocks differ by that long.
+/// Amount by which the maximum incarnation in suspect and dead messages is lower than the maximum in alive messages.
+/// The margin leaves room for the accused member to refute with a higher incarnation. Both limits rise by this amount
+/// per hour, so all members accept the refutation even if their wall clocks differ by an hour.
 const ACCUSATION_MARGIN: u64 = 3600;
 /// Ceiling of Lamport times at [`CEILING_EPOCH`]: three quarters of the maximum. It rises by one per nanosecond.
 const LAMPORT_TIME_BASE: u64 = 3 << 62;
@@ -90,8 +90,8 @@ impl Ceilings {
         self.start.saturating_add(now.since_start())
     }
 
-    /// Returns the Unix time. If the system clock was earlier than [`CEILING_EPOCH`] when the agent started, the time
-    /// counts from that date instead.
+    /// Returns the current Unix time. If the system clock was earlier than [`CEILING_EPOCH`] when the agent started,
+    /// the agent is assumed to have started at that date.
     pub fn unix_time(self, now: Moment) -> Duration {
         CEILING_EPOCH.saturating_add(self.time_since_epoch(now))
     }
@@ -215,7 +215,7 @@ mod tests {
         assert!(!c.witness(LamportTime(u64::MAX), NOW) && !c.witness(ceiling.next(), NOW));
         assert_eq!(c.time(), LamportTime(1));
         assert!(c.witness(ceiling, NOW));
-        // The next message is accepted when it arrives.
+        // The clock is now above the ceiling, but the ceiling has caught up by the time the next message arrives.
         assert!(
             !c.is_within_ceiling(c.time(), NOW)
                 && c.is_within_ceiling(c.time(), NOW + Duration::from_nanos(1))

@@ -1,13 +1,13 @@
-//! Sorting and collecting for code whose speed does not matter.
+//! Replacements for `sort` and `collect` that keep the binary small, for code where speed does not matter.
 //!
-//! The standard library compiles its sort anew for each closure, and `collect` into a `BTreeMap` or `BTreeSet`
-//! sorts too. Each copy adds several KB to the program. All callers of these functions share one copy.
+//! The standard library's sort is monomorphized for each closure, and `collect` into a `BTreeMap` or `BTreeSet` also
+//! sorts. Each instance adds several KB to the binary. All callers of the functions in this module share one instance.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
-    /// Returns the same as `collect`: the last value of a key counts.
+    /// Collects the pairs into a map, like `collect`. If a key occurs more than once, the last value wins.
     fn collect_map(self) -> BTreeMap<K, V> {
         let mut map = BTreeMap::new();
         map.extend(self);
@@ -18,7 +18,7 @@ pub(crate) trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
 impl<K: Ord, V, I: Iterator<Item = (K, V)>> CollectMap<K, V> for I {}
 
 pub(crate) trait CollectSet<T: Ord>: Iterator<Item = T> + Sized {
-    /// Returns the same as `collect`.
+    /// Collects the items into a set, like `collect`, but generates less code.
     fn collect_set(self) -> BTreeSet<T> {
         let mut set = BTreeSet::new();
         set.extend(self);
@@ -28,12 +28,12 @@ pub(crate) trait CollectSet<T: Ord>: Iterator<Item = T> + Sized {
 
 impl<T: Ord, I: Iterator<Item = T>> CollectSet<T> for I {}
 
-/// Does the same as `sort`.
+/// Sorts the items like `slice::sort`, but generates less code.
 pub(crate) fn sort<T: Ord>(items: &mut [T]) {
     sort_by(items, T::cmp);
 }
 
-/// Does the same as `sort_by`: equal items keep their order.
+/// Sorts the items like `slice::sort_by`, but generates less code. The sort is stable.
 pub(crate) fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
     let compare_at = |a, b| items.get(a).zip(items.get(b)).map_or(Ordering::Equal, |(a, b)| compare(a, b));
     for (a, b) in plan_swaps(items.len(), &compare_at) {
@@ -41,18 +41,19 @@ pub(crate) fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) 
     }
 }
 
-/// Does the same as `sort_by_key`.
+/// Sorts the items like `slice::sort_by_key`, but generates less code.
 pub(crate) fn sort_by_key<T, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
     sort_by(items, |a, b| key(a).cmp(&key(b)));
 }
 
-/// Returns the swaps of positions that sort a list, given the order of the items at two positions.
+/// Returns a sequence of index swaps that sorts a list of `len` items. `compare` compares the items at two indexes.
 #[inline(never)]
 fn plan_swaps(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<(usize, usize)> {
     let mut sources: Vec<usize> = (0..len).collect();
     let mut swaps = Vec::new();
     sources.sort_by(|a, b| compare(*a, *b));
-    // Follows each cycle of the permutation once. A position that is done becomes its own source.
+    // Turn the permutation into swaps by following each of its cycles once. A finished position is marked by setting
+    // `sources[at]` to `at`.
     for start in 0..len {
         let mut at = start;
         while let Some(source) = sources

@@ -90,7 +90,7 @@ impl<const D: usize> Coordinate<D> {
     }
 }
 
-/// Permits reading the components. They cannot be changed, so that the coordinate stays valid.
+/// Gives read-only access to the components. There is no mutable access, so the coordinate always stays valid.
 impl<const D: usize> Deref for Coordinate<D> {
     type Target = Point<D>;
 
@@ -168,7 +168,8 @@ mod tests {
         fn any_two_valid_coordinates_have_a_finite_distance(a in valid_components(), b in valid_components()) {
             let a = from_components(&a).unwrap();
             let b = from_components(&b).unwrap();
-            // The diagonal of the space, two heights and two adjustments.
+            // The longest possible distance is the diagonal of the space, plus two maximum heights and two maximum
+            // adjustments.
             let longest = MAX_EXTENT * (2.0 * (DIMENSIONS as f64).sqrt() + 4.0);
             prop_assert!(a.distance_to(&b).as_secs_f64() <= longest + 1e-6);
             prop_assert!(b.distance_to(&b).as_secs_f64() <= MAX_EXTENT * 4.0);

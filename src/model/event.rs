@@ -78,14 +78,14 @@ pub struct MemberEvent {
 }
 
 impl MemberEvent {
-    /// Returns whether a rollout has taken the member out of service. Such an event must not be delayed, because the
-    /// member stops its service after a fixed time.
+    /// Returns whether the event reports that a rollout has taken the member out of service (drained it). Such an event
+    /// must not be delayed: the member stops its service after a fixed time, and handlers need to react before then.
     pub fn is_drain(&self) -> bool {
         self.kind == MemberEventKind::Update && is_drained(&self.member)
     }
 
-    /// Returns whether the event reports the departure of a member that this agent knows only from a snapshot. Such a
-    /// member has no incarnation.
+    /// Returns whether the event reports a departure that this agent missed while it was down. The agent knows such a
+    /// member only from its snapshot, so the member's incarnation is zero.
     pub fn is_missed_departure(&self) -> bool {
         self.kind.is_departure() && self.member.incarnation == Incarnation::default()
     }
@@ -99,7 +99,8 @@ pub struct MemberEvents {
 }
 
 impl MemberEvents {
-    /// Returns whether [`MemberEvent::is_drain`] holds for any of the members.
+    /// Returns whether this is an update in which a rollout has taken any of the members out of service (see
+    /// [`MemberEvent::is_drain`]).
     pub fn has_drain(&self) -> bool {
         self.kind == MemberEventKind::Update && self.members.iter().any(is_drained)
     }
@@ -107,7 +108,7 @@ impl MemberEvents {
 
 fn is_drained(member: &Member) -> bool {
     let drained = ResultTag::Drained.as_str();
-    // The search in the encoded tags spares decoding them for nearly all events.
+    // Search the encoded bytes first, which avoids decoding the tags for nearly all events.
     member.meta.as_bytes().windows(drained.len()).any(|bytes| bytes == drained.as_bytes())
         && member.meta.tags().0.values().any(|value| *value == drained)
 }
@@ -122,8 +123,9 @@ pub struct UserEvent {
     pub payload: Vec<u8>,
     /// Whether the event may be coalesced with others of the same name.
     pub coalesce: bool,
-    /// Cluster and cluster time at which the event was sent. `None` if an agent that does not support stamps has sent
-    /// or relayed the event. The stamp is encoded separately, so that such agents can still read the other fields.
+    /// Timestamp of the event: the cluster in which it was sent, and the time on that cluster's clock. `None` if an
+    /// agent without support for timestamps has sent or relayed the event. The timestamp is encoded separately, so that
+    /// such agents can still read the other fields.
     #[serde(skip)]
     pub stamp: Option<Stamp>,
 }
@@ -136,8 +138,8 @@ impl UserEvent {
             && self.stamp.zip(other.stamp).is_none_or(|(mine, theirs)| mine == theirs)
     }
 
-    /// Compares the Lamport times, the names and the payloads. The flag for coalescing is left out, because some copies
-    /// lack it.
+    /// Returns whether two events have the same Lamport time, name and payload. The `coalesce` flag is not compared,
+    /// because some copies of an event do not carry it.
     pub fn is_same_but_for_stamp(&self, other: &UserEvent) -> bool {
         self.ltime == other.ltime && self.name == other.name && self.payload == other.payload
     }
@@ -152,8 +154,8 @@ impl UserEvent {
     }
 }
 
-/// Short form of a stamp, which distinguishes events that are otherwise equal. Snapshots contain it, so it has to be the
-/// same in all releases.
+/// 32-bit digest of an event's timestamp, which distinguishes events that are equal in all other fields. It is stored
+/// in snapshots, so its calculation must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StampTag(NonZeroU32);
 
@@ -166,19 +168,21 @@ impl StampTag {
     }
 }
 
-/// Identifies a copy of a user event. The copies of one event with and without its stamp have different keys.
+/// Identifies a copy of a user event. A copy that has lost its timestamp has a different key than a copy that still has
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EventKey {
     pub ltime: LamportTime,
-    /// Hash of the name and the payload in the upper half, and the [`StampTag`] in the lower half, which is 0 without a
-    /// stamp. Snapshots contain it, so it has to be the same in all releases.
+    /// The upper 32 bits are a hash of the name and the payload. The lower 32 bits are the [`StampTag`], or 0 if the
+    /// event has no timestamp. The value is stored in snapshots, so its calculation must never change.
     pub hash: u64,
 }
 
 impl EventKey {
     const STAMP_BITS: u64 = u32::MAX as u64;
 
-    /// Returns the range of the keys that differ from this one at most in the stamp.
+    /// Returns the range of all keys with the same Lamport time, name and payload as this key, regardless of the
+    /// timestamp.
     pub fn with_any_stamp(self) -> RangeInclusive<EventKey> {
         self.without_stamp()..=EventKey { hash: self.hash | EventKey::STAMP_BITS, ..self }
     }
@@ -187,7 +191,8 @@ impl EventKey {
         EventKey { hash: self.hash & !EventKey::STAMP_BITS, ..self }
     }
 
-    /// Applies the rule of [`UserEvent::is_same_event`] to keys.
+    /// Returns whether two keys identify the same event. As in [`UserEvent::is_same_event`], a key without a timestamp
+    /// matches a key with any timestamp.
     pub fn is_same_event(self, other: EventKey) -> bool {
         self == other || self == other.without_stamp() || self.without_stamp() == other
     }

@@ -53,7 +53,8 @@ impl Expression {
 
     /// Compiles an expression that has to match a whole value: `web|db` matches only `web` and `db`.
     pub(crate) fn whole(expression: impl AsRef<[u8]>) -> Result<Expression, BadExpression> {
-        // The expression has to be valid alone, because `web)|(db` would escape from the parentheses.
+        // First check that the expression is valid without the enclosing group. Otherwise an input such as `web)|(db`
+        // could break out of the group.
         Expression::anchored(&expression)?;
         Expression::compile(expression.as_ref(), "^(?:", ")$", 1)
     }
@@ -73,7 +74,7 @@ impl Expression {
         compiled.map(Expression).map_err(|e| bad(Problem::new(e)))
     }
 
-    /// Returns whether the expression matches a value. As in Go, each invalid UTF-8 byte counts as U+FFFD.
+    /// Returns whether the expression matches a value. As in Go, each invalid UTF-8 byte is treated as U+FFFD.
     pub fn is_match(&self, value: impl AsRef<[u8]>) -> bool {
         self.0.is_match(&decode_utf8_lossy(value.as_ref()))
     }

@@ -1,4 +1,4 @@
-//! The history of a member: its parts in the recent runs of `serf run`, which `serf jobs` lists.
+//! A member's history: the record of what the member did in recent runs of `serf run`. `serf jobs` lists these runs.
 
 use super::job::{JobId, JobOutcome};
 use super::text::Text;
@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Maximum number of ids in [`RunSelection::Listed`], so that the request fits into a datagram.
 pub const MAX_LISTED_RUNS: usize = 64;
 
-/// Description of a run, by which a user of `serf jobs` recognizes it.
+/// Details that identify a run of `serf run` to the user in the output of `serf jobs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunLabel {
     pub id: JobId,
@@ -16,18 +16,20 @@ pub struct RunLabel {
     pub date: Duration,
     pub handler: Text,
     pub payload: Text,
-    /// Whether `payload` is only the beginning of the payload.
+    /// Whether `payload` was truncated.
     pub is_payload_cut: bool,
     pub caller: Text,
-    /// User on the caller's host. `None` if the agent could not find the user, as for a client on another host.
+    /// User who started the run on the caller's host. `None` if the agent could not identify the user, for example
+    /// because the client connected from another host.
     pub user: Option<Text>,
 }
 
-/// Record of what a member did in one run. A member that is both the caller and a target has two entries.
+/// Record of what a member did in one run of `serf run`. A member that both coordinated the run (caller) and ran the
+/// script (target) has two entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
     pub label: RunLabel,
-    /// Whether the current process of the agent is working on this part.
+    /// Whether the entry is still in progress in the agent's current process.
     pub is_running: bool,
     pub part: RunPart,
 }
@@ -47,7 +49,8 @@ impl RunPart {
     }
 }
 
-/// Kind of a [`RunPart`]. `Caller` sorts first, because the caller's label is the best description of a run.
+/// Role of a member in a run, which corresponds to the variants of [`RunPart`]. `Caller` sorts first, because the entry
+/// of the member that started the run describes the run best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunRole {
     Caller,
@@ -63,7 +66,7 @@ pub struct OutlineGroup {
     pub runs: Vec<DatedRun>,
 }
 
-/// Id and date of a [`RunLabel`].
+/// Id and start time of a run, taken from its [`RunLabel`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DatedRun {
     pub id: JobId,
@@ -73,10 +76,11 @@ pub struct DatedRun {
 /// Progress of a run on one of its targets, as far as the target itself can observe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetPart {
-    /// Name that the member had during the run. The caller's entry has that name, even if the host is renamed later.
+    /// Name that the member had during the run. The caller's history lists the member under this name, even if the host
+    /// is renamed later.
     pub name: Text,
     pub step: TargetStep,
-    /// Outcome of the steps before `step`, with the end of the script's output.
+    /// Outcome of the completed steps (those before `step`), including the tail of the script's output.
     pub outcome: JobOutcome,
     pub reboot: bool,
     pub has_check: bool,
@@ -84,7 +88,7 @@ pub struct TargetPart {
     pub boot: Option<u64>,
 }
 
-/// First step of a target that has no result yet.
+/// Step that a target of a run has reached, which is the first step that has no result yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TargetStep {
     #[default]
@@ -94,8 +98,8 @@ pub enum TargetStep {
     Done,
 }
 
-/// Results that the caller of a run has reported to its client. For targets that were down or skipped, no other member
-/// has a result.
+/// Results that the member coordinating a run (the caller) has reported to its client. This is the only record of the
+/// targets that were down or skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallerPart {
     pub results: Vec<ResultGroup>,
@@ -105,40 +109,42 @@ pub struct CallerPart {
     pub stop_reason: Option<Text>,
 }
 
-/// Targets with the same outcome. The outcome has no output.
+/// Group of targets that had the same outcome. The script output is not stored in `outcome`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResultGroup {
     pub outcome: JobOutcome,
     pub members: Vec<Text>,
 }
 
-/// Whether a history includes the runs from before the start of its agent.
+/// State of the history's persistent storage. It tells whether the history includes the runs from before the agent
+/// started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HistoryStorage {
-    /// The agent has no snapshot, so its history begins with its start.
+    /// The agent has no snapshot file, so the history covers only the time since the agent started.
     #[default]
     Memory,
     File,
-    /// The agent could not read the file at its start, and has begun a new one.
+    /// The agent could not read the history file at startup, and has started a new file.
     DamagedFile,
     /// The last attempt to write the file has failed, so a restart would lose entries.
     Unwritten,
-    /// The previous agent could not write its latest entries.
+    /// The agent's previous process could not write its latest entries, so they are missing from the file.
     OutdatedFile,
     /// The file was written under a key that the agent no longer has, so it may belong to another cluster.
     OtherKey,
 }
 
-/// History of one member, or the requested entries of it.
+/// History of one member, either complete or limited to the requested entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHistory {
     /// Entries, the oldest first.
     pub entries: Vec<HistoryEntry>,
-    /// Response to [`RunSelection::Outline`].
+    /// Ids and dates of all runs. Filled in only in response to [`RunSelection::Outline`].
     pub outline: Vec<OutlineGroup>,
-    /// Fingerprint of the primary key of the cluster. Only the file contains it.
+    /// Fingerprint of the cluster's primary encryption key. It is stored in the history file, but not sent in
+    /// responses.
     pub key: Option<u32>,
-    /// Runs for which the host is drained at present.
+    /// Runs that currently keep this host out of service (drained).
     pub drained_for: Vec<JobId>,
     pub storage: HistoryStorage,
 }
@@ -164,7 +170,7 @@ pub enum RunSelection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
     Operator,
-    /// The client has read-only access. It receives no payloads and no output. It also receives no messages, because a
-    /// message can quote the output of a check.
+    /// The client has read-only access. It receives neither payloads nor script output. Result messages are withheld
+    /// too, because they can quote the output of a health check.
     Reader,
 }

@@ -12,12 +12,13 @@ use std::time::Duration;
 /// Maximum size of the output of a job, in bytes. If the output is longer, only its end is kept.
 pub const MAX_JOB_OUTPUT: usize = 64 * 1024;
 
-/// Id of a job, which is the id of the queries that request it. The two lowest bits distinguish the jobs of one run.
+/// Id of a job, which is also the id of the queries that request the job. All jobs of one run have the same id except
+/// for the two lowest bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JobId(pub u32);
 
 impl JobId {
-    /// Returns the id of the run, which is also the id of its job that runs the script.
+    /// Returns the id of the run that this job belongs to. It equals the id of the job that runs the script.
     pub fn run_id(self) -> JobId {
         JobId(self.0 & !3)
     }
@@ -26,41 +27,43 @@ impl JobId {
 /// Options of a job that runs the event handlers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JobOptions {
-    /// Health check that the caller waits for afterwards. A member without this check does not run the handlers, so a
-    /// mistyped name does no harm.
+    /// Health check that must pass after the handlers have run. A member that has no check with this name does not run
+    /// the handlers, so a mistyped name does no harm.
     pub check: Option<Text>,
-    /// Time for which the host is out of the check's tag before the handlers start. Zero leaves the tag alone.
+    /// Time for which the host is taken out of service before the handlers start, by setting the check's tag to
+    /// `drained`. If the time is zero, the tag is not changed.
     pub drain: Duration,
     pub reboot: bool,
-    /// Whether the job belongs to a run in batches, which must not overlap with another one.
+    /// Whether the job belongs to a rollout, which is a run in batches. Two rollouts must not overlap.
     pub is_rollout: bool,
 }
 
 impl JobOptions {
-    /// Returns whether the job has to be stored because it takes its host out of service. After a restart, the agent
-    /// needs the stored state to return the host to service correctly.
+    /// Returns whether the job must be persisted because it takes its host out of service. After a restart, the agent
+    /// needs the persisted state to return the host to service correctly.
     pub fn needs_storage(&self) -> bool {
         self.reboot || self.drained_check().is_some()
     }
 
-    /// Returns the check whose tag the job drains.
+    /// Returns the health check whose tag the job sets to `drained`, or `None` if the job does not drain the host.
     pub fn drained_check(&self) -> Option<&Text> {
         self.check.as_ref().filter(|_| !self.drain.is_zero())
     }
 }
 
-/// Request to run the event handlers whose filter has exactly the name of the query.
+/// Request from `serf run` to run the event handlers whose filter names the query exactly. Wildcard filters do not
+/// match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// Query that the handlers receive. Its deadline is the latest time at which the job gets its turn.
+    /// Query that the handlers receive. Its deadline limits how long the job may wait in the queue.
     pub query: QueryEvent,
-    /// Time that the handlers get, counted from their start.
+    /// Timeout for the handlers, measured from their start.
     pub time: Duration,
     pub caller: Text,
     pub options: JobOptions,
 }
 
-/// Facts about a started job that the next agent on this host needs. They are stored as JSON, beside the snapshot.
+/// Information about a started job that the agent needs after a restart. It is stored as JSON next to the snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRecord {
     pub id: JobId,
@@ -70,33 +73,33 @@ pub struct JobRecord {
     pub parts: usize,
     pub reboot: bool,
     pub is_rollout: bool,
-    /// Boot of the host in which the job has started.
+    /// Boot id of the host at the time when the job started.
     pub boot: Option<u64>,
 }
 
-/// Job that an earlier agent on this host has started.
+/// A job that an earlier agent process on this host started, as recovered after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredJob {
     pub record: JobRecord,
-    /// Whether an earlier agent has logged the result of the job.
+    /// Whether an earlier agent process has already logged the result of the job.
     pub is_logged: bool,
 }
 
 /// Facts about the host of a member that runs jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HostFacts {
-    /// Number that changes with each boot of the host. `None` if the system has none.
+    /// Boot id, which changes each time the host boots. `None` if the system does not provide one.
     pub boot: Option<u64>,
-    /// Whether the next agent on this host reports the jobs of this one.
+    /// Whether jobs survive a restart of the agent, so that the next agent process can report their results.
     pub keeps_jobs: bool,
 }
 
-/// State of a health check, as far as it matters for a rollout.
+/// The parts of a health check's state that a rollout needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckFacts {
     /// `None` until the check has a result.
     pub is_passing: Option<bool>,
-    /// Whether maintenance or a drain keeps the host out of service, whatever the result is.
+    /// Whether the host is out of service because it is in maintenance or drained, regardless of the check's result.
     pub is_out: bool,
 }
 
@@ -109,30 +112,30 @@ pub enum CheckDeadline {
     Default(Moment),
 }
 
-/// Event of `serf run` that a member passes to its scripts.
+/// Request or notification about `serf run` that a member sends to the component that runs its scripts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobEvent {
     Run(Box<Job>),
-    /// Asks to wait until a health check has passed as often as its setting `successes` requires. Only new executions
-    /// count.
+    /// Waits until a health check has passed as many times as its `successes` setting requires. Results from before
+    /// this request are ignored.
     AwaitCheck {
         id: JobId,
         check: Text,
         deadline: CheckDeadline,
     },
-    /// Ends a job, unless its handlers have started.
+    /// Cancels a job, unless its handlers have already started.
     Withdraw(JobId),
-    /// Asks to run a health check often for the next seconds, because a rollout depends on it.
+    /// Runs a health check more frequently for the next few seconds, because a rollout depends on its result.
     WatchCheck(Text),
     /// Reports that the result of a job is final and in the log.
     Logged(JobId),
 }
 
-/// Report of the scripts to their member.
+/// Update about jobs, health checks or the host that the component that runs the scripts sends to the member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobUpdate {
     Host(HostFacts),
-    /// Whether the host is going to shut down or reboot at a later time.
+    /// Whether a shutdown or reboot of the host is scheduled.
     ShutdownScheduled(bool),
     /// State of all health checks, by name.
     Checks(BTreeMap<Text, CheckFacts>),
@@ -140,15 +143,16 @@ pub enum JobUpdate {
     VoterStates(Vec<VoterState>),
     /// The agent is stopping, so its checks and elections end.
     Stopping,
-    /// Runs for which the host is drained.
+    /// Runs that currently keep this host out of service (drained).
     Drains(Vec<JobId>),
     /// Whether the last attempt to write the history has failed.
     HistoryUnwritten(bool),
     Recovered(RecoveredJob),
-    /// The job has got its turn, and drains its host. It ends at this time at the latest.
+    /// The job has left the queue, and is taking its host out of service before the handlers start. The second field is
+    /// the latest time at which the job will end.
     Draining(JobId, Moment),
-    /// The handlers of the job have started, or its wait for a check has begun with an extended deadline. The job ends
-    /// at this time at the latest.
+    /// The handlers of the job have started, or the job has begun to wait for a health check with an extended deadline.
+    /// The second field is the latest time at which the job will end.
     Started(JobId, Moment),
     Ended(JobId, JobOutcome),
 }
@@ -210,9 +214,11 @@ pub struct JobOutcome {
 }
 
 impl JobOutcome {
-    /// Returns whether the shutdown of the host may have ended the script, which says nothing about its success.
+    /// Returns whether the script may have been killed by a shutdown of the host. In that case, the outcome does not
+    /// show whether the script succeeded.
     pub fn may_be_cut_off_by_shutdown(&self) -> bool {
-        // SIGHUP and SIGTERM. If they end the command of a shell, it exits with 128 plus their number.
+        // A shutdown sends SIGHUP (1) or SIGTERM (15). If the signal kills a command that a shell is running, the shell
+        // exits with 128 plus the signal number.
         let is_signalled = matches!(self.signal, Some(1 | 15)) || matches!(self.exit_status, Some(129 | 143));
         self.result == JobResult::Lost || self.result == JobResult::Failed && is_signalled
     }
@@ -239,7 +245,7 @@ enum Severity {
     Success,
     /// The shutdown of the host may have ended the script.
     CutOff,
-    /// The script has failed in a way that no reboot explains.
+    /// The script has failed, and a reboot cannot be the cause.
     Failure,
 }
 
@@ -263,13 +269,14 @@ pub struct RebootEvidence {
     pub script_boot: Option<u64>,
     /// Latest known boot id of the host.
     pub latest_boot: Option<u64>,
-    /// Whether the agent has restarted, and no reboot is expected to follow. Only the caller watches the target long
-    /// enough to decide this.
+    /// Whether the target's agent has restarted, and no reboot of the host is expected to follow. Only the member that
+    /// coordinates the run observes the target long enough to decide this.
     pub is_restart_final: bool,
 }
 
 impl RebootEvidence {
-    /// Returns the evidence that the target itself has. `script_boot` is the boot id at the start of the script.
+    /// Returns the evidence of a reboot that is available on the target itself. `script_boot` is the boot id at the
+    /// time when the script started.
     pub fn on_target(script_boot: Option<u64>, host: HostFacts) -> RebootEvidence {
         RebootEvidence { script_boot, latest_boot: host.boot, is_restart_final: false }
     }
@@ -280,11 +287,11 @@ impl RebootEvidence {
     }
 }
 
-/// Decision about a job whose script has to reboot its host.
+/// Result of a job whose script is expected to reboot the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RebootVerdict {
     Succeeded,
-    /// No later restart can turn the job into a success.
+    /// The job has failed, even if the host restarts later.
     Failed,
     /// The job may still succeed, if the host restarts.
     AwaitsBoot,
@@ -292,13 +299,15 @@ pub enum RebootVerdict {
 
 /// Decides whether a job of `serf run -reboot` has succeeded, given the outcome of its script.
 ///
-/// The caller uses this function to continue its rollout, and the target uses it to end its drain. With different
-/// rules, a host could return to service although the caller reports a failure, or stay drained after a success.
+/// Both sides use this function: the member that coordinates the rollout to decide whether to continue, and the target
+/// to decide whether to return to service. If their rules differed, a host could return to service although the run
+/// reports a failure, or stay out of service after a success.
 pub fn judge_reboot(script: &JobOutcome, evidence: RebootEvidence) -> RebootVerdict {
     match script.severity() {
         Severity::Success if evidence.has_booted() || evidence.is_restart_final => RebootVerdict::Succeeded,
         Severity::Success => RebootVerdict::AwaitsBoot,
-        // A restart of the agent alone does not explain why the script has ended. Only a new boot does.
+        // A script that was cut off is a success only if the host has rebooted. A restart of the agent alone does not
+        // explain why the script ended.
         Severity::CutOff if evidence.has_booted() => RebootVerdict::Succeeded,
         Severity::CutOff if evidence.script_boot.is_some() => RebootVerdict::AwaitsBoot,
         Severity::CutOff | Severity::Failure => RebootVerdict::Failed,

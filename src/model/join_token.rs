@@ -1,9 +1,10 @@
-//! Recognises the token of `serf init -join` in places where an address is expected. The token contains the keys of the
-//! cluster, and the error for an invalid address quotes that address.
+//! Detects a join token (from `serf init -join`) that was given in place of an address. The token contains the
+//! cluster's encryption keys, so it must be hidden before an error message quotes the invalid address.
 
-/// Beginning of a token. Base64 follows it.
+/// Prefix of a join token. The rest of the token is base64.
 pub(crate) const TOKEN_PREFIX: &str = "serf1:";
-/// Minimum number of base64 characters after the prefix. With fewer, the text can be a host `serf1` and its port.
+/// Minimum number of base64 characters after the prefix. A shorter text could be the host name `serf1` followed by a
+/// port.
 const MIN_TOKEN_CHARS: usize = 16;
 
 pub(crate) fn contains_token(text: &str) -> bool {
@@ -11,7 +12,8 @@ pub(crate) fn contains_token(text: &str) -> bool {
     text.split(TOKEN_PREFIX).skip(1).any(|rest| rest.bytes().take_while(is_base64).count() >= MIN_TOKEN_CHARS)
 }
 
-/// Returns the address unchanged, unless it contains a token. The replacement is an invalid address, like the token.
+/// Returns the address unchanged, or a placeholder if it contains a join token. Like the token, the placeholder is not
+/// a valid address, so parsing still fails.
 pub(crate) fn hide_token(address: String) -> String {
     if contains_token(&address) { "(a token for serf init -join)".into() } else { address }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Mutex that can still be locked after a panic of its holder. Any panic stops the member, and until then the other
-/// threads have to be able to log and to clean up.
+/// A mutex that ignores poisoning. A panic in any thread stops the member, but the other threads still need their locks
+/// to log and clean up.
 #[derive(Debug, Default)]
 pub(crate) struct Lock<T>(Mutex<T>);
 
@@ -16,7 +16,7 @@ impl<T> Lock<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns `None` instead of waiting for another thread.
+    /// Acquires the lock if it is free. Returns `None` instead of blocking.
     pub(crate) fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         self.0.try_lock().ok()
     }

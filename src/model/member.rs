@@ -86,10 +86,10 @@ impl Versions {
     /// Minimum `protocol_max` of members that track whether their member list is complete
     /// (`membership/restoration.rs`).
     pub const COMPLETE_LISTS: u8 = Versions::NATIVE_BASE + 8;
-    /// `protocol_max` encodes both a member's features and its failure detection time: this step is added once for each
-    /// detection level (see [`Versions::DETECTION_TIMES`]). All members that announce a detection time support the
-    /// features up to [`Versions::LARGE_RESPONSES`]. To test for a later feature, compare `protocol_max` modulo this
-    /// step.
+    /// Amount that is added to `protocol_max` for each level of failure detection time (see
+    /// [`Versions::DETECTION_TIMES`]). This lets `protocol_max` encode both a member's features and its detection time.
+    /// All members that announce a detection time support the features up to [`Versions::LARGE_RESPONSES`]. To test for
+    /// a later feature, compare `protocol_max` modulo this step.
     const DETECTION_STEP: u8 = 16;
     /// Failure detection times that a member can announce in `protocol_max`, in milliseconds. Earlier releases and
     /// HashiCorp agents ignore the announcement. A member announces a time only if `detection_time` is configured.
@@ -97,8 +97,9 @@ impl Versions {
         [20_000, 15_000, 10_000, 7_000, 5_000, 3_000, 2_000, 1_500, 1_000, 700, 500];
     /// Maximum of [`Versions::detection_time_level`].
     pub const MAX_DETECTION_LEVEL: usize = 11;
-    /// Replaces [`Versions::NATIVE_BASE`] in `protocol_max` of a member that has stopped without leaving. The value
-    /// still names the member's features, but selects HashiCorp's dialect.
+    /// Base value of `protocol_max` for a member that has stopped without leaving, used instead of
+    /// [`Versions::NATIVE_BASE`]. The resulting version still encodes the member's features, but makes other members
+    /// use HashiCorp's wire format for it.
     const STOPPED_BASE: u8 = Versions::NATIVE_BASE - Versions::DETECTION_STEP;
     /// Latest version of memberlist's own protocol.
     pub const MEMBERLIST_MAX: u8 = 5;
@@ -123,7 +124,8 @@ impl Versions {
         ..Versions::OURS
     };
 
-    /// Versions of HashiCorp's agent. Release 1.1.0 and earlier ones also announce them when they shut down.
+    /// Versions that HashiCorp agents announce. Releases of this program up to 1.1.0 also announce them when they shut
+    /// down.
     pub const WITHOUT_NATIVE_DIALECT: Versions = Versions { protocol_max: 5, ..Versions::OURS };
 
     /// Encodes the versions in memberlist's order.
@@ -175,8 +177,8 @@ impl Versions {
         self.supports_native_dialect() && self.has_feature(Versions::QUERY_AGES)
     }
 
-    /// Returns whether the member's program has the features of this protocol version. Unlike the dialect, the answer
-    /// does not change when the member stops.
+    /// Returns whether the member supports the features that were added in protocol version `version`. This also works
+    /// for a stopped member, which no longer announces the native dialect but still announces its features.
     fn has_feature(&self, version: u8) -> bool {
         self.protocol_max >= Versions::STOPPED_BASE
             && self.protocol_max % Versions::DETECTION_STEP >= version % Versions::DETECTION_STEP
@@ -192,7 +194,7 @@ impl Versions {
     }
 
     /// Returns whether the member reports the results of its ARP requests for floating addresses. This feature was
-    /// added in the same protocol version as stamps.
+    /// added in the same protocol version as event timestamps.
     pub fn supports_arp_summaries(&self) -> bool {
         self.supports_native_dialect() && self.has_feature(Versions::STAMPS)
     }
@@ -205,7 +207,8 @@ impl Versions {
         self.has_feature(Versions::COMPLETE_LISTS)
     }
 
-    /// Returns whether the member keeps a history for `serf jobs`. It was added in the same protocol version as stamps.
+    /// Returns whether the member keeps a history for `serf jobs`. The history was added in the same protocol version
+    /// as event timestamps.
     pub fn supports_history(&self) -> bool {
         self.has_feature(Versions::STAMPS)
     }
@@ -222,7 +225,8 @@ impl Versions {
         if self.is_hashicorp_agent() { self.protocol_max } else { Versions::MEMBERLIST_MAX }
     }
 
-    /// Returns whether the member announces none of this program's features, not even those of a stopped agent.
+    /// Returns whether the member runs HashiCorp's Serf, judging by its `protocol_max`. Agents of this program announce
+    /// a higher value, even after they have stopped.
     pub fn is_hashicorp_agent(&self) -> bool {
         self.protocol_max < Versions::STOPPED_BASE
     }

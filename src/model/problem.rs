@@ -4,8 +4,8 @@ use std::fmt::{self, Display};
 
 /// An error that is only printed, logged, or passed on to a user.
 ///
-/// The text of a problem cannot be searched, or compared with a string. Rewording a message therefore cannot change a
-/// decision. An error on which a caller decides is an enum instead.
+/// The text of a problem cannot be searched or compared with a string, so rewording a message cannot change the
+/// program's behaviour. Use an enum instead for errors that callers need to tell apart.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Problem(String);
 
@@ -42,7 +42,7 @@ impl From<&str> for Problem {
     }
 }
 
-/// Only tests may search the text.
+/// Exposes the error text only in tests, so that production code cannot depend on its wording.
 #[cfg(test)]
 impl std::ops::Deref for Problem {
     type Target = str;

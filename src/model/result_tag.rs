@@ -1,7 +1,8 @@
 //! Values of the tags that health checks and elections publish.
 //!
-//! These are ordinary tags, which HashiCorp's agents also pass on. Nothing marks them, so a member that has not
-//! configured a check or an election recognises it by the values that its tag has in the whole cluster.
+//! These are ordinary tags, which HashiCorp agents also propagate. They carry no special marker. A member on which a
+//! check or an election is not configured therefore has to recognise its tag by the values that the tag has across the
+//! cluster.
 
 use super::role::Role;
 use super::text::Text;
@@ -30,7 +31,8 @@ pub enum ResultTag {
     Check(CheckState),
     /// `serf run -drain` has taken the host out of service for this check.
     Drained,
-    /// An operator has taken the host out of this check or election. The value does not tell which of the two it is.
+    /// An operator has put the host into maintenance for this check or election. Checks and elections use the same
+    /// value.
     Maintenance,
     /// Role in an election. It is never [`Role::Maintenance`], which is converted to [`ResultTag::Maintenance`].
     Role(Role),
@@ -49,7 +51,8 @@ impl ResultTag {
         ResultTag::Maintenance,
     ];
 
-    /// Longest value that a check publishes by itself. Room for it is reserved within the size limit of the tags.
+    /// Longest tag value that a check publishes without an operator's intervention. Space for this value is reserved
+    /// within the size limit of the tags.
     pub const LONGEST_OF_CHECK: ResultTag = ResultTag::Check(CheckState::Critical);
 
     /// Returns the meaning of a tag's value, or `None` if no check or election publishes that value.
@@ -62,7 +65,7 @@ impl ResultTag {
         all.find(|tag| value == tag.as_str().as_bytes() || value == tag.as_short_str().as_bytes())
     }
 
-    /// Returns the role that a value means in the tag of an election, or `None` if no election publishes that value.
+    /// Parses the value of an election's tag as a role. Returns `None` if elections never publish that value.
     pub fn parse_role(value: &Text) -> Option<Role> {
         ResultTag::parse(value)?.role()
     }
@@ -86,8 +89,9 @@ impl ResultTag {
         }
     }
 
-    /// Returns the shorter value that is announced if the tags would otherwise exceed their size limit. It is no longer
-    /// than [`ResultTag::LONGEST_OF_CHECK`], so that a host can always be put into maintenance.
+    /// Returns a shorter form of the value, which is used if the normal form would make the tags exceed their size
+    /// limit. The short form fits into the space reserved for [`ResultTag::LONGEST_OF_CHECK`], so a host can always be
+    /// put into maintenance.
     pub const fn as_short_str(self) -> &'static str {
         match self {
             ResultTag::Maintenance => "excluded",
@@ -95,7 +99,7 @@ impl ResultTag {
         }
     }
 
-    /// Returns the role that the value means in the tag of an election, or `None` if only checks publish the value.
+    /// Returns the election role that this value represents, or `None` if only checks publish the value.
     const fn role(self) -> Option<Role> {
         match self {
             ResultTag::Role(role) => Some(role),
@@ -137,14 +141,14 @@ impl TagKind {
 pub struct TagTally {
     total: usize,
     passing: usize,
-    /// Number of values that a check can publish.
+    /// Number of members whose tag has a value that a health check can publish.
     of_checks: usize,
-    /// Number of values that an election can publish.
+    /// Number of members whose tag has a value that an election can publish.
     of_elections: usize,
     leaders: usize,
-    /// Number of values that only an election can publish, not counting the leader's value.
+    /// Number of members whose tag has an election role other than `active` or `maintenance`.
     other_roles: usize,
-    /// Number of voters that reach no majority, or whose `start` script has failed.
+    /// Number of voters that cannot reach a majority, or whose `start` script has failed.
     stuck_voters: usize,
 }
 
@@ -185,8 +189,8 @@ impl TagTally {
         TagKind::Plain
     }
 
-    /// Like [`TagTally::kind`], but a single stuck voter also counts as an election. In a report, a false alarm does less
-    /// harm than a hidden outage.
+    /// Like [`TagTally::kind`], but also classifies the tag as an election if only one member has it and its value is
+    /// `isolated` or `failed`. In a status report, a false alarm does less harm than a hidden outage.
     pub fn kind_for_report(&self) -> TagKind {
         if self.total == 1 && self.stuck_voters == 1 { TagKind::Election } else { self.kind() }
     }

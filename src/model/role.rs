@@ -14,10 +14,11 @@ pub enum Role {
     Changing,
     /// The member is the leader, and the election's `start` script has succeeded.
     Active,
-    /// The member would be `Standby` or `Witness`, but does not reach a majority of the voters.
+    /// The member cannot reach a majority of the voters. Its role would otherwise be `Standby` or `Witness`.
     Isolated,
-    /// The election's `start` script has failed recently, its health check is not passing, or the host cannot hold the
-    /// address. After a failed `start`, or with the setting `last_resort`, the member still leads if no other can.
+    /// The member is unfit to lead: its `start` script has failed recently, its health check is not passing, or the
+    /// host cannot hold the floating address. If the cause is a failed `start`, or if `last_resort` is set, the member
+    /// still becomes the leader when no other member can.
     Failed,
     /// The member votes, but never becomes the leader.
     Witness,
@@ -54,7 +55,8 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterState {
     pub election: Text,
-    /// Role of the member. In contrast to the tag, it is [`Role::Starting`] whenever the member grants no votes yet.
+    /// Role of the member. Unlike the published tag, this field is [`Role::Starting`] whenever the member cannot vote
+    /// yet.
     pub role: Role,
     /// The member's setting `voters`, if it is set and known.
     pub voters: Option<usize>,

@@ -1,5 +1,5 @@
-//! Dates of user events. Many hosts have no wall clock, so an event is dated by a clock that counts the age of its
-//! cluster. `messaging/events/cluster_clocks.rs` has the rules for these clocks.
+//! Timestamps (*stamps*) of user events. Many hosts have no reliable wall clock, so timestamps come from a cluster
+//! clock, which measures the age of the cluster. `messaging/events/cluster_clocks.rs` has the rules for these clocks.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl ClusterId {
     }
 }
 
-/// Time on a cluster's clock, in microseconds since the cluster was founded. It has 56 bits, which last 2,283 years.
+/// Time on a cluster's clock, in microseconds since the cluster was founded. Its 56 bits are enough for 2,283 years.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterTime(u64);
 
@@ -36,7 +36,7 @@ impl ClusterTime {
     pub const ZERO: ClusterTime = ClusterTime(0);
     pub const MAX: ClusterTime = ClusterTime((1 << (8 * TIME_BYTES)) - 1);
 
-    /// Saturates at [`ClusterTime::MAX`].
+    /// Creates a time from microseconds. Saturates at [`ClusterTime::MAX`].
     pub const fn from_micros(micros: u64) -> ClusterTime {
         if micros > ClusterTime::MAX.0 { ClusterTime::MAX } else { ClusterTime(micros) }
     }
@@ -75,7 +75,7 @@ fn read_number(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// Cluster in which an event was sent, and the time on that cluster's clock.
+/// Timestamp of a user event: the cluster in which the event was sent, and the time on that cluster's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     pub cluster: ClusterId,
@@ -83,7 +83,8 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Size of the encoding, which is the same in all dialects and for clusters of any age.
+    /// Size of an encoded stamp, in bytes. It is the same in all wire formats, and does not grow with the age of the
+    /// cluster.
     pub const BYTES: usize = ID_BYTES + TIME_BYTES;
 
     pub fn to_bytes(self) -> [u8; Stamp::BYTES] {
@@ -109,8 +110,8 @@ pub enum Accuracy {
     Running = 0,
     /// The member has restarted, so the time is only a lower bound. The time of the join is exact.
     Resumed = 1,
-    /// The member has received the clock from a member whose time was only a lower bound. The recorded join time can be
-    /// too early by as much as the clock is behind.
+    /// The member has copied the clock from another member that knew only a lower bound for its time. If the clock is
+    /// behind, the recorded join time can be too early by the same amount.
     Borrowed = 2,
 }
 
@@ -119,16 +120,16 @@ impl Accuracy {
     const ALL: [Accuracy; 3] = [Accuracy::Running, Accuracy::Resumed, Accuracy::Borrowed];
 }
 
-/// Reading of one clock by one member.
+/// State of one cluster clock on one member: the clock's current time, and when the member joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockReading {
     pub cluster: ClusterId,
     pub time: ClusterTime,
     /// Time at which the member joined the cluster.
     pub joined: ClusterTime,
-    /// Time at which the member's part of the cluster adopted this clock: zero if the clock started there, otherwise
-    /// the time at which the two clusters merged. New members inherit the value, so that they can pass it on to a
-    /// member that was down during the merge.
+    /// Time at which this clock reached the member's original cluster: zero if the clock was started in that cluster,
+    /// and the time of the merge if it came from another cluster. New members inherit the value, so that they can pass
+    /// it on to a member that was down during the merge.
     pub linked: ClusterTime,
     pub accuracy: Accuracy,
 }
@@ -173,10 +174,11 @@ pub const MAX_MAIN_CLOCKS: usize = 8;
 pub enum ClusterAttachment {
     /// The member has never synced with another member.
     Alone,
-    /// The member belongs to a cluster, but shares no clock with it. It has met only agents that do not support stamps,
-    /// or has itself run such a release.
+    /// The member belongs to a cluster, but shares no cluster clock with it. Either the member has only met agents that
+    /// do not support event timestamps, or its snapshot comes from a release that did not support them.
     Undated,
-    /// The member has the clocks from its snapshot. It may have been moved to another cluster since.
+    /// The member has restored its clocks from its snapshot, and has not compared them with another member yet. The
+    /// host may have been moved to another cluster while it was down.
     Resumed,
     /// The member has compared its clocks with another member since its start.
     Connected,
@@ -186,7 +188,7 @@ pub enum ClusterAttachment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
     pub attachment: ClusterAttachment,
-    /// At most [`MAX_CLUSTER_CLOCKS`] readings.
+    /// Readings of the member's cluster clocks, at most [`MAX_CLUSTER_CLOCKS`].
     pub clocks: Vec<ClockReading>,
 }
 

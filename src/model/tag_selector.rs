@@ -5,7 +5,8 @@ use super::problem::{Problem, problem};
 use super::text::Text;
 use std::collections::BTreeMap;
 
-/// Compiled expressions, each with the name of its tag. The default selects all members.
+/// Selects members by tag. Each entry is a tag name and the regular expression that its value must match. The default
+/// selector matches all members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TagSelector(Vec<(Text, Expression)>);
 
@@ -22,8 +23,9 @@ impl TagSelector {
         Ok(TagSelector(compiled))
     }
 
-    /// Returns a warning for a query with an empty expression, which usually comes from an unset variable. Queries
-    /// cannot refuse it as [`TagSelector::compile`] does, because HashiCorp's Serf accepts it.
+    /// Returns a warning if a query's tag filter has an empty expression, which usually comes from an unset shell
+    /// variable. [`TagSelector::compile`] rejects an empty expression, but queries must accept it because HashiCorp's
+    /// Serf does.
     pub(crate) fn describe_empty_expression(expressions: &BTreeMap<Text, Text>) -> Option<String> {
         let (key, _) = expressions.iter().find(|(_, expression)| expression.is_empty())?;
         Some(format!("the expression for the tag '{key}' is empty, so it matches every member"))
@@ -33,8 +35,8 @@ impl TagSelector {
         self.0.is_empty()
     }
 
-    /// Returns whether each expression matches the whole value of its tag. A missing tag matches nothing, because a
-    /// misspelled name with `.*` would otherwise select every member.
+    /// Returns whether each expression matches the whole value of its tag. A missing tag never matches. Otherwise a
+    /// misspelled tag name with the expression `.*` would select every member.
     pub(crate) fn matches(&self, tags: &BTreeMap<Text, Text>) -> bool {
         self.0.iter().all(|(key, expression)| tags.get(key).is_some_and(|value| expression.is_match(value)))
     }

@@ -1,4 +1,5 @@
-//! User events that wait for event handlers. `tasks` reports them, and `node/snapshot` stores them for the next process.
+//! User events that are waiting for their event handlers to start. `tasks` reports them, and `node/snapshot` persists
+//! them so that the handlers can still run after a restart.
 
 use super::event::UserEvent;
 use super::protection::Protection;
@@ -12,15 +13,16 @@ pub struct HandlerKey(pub u64);
 pub struct WaitingEvent {
     pub event: UserEvent,
     pub handlers: Vec<HandlerKey>,
-    /// Whether the agent was protected when the event arrived. Only then may the handlers use `serf as-root`.
+    /// Whether only hosts of the cluster could send events to the agent when this event arrived. The handlers may use
+    /// `serf as-root` only in that case.
     pub protection: Protection,
 }
 
-/// Report about a user event on its way through the queues of the event handlers. If the report lists no handlers, the
-/// event no longer waits.
+/// Progress of a user event through the queues of the event handlers. An empty list of handlers means that no handler
+/// is still waiting to run for the event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventProgress {
-    /// The member has delivered the event, and the event was queued. Idle handlers have already started.
+    /// The event was added to the queues of its handlers. Handlers that were idle have already started.
     Queued(WaitingEvent),
     /// The event has left a queue, because the handler has started or the event was dropped.
     Dequeued(WaitingEvent),

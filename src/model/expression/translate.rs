@@ -3,11 +3,11 @@
 //! Most syntax is the same in both. Syntax that neither supports is passed on, so that the engine rejects it. These are
 //! the differences:
 //!
-//! * `\pL`, `\p{Lu}`, `\P…` are replaced by sets of characters. With `(?i)`, letters are replaced by the set of their
-//!   cases.
-//! * `\Q…\E`, escaped characters and punctuation are replaced by numeric escapes. In sets, this prevents special
-//!   meanings in Rust, as in `[a[b]` and `[a&&b]`.
-//! * `{` stands for itself if no valid repetition follows.
+//! * `\pL`, `\p{Lu}`, `\P…` are replaced by sets of characters. With `(?i)`, each letter is replaced by the set of its
+//!   case variants.
+//! * `\Q…\E`, escaped characters and punctuation are replaced by numeric escapes. This keeps characters literal that
+//!   have a special meaning inside a set in Rust but not in Go, as in `[a[b]` and `[a&&b]`.
+//! * `{` is a literal character unless it starts a valid repetition.
 //! * Groups are not captured, because only the match as a whole matters.
 //!
 //! Error messages have the same text as in Go, if Go has a corresponding message.
@@ -28,7 +28,7 @@ const NAMED_CLASSES: [&str; 14] = [
     "upper", "word", "xdigit",
 ];
 
-/// Characters of `\S` in Go.
+/// Character ranges that `\S` matches in Go.
 const NOT_SPACE: [(char, char); 4] = [('\0', '\x08'), ('\x0B', '\x0B'), ('\x0E', '\x1F'), ('!', char::MAX)];
 
 /// Translates an expression from Go's syntax. `classes` is the maximum number of Unicode classes that it may contain.

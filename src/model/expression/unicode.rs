@@ -18,10 +18,12 @@ struct CategoryRange {
     category: &'static str,
 }
 
-/// Category and number of characters of each range, one range per line, in the order of the characters.
+/// Table of Unicode categories as text. Each line describes the next range of consecutive characters by its category
+/// and its length.
 static CATEGORY_LINES: LazyLock<String> = LazyLock::new(|| compressed_text!("categories"));
 
-/// Ranges of all characters. The table is computed when an expression first needs it.
+/// General category of every character, as a sorted list of ranges. The table is computed when an expression first
+/// needs it.
 static CATEGORY_RANGES: LazyLock<Vec<CategoryRange>> = LazyLock::new(|| {
     let mut chars = '\0'..=char::MAX;
     let parse_line = |line: &'static str| {
@@ -76,7 +78,8 @@ pub(super) fn add_case_variants(set: &mut CharSet) {
     set.extend(more);
 }
 
-/// Returns the form that all cases of a character share (Unicode's simple case folding).
+/// Returns the case-folded form of a character, which is the same for all its case variants (Unicode's simple case
+/// folding).
 fn fold_case(c: char) -> char {
     fn single_char_or(mut mapped: impl Iterator<Item = char>, c: char) -> char {
         match (mapped.next(), mapped.next()) {
