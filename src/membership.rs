@@ -14,15 +14,15 @@
 //! | `probe` | the failure detector |
 //! | `detection_time` | agreement of all members on the setting `detection_time` |
 //! | `suspicion`, `awareness` | suspicion timeout and local health (Lifeguard) |
-//! | `patience` | more time for a member that has proved an accusation wrong |
+//! | `patience` | longer timeouts for a member that has refuted a suspicion |
 //! | `name_reclaims`, `conflict` | names that move to another address, and two processes with the same name |
 //! | `intent` | join and leave intents, graceful leave, `force-leave` |
 //! | `push_pull`, `delta` | push/pull (whole table) and delta sync (differences) |
 //! | `rings` | the order of members for tree broadcast and repair |
 //! | `reconnect`, `seeds`, `retry_join` | attempts to contact missing members |
 //! | `shutdown` | the last message before the agent stops without leaving |
-//! | `removal`, `removed_members` | prunes and reaps, and what is remembered of them |
-//! | `departures` | failed, left and removed members that this process has not witnessed |
+//! | `removal`, `removed_members` | pruning and reaping of members, and the records kept afterwards |
+//! | `departures` | failures, leaves and removals that this process did not observe itself |
 //! | `restoration`, `previous_list` | the list of members from the snapshot, and whether it is complete |
 //! | `missed_departures` | the events for members that have failed, left or moved while this agent was stopped |
 //! | `first_join` | whether this member still has to find its cluster |

@@ -10,8 +10,8 @@ pub struct Awareness {
 }
 
 impl Awareness {
-    /// Minimum score at which this agent counts as unhealthy. Such an agent misses most acks, so the failures that it
-    /// detects are probably caused by its own network or load.
+    /// Minimum score at which this agent is considered unhealthy. An unhealthy agent misses most acks, so the failures
+    /// that it detects are probably caused by its own network or load.
     pub const UNHEALTHY: u32 = 2;
     /// Maximum score (S in Lifeguard). It is one less than memberlist's `AwarenessMaxMultiplier`.
     pub const MAX_SCORE: u32 = 7;

@@ -1,7 +1,8 @@
-//! Records changes of the membership table for a reader that keeps a copy.
+//! Records changes of the membership table for a reader that keeps a copy of the table (the DNS server).
 //!
-//! A failure that is recorded while this agent may be cut off (`contact.rs`) or is unhealthy is *unconfirmed*, until
-//! other members respond again. Until then, the reader does not learn that such a member has been reaped.
+//! If this agent may be cut off (`contact.rs`) or is unhealthy, the failures that it records may be false. They are
+//! marked as *unconfirmed* until other members respond again. If a member is reaped while its failure is unconfirmed,
+//! the removal is withheld from the reader until then.
 
 use super::config::MAX_ACTIVE;
 use super::contact::Contact;
@@ -75,7 +76,7 @@ impl LoggedRow {
 pub(super) struct TableState {
     pub has_joined: bool,
     pub contact: Contact,
-    /// Whether the failures that this agent records may be false.
+    /// Whether this agent may be cut off or is unhealthy, so that the failures it records may be false.
     pub has_doubts: bool,
 }
 

@@ -49,8 +49,8 @@ impl std::str::FromStr for Profile {
 pub struct Config {
     /// Profile whose defaults apply.
     pub profile: Profile,
-    /// Time within which a host that no longer responds is usually reported as failed. `None` if the setting
-    /// `detection_time` is not used. See [`Config::with_detection_time`].
+    /// Target time for reporting an unresponsive host as failed. `None` if the setting `detection_time` is not used.
+    /// See [`Config::with_detection_time`].
     pub detection_time: Option<Duration>,
     /// Time between two probes. The local health score extends it.
     pub probe_interval: Duration,
@@ -182,9 +182,9 @@ impl Config {
         }
     }
 
-    /// Returns these parameters with failure detection slowed down to the longest detection time of any other member,
-    /// which is passed in `slowest`. Pass `None` if a member announces no detection time. Detection is never slowed
-    /// down beyond the default of the profile.
+    /// Returns these parameters with failure detection slowed down to match the slowest member. `slowest` is the
+    /// longest detection time of any other member, or `None` if some member announces no detection time. Detection is
+    /// never slowed down beyond the default of the profile.
     pub fn with_slowest_detection_time(&self, slowest: Option<Duration>) -> Config {
         let default = Config::for_profile(self.profile);
         let slower = slowest.map(|time| default.clone().with_detection_time(time));
@@ -212,9 +212,11 @@ impl Config {
         self.probe_timeout / 5
     }
 
-    /// Returns the time by which a probe postpones its TCP ping and its end, if the member's last ack took `round_trip`.
-    /// Without it, each probe of a distant member would open a connection. The round trip counts twice, because it
-    /// varies on mobile links. The TCP ping is never later than the probe timeout.
+    /// Returns the extra time that a distant member gets before the TCP ping is sent and before the probe fails.
+    /// Without this allowance, every probe of a distant member would open a TCP connection.
+    ///
+    /// The allowance is twice the member's last `round_trip`, because latency varies on mobile links. It is capped so
+    /// that the TCP ping is sent no later than the probe timeout.
     pub fn distance_allowance(&self, round_trip: Duration) -> Duration {
         (round_trip * 2).min(self.probe_timeout - self.tcp_ping_delay())
     }
@@ -234,18 +236,19 @@ impl Config {
         (min, min * self.suspicion_max_timeout_mult)
     }
 
-    /// Returns the minimum and maximum suspicion timeout in a cluster where all members support tree broadcast. The
-    /// minimum does not depend on the cluster size, because a refutation reaches all members within milliseconds.
-    /// Including the duration of the failed probe, a member has to be silent for at least 3.5 probe intervals before it
-    /// is declared failed. The minimum is never below `crash_patience`, so that a silent host is not declared failed
-    /// sooner than a host that refuses TCP connections.
+    /// Returns the minimum and maximum suspicion timeout in a cluster where all members support tree broadcast.
+    ///
+    /// The minimum does not depend on the cluster size, because a refutation reaches all members within milliseconds.
+    /// It is at least 2.5 probe intervals, which follow the one interval of the failed probe. It is also at least
+    /// `crash_patience`, so that a silent host is not declared failed sooner than a host that refuses TCP connections.
     pub fn tree_suspicion_timeouts(&self, members: usize) -> (Duration, Duration) {
         let min = self.probe_interval.mul_f64((f64::from(self.suspicion_mult) - 1.5).max(2.5));
         (min.max(self.crash_patience), self.suspicion_timeouts(members).1)
     }
 
-    /// Returns the time in which a suspect can still refute after another member has declared it failed. It is measured
-    /// from the start of the suspicion. A refutation takes milliseconds, or up to a second if many datagrams are lost.
+    /// Returns how long this agent waits for a refutation before it applies another member's dead message. The time is
+    /// measured from the start of the suspicion. A refutation takes milliseconds, or up to a second if many datagrams
+    /// are lost.
     pub fn refutation_time(&self) -> Duration {
         self.probe_interval.min(Duration::from_secs(1))
     }
@@ -255,16 +258,16 @@ impl Config {
         self.reconnect_timeout.max(self.tombstone_timeout)
     }
 
-    /// Returns whether a member can stop and be reaped within this time.
+    /// Returns whether `time` is long enough for a member to fail or leave and then be reaped.
     pub(crate) fn may_reap_within(&self, time: Duration) -> bool {
         time >= self.reconnect_timeout.min(self.tombstone_timeout)
     }
 
     /// Returns how long the tombstone of a reaped member is kept in a cluster of the given size.
     ///
-    /// Another member that has missed the broadcast may still list the reaped member as alive. The time allows that
-    /// member two push/pulls, in case the first fails, and a full suspicion timeout. It is at least
-    /// `recent_intent_timeout`, because a suspended process may keep outdated information for longer.
+    /// Another member may have missed the failure and still list the reaped member as alive. The tombstone is kept
+    /// until that member has had time for two push/pulls (in case the first fails) and a full suspicion timeout. The
+    /// result is at least `recent_intent_timeout`, because a suspended process may hold stale information for longer.
     pub fn reaped_retention(&self, members: usize) -> Duration {
         let convergence_time =
             self.scaled_push_pull_interval(members) * 2 + self.suspicion_timeouts(members).1;

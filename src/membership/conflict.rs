@@ -1,12 +1,12 @@
-//! Handling of contradictory claims: two processes with the same name at different addresses, and incarnations that no
-//! member can have reached.
+//! Handles name conflicts (two processes that use the same name at different addresses) and implausibly high
+//! incarnation numbers.
 //!
 //! If two processes use the same name, the first process keeps the name until it has failed or left (see
 //! `name_reclaims`). This agent notifies the first process about the second one, because no other member does. For each
 //! name, at most one notice is sent and one warning is logged per minute.
 //!
-//! If a member has an implausible incarnation, this agent requests the state from the member itself, because any
-//! process that can send messages can forge information about others. The response is trusted, because it arrives on a
+//! An implausible incarnation may be forged, because any process that can send messages can lie about other members.
+//! This agent therefore asks the affected member for its own state. The response is trusted, because it arrives on a
 //! TCP connection that this agent has opened to the stored address. The incarnation in the response replaces the stored
 //! one, even if it is lower.
 
@@ -18,8 +18,9 @@ use crate::wire::message::{Alive, Message, PeerRow, PeerState, Source};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of probe intervals after which a claim to a name is refused if the member that holds the name is still alive.
-/// Each claim triggers a probe of that member, so it would be suspected by then if it had stopped.
+/// Number of probe intervals for which a claim to a name that is in use stays pending. Each claim triggers a probe of
+/// the member that holds the name, so a stopped holder becomes a suspect within this time. If the holder is still alive
+/// afterwards, the claim is refused.
 const SUSPICION_WINDOW_INTERVALS: u32 = 3;
 
 impl Members {
@@ -43,15 +44,15 @@ impl Members {
                  first, and keeps it for as long as it responds{suppressed_note}"
             );
             // Notify the holder of the name only if it is a native agent. HashiCorp agents already notify each other,
-            // so an additional notice would make the holder start a second vote on who keeps the name. Only one of
-            // several simultaneous votes receives responses, and the holder would conclude that it has lost the others.
+            // and an extra notice would make the holder start a second vote on who keeps the name. When votes run
+            // concurrently, only one of them gets responses, so the holder would treat the other votes as lost.
             if row.versions.supports_native_dialect() {
                 effects.send(row.target(), Message::from(Alive { addr: theirs, ..msg.clone() }));
             }
         }
-        // The holder of the name may have moved to the new address, so probe its old address next. Suspect messages
-        // from other members may not reveal the move: this agent ignores them if they refer to an older incarnation of
-        // the holder.
+        // The conflict may only mean that the member has moved, so probe its old address next to see whether it is
+        // gone. This agent cannot rely on suspect messages from other members for that, because it ignores them if they
+        // carry an older incarnation.
         self.rows.schedule_next_probe(name);
     }
 
@@ -71,10 +72,9 @@ impl Members {
 
     /// Handles an alive message from another process that claims the name of this agent.
     ///
-    /// The alive message of the other process is not refuted, because it is not about this agent. Instead, this agent
-    /// broadcasts an alive message of its own with a higher incarnation, so that all members are informed about the
-    /// conflict. If the other side was a previous process of this agent and has ended, other members then replace the
-    /// old address by the new one.
+    /// This agent does not refute the message, because it describes another process. Instead, it broadcasts its own
+    /// alive message with a higher incarnation, so that all members see the conflict. If the other process was an
+    /// earlier run of this agent and has exited, the members then switch to the new address.
     pub(super) fn reassert_name(
         &mut self,
         msg: &Alive,
@@ -100,8 +100,8 @@ impl Members {
         self.name_reclaims.is_own_name_contested
     }
 
-    /// Ends the contest for this agent's name. Call this when a member has pinged this agent, and therefore lists the
-    /// name at this address.
+    /// Clears the conflict over this agent's name. Call this when another member pings this agent, because the ping
+    /// shows that the member associates the name with this agent's address.
     pub(crate) fn end_name_conflict(&mut self) {
         self.name_reclaims.is_own_name_contested = false;
     }
@@ -160,8 +160,9 @@ impl Members {
         };
         let stored = row.incarnation;
         let reported = alive.incarnation;
-        // Keep a stored state that is newer than the response, unless its incarnation is implausible. The member may
-        // have raised its incarnation, or left, after it sent the response.
+        // Ignore the response if the stored state is newer, because the member may have raised its incarnation or left
+        // after responding. The exception is an implausibly high stored incarnation, which the response is meant to
+        // correct.
         let is_possible = stored <= self.config.ceilings.max_accused_incarnation(now);
         let is_older = is_possible && (row.state_since != since || row.is_active() && stored > reported);
         let is_known = is_older || row.is_active() && stored == reported;
@@ -186,8 +187,8 @@ impl Members {
 
     /// Returns the protocol versions of a process that has recently claimed the name of another member.
     ///
-    /// Only claims that this agent has received directly count, because claims are not forwarded. This prevents traffic
-    /// amplification: an attacker has to forge a separate claim for each response that it directs at a victim.
+    /// Only claims that this agent has received directly are considered, because claims are not gossiped. This prevents
+    /// traffic amplification: to direct responses at a victim, an attacker has to forge one claim per response.
     pub fn claimant_versions(&self, source: &Source) -> Option<Versions> {
         self.name_reclaims.claimant_versions(&source.node, source.addr)
     }

@@ -1,8 +1,9 @@
 //! Decides whether this agent may be cut off from its cluster. DNS, `/healthz` and `serf members -output` depend on it.
 //!
-//! An agent that is cut off declares all other members failed, although they are healthy. The only evidence for that is
-//! silence: probes to which nobody responds. Any ack, nack or sync ends the silence, and so does a refused connection,
-//! because it comes from the other host. Failures from before the silence are no evidence.
+//! An agent that is cut off declares all other members failed, although they are healthy. The only sign of being cut
+//! off is *silence*: a series of probes that get no response from any host. Any ack, nack or sync ends the silence. So
+//! does a refused connection, because the refusal comes from the other host. Members that failed before the silence
+//! began are not taken into account.
 
 use crate::model::{Moment, NodeName};
 use std::collections::BTreeSet;
@@ -12,16 +13,16 @@ use std::collections::BTreeSet;
 pub enum Contact {
     #[default]
     Connected,
-    /// The last other member has fallen silent. Either it or this agent may be cut off.
+    /// The only remaining peer has stopped responding. It is unclear whether the peer or this agent is cut off.
     LostOnlyPeer,
-    /// Several members have fallen silent, and none responds.
+    /// Several members have stopped responding, and no other member responds.
     Isolated,
 }
 
 impl Contact {
     pub const ALL: [Contact; 3] = [Contact::Connected, Contact::LostOnlyPeer, Contact::Isolated];
 
-    /// Returns the word in `serf info`.
+    /// Returns the name of the state as shown by `serf info`.
     pub fn as_str(self) -> &'static str {
         match self {
             Contact::Connected => "connected",
@@ -30,7 +31,8 @@ impl Contact {
         }
     }
 
-    /// Returns the state of an agent that has lost all its peers in silence, given their number.
+    /// Returns the connectivity of an agent that gets no response from any peer. `members` is the number of peers that
+    /// have stopped responding.
     pub fn from_lost_peer_count(members: usize) -> Contact {
         Contact::ALL[members.min(2)]
     }
@@ -42,6 +44,6 @@ pub(super) struct Silence {
     /// Time at which the first of the probes was sent.
     pub(super) since: Moment,
     pub(super) probes: u32,
-    /// Members that have failed since then, and have already been reaped.
+    /// Members that have failed during this series of probes and have already been reaped.
     pub(super) reaped: BTreeSet<NodeName>,
 }

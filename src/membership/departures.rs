@@ -4,13 +4,15 @@
 //!
 //! Such a member gets a *secondhand* row. Users see it like any other row, and the agent tries to reconnect to the
 //! member if it has failed. But the member may be running again, so the protocol treats the row as absent: syncs do not
-//! send it, and any alive message replaces it. Adding the row causes a member event only if this agent has missed the
-//! departure during a restart (`missed_departures`). Otherwise the handlers have either run already, or this host was
-//! not a member at the time.
+//! send it, and any alive message replaces it.
 //!
-//! Of two departures of the same member, the later one wins. Removals are departures too (`removal`), but **only prunes
-//! are sent to other members**: an agent that was cut off has reaped running members, and sending these reaps would
-//! hide later failures of those members.
+//! Adding a secondhand row emits a member event only if the departure happened while this agent was restarting
+//! (`missed_departures`). In all other cases, the event handlers have already run for the departure, or this host was
+//! not in the cluster at the time.
+//!
+//! If there are two departures of the same member, the later one wins. Removals are departures too (`removal`), but
+//! **only prunes are sent to other members**, not reaps. An agent that was cut off may have reaped members that are
+//! still running. If it sent those reaps, they would hide later failures of these members.
 
 use super::delta::{bucket_index, num_buckets};
 use super::effects::Effects;
@@ -42,7 +44,8 @@ fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
     (departure.ltime, rank, incarnation)
 }
 
-/// Returns the keyed hash of a departure. It omits the Lamport time, which HashiCorp's agents keep raising.
+/// Returns the keyed hash of a departure. The Lamport time is left out, because HashiCorp agents keep raising the time
+/// of a leave, so it differs between members.
 fn keyed_hash(departure: &Departure, salt: &Salt) -> u64 {
     let (_, rank, incarnation) = precedence(departure);
     let mut hasher = SipHasher13::new_with_key(salt);
@@ -133,7 +136,7 @@ impl Members {
         Comparison { page, may_lack_departures }
     }
 
-    /// Merges a departure that has taken place `age` ago. Returns whether it has changed anything.
+    /// Merges a departure that happened `age` ago. Returns whether the table has changed.
     pub(crate) fn merge_departure(
         &mut self,
         mut departure: Departure,
@@ -153,7 +156,7 @@ impl Members {
         let confirmed = match fate {
             Fate::Failed(_) if !fate.is_assumed_failure() => Some(MemberEventKind::Failed),
             Fate::Left(_) => Some(MemberEventKind::Leave),
-            // `record_removal` reports a prune.
+            // The event for a pruned member is emitted by `record_removal` below.
             Fate::Failed(_) | Fate::Reaped | Fate::Pruned => None,
         };
         if let Some(kind) = confirmed {
@@ -166,8 +169,8 @@ impl Members {
             Fate::Failed(_) | Fate::Left(_) => return false,
             Fate::Reaped | Fate::Pruned => {
                 if self.witnessed_row(&node).is_some_and(|row| !row.is_active()) {
-                    // Handle the prune as a leave intent, which also rebroadcasts it. Members that were cut off
-                    // together with this agent have missed the original broadcast too.
+                    // Handle the prune as a leave intent, so that it is rebroadcast. If this agent missed the original
+                    // broadcast during a partition, the other members on its side missed it too.
                     self.handle_leave_intent(
                         &LeaveIntent { ltime, node: node.clone(), prune: true },
                         now,
@@ -190,7 +193,7 @@ impl Members {
         self.store_secondhand_row(row, effects)
     }
 
-    /// Applies the checks for alive messages and intents to a departure. Returns whether the departure is valid.
+    /// Validates a departure with the same checks as alive messages and intents. Returns whether it is valid.
     fn admit_departure(&mut self, departure: &mut Departure, now: Moment) -> bool {
         let node = &departure.node;
         if self.config.validate_names && node.validate_strictly().is_err() {
@@ -201,8 +204,8 @@ impl Members {
             let LastKnown { addr, versions, incarnation, .. } = *member;
             let meta = member.meta.as_bytes().to_vec();
             let alive = Alive { incarnation, node: node.clone(), addr, meta, versions };
-            // Refuse an incarnation above the ceiling instead of lowering it. The ceiling rises with time, so a lowered
-            // incarnation would make the same departure look new in every sync.
+            // Reject an incarnation above `max_incarnation` instead of clamping it. That limit rises with time, so the
+            // clamped value would keep growing, and the same departure would look new in every sync.
             let is_plausible = incarnation <= self.config.ceilings.max_incarnation(now);
             if !is_plausible || !self.is_valid_alive(&alive, addr, now) {
                 return false;

@@ -1,11 +1,13 @@
 //! Agreement of all members on the setting `detection_time`.
 //!
-//! A member with a short detection time would report other members as failed if they pause briefly, although the rest
-//! of the cluster tolerates such pauses. Therefore each member announces its detection time with its protocol versions,
-//! and all members apply the longest one. HashiCorp agents, earlier releases and members without the setting announce
-//! no detection time. As long as the cluster has such members, the default of the profile applies. HashiCorp agents
-//! need this longer time, because their gossip delivers refutations slowly. An agent that stops without leaving
-//! withdraws its detection time (`shutdown.rs`), so that a restart of its service is not reported as a failure.
+//! Members are allowed to pause briefly, but an agent with a shorter detection time than the rest of the cluster would
+//! report such a pause as a failure. Each member therefore announces its detection time with its protocol versions, and
+//! all members apply the longest one.
+//!
+//! HashiCorp agents, earlier releases and members without the setting announce no detection time. While the cluster has
+//! such members, the default of the profile applies. HashiCorp agents need this longer time, because their gossip
+//! delivers refutations slowly. An agent that stops without leaving withdraws its detection time (`shutdown.rs`), so
+//! that a service restart is not reported as a failure.
 //!
 //! Detection times above the default are not imposed on other members. Otherwise a single malicious member could stop
 //! failure detection in the whole cluster.

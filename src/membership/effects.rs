@@ -46,8 +46,8 @@ pub struct Transmit {
     /// Sequence number of the probe to which the datagram belongs. If the datagram cannot be sent, the prober starts
     /// the TCP ping and the indirect pings at once.
     pub probe_seq_no: Option<u32>,
-    /// Whether queued broadcasts may be added to the datagram. This is not allowed if the receiver is unknown.
-    /// Otherwise an attacker could send small pings with a forged source address, and this agent would send large
+    /// Whether queued broadcasts may be piggybacked on the datagram. False for unknown receivers, to prevent traffic
+    /// amplification: an attacker could send small pings with a forged source address to make this agent send large
     /// datagrams to that address.
     pub allow_piggyback: bool,
 }
@@ -103,11 +103,11 @@ pub enum StreamRequest {
     QueryResponse(LargeResponse),
 }
 
-/// Shorter payload of a [`LargeResponse`], which is sent in a datagram if no connection can be opened.
+/// Short fallback payload for a [`LargeResponse`]. It is sent in a datagram if no TCP connection can be opened.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Substitute {
     pub payload: Vec<u8>,
-    /// Time before which a failure to connect only leads to another attempt.
+    /// Earliest time at which the fallback payload may be sent. Until then, a failed TCP connection is only retried.
     pub not_before: Moment,
 }
 
@@ -150,7 +150,7 @@ pub struct Effects {
     pub broadcasts: Vec<Message>,
     /// Member events to deliver to event handlers, RPC streams and the log.
     pub events: Vec<MemberEvent>,
-    /// Members whose departure has changed without a member event, and which the snapshot has to record again.
+    /// Members whose entry in the snapshot has to be rewritten, because it has changed without a member event.
     pub relisted: Vec<NodeName>,
     /// TCP operations to start.
     pub streams: Vec<StreamRequest>,

@@ -2,8 +2,8 @@
 //! prune.
 //!
 //! Architecture invariant: a rule stores the Lamport time of an intent in the member's row before it decides whether to
-//! broadcast the intent. A second copy of the intent is therefore ignored. Otherwise members would send it back and
-//! forth forever.
+//! broadcast the intent. This makes the rule ignore duplicates of the intent, which members would otherwise rebroadcast
+//! to each other forever.
 
 use super::effects::Effects;
 use super::removed_members::{RecentIntent, Removal, RemovalCause};
@@ -14,9 +14,10 @@ use crate::telemetry::counters;
 use crate::wire::message::{Dead, JoinIntent, LeaveIntent, Message};
 use std::net::SocketAddr;
 
-/// Margin that is added to the Lamport time of a request to prune a member that has left. HashiCorp agents ignore the
-/// request unless it is newer than the time that they have stored for the leave, and that time drifts upwards: their
-/// push/pulls contain only the names of members that have left, so each receiver assumes the next Lamport time.
+/// Margin added to the Lamport time when a member that has left is pruned.
+///
+/// HashiCorp agents ignore a prune unless it is newer than their stored time of the leave, and that time keeps growing.
+/// Their push/pulls list left members by name only, so each receiver assigns the leave a new, higher Lamport time.
 const LEAVE_DRIFT: u64 = 64;
 
 impl Members {
@@ -36,7 +37,7 @@ impl Members {
         let Some(row) = self.witnessed_row(&msg.node) else {
             return self.record_early_intent(&msg.node, RecentIntent { leave: false, ltime: msg.ltime }, now);
         };
-        // While this agent is leaving, an older join intent of its own must not cancel the leave.
+        // While this agent is leaving, a delayed copy of its own earlier join intent must not cancel the leave.
         let stays = msg.node != self.me || self.local_status == LocalStatus::Alive;
         // If a join and a leave intent have the same time, the join intent takes precedence, regardless of the order of
         // arrival. Otherwise members could disagree permanently about the status.
@@ -75,8 +76,8 @@ impl Members {
         if !self.witness_intent_time("leave", &msg.node, msg.ltime, now) {
             return false;
         }
-        // Check the prune delay before applying the intent, because the change from failed to left would restart the
-        // delay.
+        // Check whether the row may be deleted before applying the intent. The intent changes a failed member to left,
+        // which would restart the prune delay.
         let may_go = self.protected_until(&msg.node, now).is_none();
         let is_new = self.record_leave_intent(msg, now, effects);
         if is_new && msg.prune && msg.node != self.me {
@@ -147,8 +148,9 @@ impl Members {
 
     /// Broadcasts an alive message and a join intent for this agent after each join.
     ///
-    /// The contacted member normally broadcasts the alive message too, but this is not reliable. It may exit first, or,
-    /// if it is a HashiCorp agent, reject the push/pull because a third member has invalid protocol versions.
+    /// The contacted member usually broadcasts this agent's alive message too, but that cannot be relied on. The member
+    /// may exit before it does so. A HashiCorp agent may also reject the whole push/pull because some third member has
+    /// invalid protocol versions.
     pub fn announce_join(&mut self, now: Moment, effects: &mut Effects) {
         effects.broadcasts.push(Message::from(self.local_row().alive_message()));
         self.broadcast_join_intent(now, effects);
@@ -160,9 +162,9 @@ impl Members {
         effects.broadcasts.push(Message::from(msg));
     }
 
-    /// Removes a failed member, as requested by an operator (`force-leave`). With `prune`, this agent removes the
-    /// member from its table at once, unless the member is still active. Other members wait some seconds, so that it can
-    /// refute.
+    /// Marks a failed member as left, at an operator's request (`force-leave`). With `prune`, this agent also removes
+    /// the member from its table at once, unless the member is still active. Other members wait a few seconds before
+    /// they remove it, so that the member can refute if it is running.
     pub fn force_leave(&mut self, node: &NodeName, prune: bool, now: Moment, effects: &mut Effects) {
         self.give_up_reaped_member(node);
         if prune && let Some(row) = self.rows.get(node).filter(|row| matches!(row.state, State::Left)) {
@@ -178,8 +180,8 @@ impl Members {
         }
     }
 
-    /// Makes the next leave intent ask for a prune, because the host is retired. All releases and HashiCorp's agents
-    /// handle that intent like one of `force-leave -prune`.
+    /// Sets the prune flag in this agent's next leave intent, because the host is being decommissioned. All releases
+    /// and HashiCorp agents handle such an intent like `force-leave -prune`.
     pub fn make_leave_final(&mut self) {
         self.leave_purpose = LeavePurpose::Retirement;
     }
@@ -230,15 +232,16 @@ impl Members {
         self.enforce_tombstone_limit(now, effects);
     }
 
-    /// Returns whether this agent is leaving or has left, and is not only changing its address.
+    /// Returns whether this agent is leaving or has left the cluster. The temporary leave during an address change does
+    /// not count.
     pub fn is_leaving_for_good(&self) -> bool {
         self.local_status != LocalStatus::Alive && self.rejoin_time().is_none()
     }
 
     /// Changes the address that this agent advertises.
     ///
-    /// Other members do not accept a name at a new address while its holder may still be active at the old one.
-    /// Therefore this agent leaves, and joins again with the new address after one probe interval.
+    /// Other members reject a new address for a member that may still be active at its old address. This agent
+    /// therefore leaves, and rejoins with the new address after one probe interval.
     pub fn change_advertise_addr(&mut self, addr: SocketAddr, now: Moment, effects: &mut Effects) {
         if self.local_status == LocalStatus::Alive {
             self.begin_leave(effects);

@@ -1,11 +1,13 @@
-//! The departures that this agent has missed while it was stopped, and that its event handlers still have to receive.
+//! Generates the events for members that failed, left or moved while this agent was stopped, so that its event handlers
+//! catch up.
 //!
 //! **A member from the snapshot is reported as failed or left once another member confirms its departure. It is
 //! reported as left if it appears at another address, or if another member appears at its address.** A failure that is
 //! only assumed causes no event, because the member may still be booting, or this host may be cut off.
 //!
-//! The event has the address and the tags from the snapshot, because the handlers have stored these. It precedes the
-//! join that reuses the name or the address. Otherwise a handler would remove the entry that the join has added.
+//! The event carries the address and the tags from the snapshot, because those are the values that the handlers have
+//! seen. It is emitted before any join event that reuses the name or the address. In the opposite order, a handler
+//! would add an entry for the join and then delete it again for the leave.
 
 use crate::model::{LamportTime, Member, MemberEvent, MemberEventKind, NodeName, Status};
 use crate::wire::departures::LastKnown;
@@ -20,8 +22,8 @@ pub struct ActiveMember {
     pub ltime: LamportTime,
 }
 
-/// Members that the handlers of an earlier process last knew as alive, and about which this process has emitted no
-/// event.
+/// Members that were alive according to the last events of an earlier run of this agent. A member stays in this set
+/// until the current process emits an event about it.
 #[derive(Debug, Default)]
 pub struct UnreportedMembers {
     members: BTreeMap<NodeName, ActiveMember>,
@@ -42,8 +44,8 @@ impl UnreportedMembers {
         Some(member)
     }
 
-    /// Returns the event for a failure or a leave that another member has confirmed, unless the departure is outdated
-    /// or needs no report. `ltime` is the Lamport time of the departure.
+    /// Returns the event to emit when another member confirms that `name` has failed or left at the Lamport time
+    /// `ltime`. Returns `None` if the departure is outdated, or if the member is not in this set.
     pub(super) fn confirm(
         &mut self,
         name: &NodeName,
@@ -54,7 +56,8 @@ impl UnreportedMembers {
         self.take_event(name, kind)
     }
 
-    /// Records that `event` is about to be emitted. Returns the leaves that it reveals, which have to precede it.
+    /// Records that an event is about to be emitted, and returns the leave events to emit before it. A join implies a
+    /// missed leave if the member has a new address, or if it has taken over the address of another member.
     pub(super) fn settle(&mut self, MemberEvent { kind, member }: &MemberEvent) -> Vec<MemberEvent> {
         let is_at_old_addr = self.members.get(&member.name).is_some_and(|it| it.member.addr == member.addr);
         if *kind != MemberEventKind::Join || is_at_old_addr {

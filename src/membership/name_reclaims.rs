@@ -1,9 +1,11 @@
 //! Claims to a member's name by a process at a different address.
 //!
-//! A member keeps its name as long as it is active. If a container restarts, it may get a new address before other
-//! members have detected the end of its previous process. The claim of the new process then waits until the previous
-//! process is declared failed. Leaves and failures can be forged to take over a name. Therefore the previous holder is
-//! notified, and the name moves only if the holder does not refute in time.
+//! A member keeps its name as long as it is active. A restarted container may come back with a new address before other
+//! members have detected that its previous process is gone. The claim of the new process then stays pending until the
+//! previous process is declared failed.
+//!
+//! An attacker could forge a leave or a failure to take over a name. The previous holder is therefore notified, and the
+//! name is reassigned only if the holder does not refute in time.
 //!
 //! Claims are stored for some minutes, because a process whose name was refused may ask other members which process
 //! holds the name.
@@ -23,7 +25,7 @@ pub(super) const MAX_CLAIMS: usize = 256;
 /// Time for which a claim to a name is stored. The claim must still exist when a process whose claim was refused asks
 /// this agent who holds the name.
 const RECLAIM_RETENTION: Duration = Duration::from_secs(300);
-/// Number of probe timeouts in which the previous holder of a name can refute that it has failed or left.
+/// Time that the previous holder of a name gets to refute its failure or leave, as a multiple of the probe timeout.
 const REFUTE_PROBE_TIMEOUTS: u32 = 3;
 
 /// Minimum time between two requests for the state of the same member.
@@ -37,7 +39,8 @@ pub(super) struct NameReclaims {
     names: BTreeMap<(NodeName, SocketAddr), NameReclaim>,
     /// Recent state requests, each with its time and the name of the member.
     asked: VecDeque<(Moment, NodeName)>,
-    /// Whether a message has shown this agent's name at another address, and no member has probed this agent since.
+    /// Whether an alive message has listed this agent's name with another address. Cleared when a member pings this
+    /// agent.
     pub(super) is_own_name_contested: bool,
 }
 

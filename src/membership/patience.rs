@@ -1,28 +1,31 @@
-//! More time for a member that has proved an accusation wrong.
+//! Longer timeouts (*extended patience*) for a member that was wrongly suspected or declared failed.
 //!
-//! **A member that has refuted a suspicion, or has returned from a failure, gets eight times as long for a probe, three
-//! times the minimum suspicion timeout, and no roll call. That ends when it acks a probe directly, when it refuses a
-//! connection, or after sixty probe intervals.**
+//! **After a member has refuted a suspicion or returned from a failure, its probes last eight probe intervals, and its
+//! minimum suspicion timeout is tripled. A failed probe of the member starts no roll call (simultaneous probes of other
+//! members). The usual timeouts apply again when the member acks a probe directly, when it refuses a connection, or
+//! after sixty probe intervals.**
 //!
-//! The full queue of a narrow link makes the round trip longer than a probe. Without this rule, each probe across the
-//! link would cause a roll call, suspicions and refutations, and their broadcasts would keep the queue full. The local
-//! health does not prevent that, because probes within a site still succeed.
+//! On a congested link, queueing delay can make the round trip longer than a probe. Without this rule, each probe
+//! across the link would cause a roll call, suspicions and refutations, and their broadcasts would keep the link
+//! congested. The local health score does not prevent this, because probes within a site still succeed.
 //!
-//! Each agent has its own patience. `probe/recheck` ends that of the member's neighbour early if no link is full.
+//! Each agent tracks the extended patience on its own. The member's neighbour on the repair ring pings it right after
+//! the refutation (`probe/recheck`), and returns to the usual timeouts if the ack arrives in time.
 
 use super::config::Config;
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Minimum duration of a probe with extended patience, in probe intervals. The agent starts no other regular probe
-/// meanwhile, which relieves the link too.
+/// Minimum duration of a probe of a member that has recently refuted a suspicion, in probe intervals. No other regular
+/// probe starts during this time, which also reduces the load on a congested link.
 const PROBE_INTERVALS: u32 = 8;
-/// Factor for the minimum suspicion timeout, so that a refutation can pass full queues in time.
+/// Multiplier of the minimum suspicion timeout for a member that has recently refuted a suspicion. It gives the next
+/// refutation time to cross a congested link.
 const SUSPICION_FACTOR: u32 = 3;
-/// Maximum duration of extended patience, in probe intervals.
+/// Maximum time for which the longer timeouts apply after a refutation, in probe intervals.
 const MAX_INTERVALS: u32 = 60;
 
-/// Amount of time that a member gets to respond.
+/// Whether a member gets the usual timeouts, or longer ones because it has recently refuted a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Patience {
     Usual,
@@ -30,7 +33,7 @@ pub(super) enum Patience {
 }
 
 impl Patience {
-    /// Returns the duration of a probe that would otherwise last for the time `usual`.
+    /// Returns the duration of a probe: `usual`, or longer if the member gets extended timeouts.
     pub(super) fn probe_duration(self, usual: Duration, config: &Config) -> Duration {
         match self {
             Patience::Usual => usual,
@@ -38,8 +41,8 @@ impl Patience {
         }
     }
 
-    /// Returns the minimum suspicion timeout for the usual bounds. A long `crash_patience` can put `min` above `max`,
-    /// and is never shortened.
+    /// Returns the minimum suspicion timeout for the member, given the usual bounds `min` and `max`. An extended
+    /// timeout is capped at `max`, but is never less than `min`, which can exceed `max` if `crash_patience` is long.
     pub(super) fn min_suspicion_timeout(self, min: Duration, max: Duration) -> Duration {
         match self {
             Patience::Usual => min,
@@ -48,7 +51,7 @@ impl Patience {
     }
 }
 
-/// Period in which a member gets extended patience. By default, it is over.
+/// Period after a refutation during which a member gets longer timeouts. The default value is an expired period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PatiencePeriod {
     end: Moment,

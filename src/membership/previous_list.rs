@@ -1,4 +1,4 @@
-//! The list of members that a process takes over from its snapshot. The rules are in `restoration`.
+//! Types for the member list that is restored from the snapshot at startup. The logic is in `restoration`.
 
 use super::missed_departures::{ActiveMember, UnreportedMembers};
 use crate::model::{Moment, NodeName};
@@ -6,17 +6,18 @@ use crate::wire::departures::Departure;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Departure with its date, see [`Members::snapshot_time`](super::Members::snapshot_time).
+/// Failure, leave or removal of a member, with the time at which it happened according to
+/// [`Members::snapshot_time`](super::Members::snapshot_time).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatedDeparture {
     pub departure: Departure,
     pub date: Duration,
 }
 
-/// Whether the member list includes every member that has stopped and has not been removed.
+/// Whether the member list is known to contain all failed and left members, apart from those that were removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Completeness {
-    /// The date from which the list has been maintained is unknown.
+    /// It is unknown since when the list has been maintained.
     #[default]
     Unknown,
     /// The list may lack members that have stopped before this date.
@@ -24,14 +25,15 @@ pub enum Completeness {
     Complete,
 }
 
-/// Members that the previous process has listed.
+/// Member list of the previous run of this agent, as read from the snapshot.
 #[derive(Debug, Default)]
 pub struct PreviousMembers {
     pub active: BTreeMap<NodeName, ActiveMember>,
     pub departed: Vec<DatedDeparture>,
-    /// The active members, and those whose failure an earlier process has only assumed.
+    /// Members whose departure the event handlers have not seen: the active members, and members that an earlier run
+    /// listed as failed only because they did not reappear after a restart.
     pub unreported: UnreportedMembers,
-    /// Last date at which the previous process is known to have run.
+    /// Latest time at which the previous process is known to have been running.
     pub date: Option<Duration>,
     pub completeness: Completeness,
 }
@@ -43,10 +45,10 @@ pub(super) struct Restoration {
     pub(super) unreported: UnreportedMembers,
     /// Whether this agent still has to ask another member which members have failed or left during the restart.
     pub(super) lacks_departures: bool,
-    /// Time of the latest departure request to which a member has replied in full.
+    /// Time at which this agent last requested the list of failed and left members and got a complete reply.
     pub(super) departures_known_until: Moment,
     pub(super) started_at: Moment,
-    /// Snapshot date that corresponds to `started_at`.
+    /// Value of the snapshot's clock (`snapshot_time`) at `started_at`.
     pub(super) start_date: Duration,
     pub(super) completeness: Completeness,
 }

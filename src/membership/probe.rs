@@ -10,13 +10,14 @@
 //! Each nack confirms the suspicion, because it shows that another member received no ack either. A single failed probe
 //! can therefore reduce the suspicion timeout to its minimum. A refused TCP connection reduces the timeout further.
 //!
-//! Hosts often fail together. A probe that fails or is refused therefore starts a *roll call*: simultaneous probes of
-//! the next members on the repair ring, whose usual prober may have failed as well.
+//! Hosts often fail together. When a probe fails or its TCP connection is refused, this agent therefore starts a *roll
+//! call*: it probes the next members on the repair ring all at once. The member that usually probes them may be among
+//! the failed hosts.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `round` | the kinds of probes, and the state of one probe |
-//! | `stalls` | the recent stalls of this process, and the caution that follows from them |
+//! | `stalls` | stricter failure detection after this process was paused or starved of CPU |
 //! | `recheck` | the ping that follows a refutation |
 //! | `relay` | the indirect pings that this agent sends for other members |
 //! | `digests` | the sync that follows if the digests in acks keep differing |
@@ -54,7 +55,8 @@ const NACK_PROTOCOL: u8 = 4;
 /// probe interval is short. Each member is still probed every two probe intervals by its neighbour on the repair ring.
 const MIN_RANDOM_PROBE_INTERVAL: Duration = Duration::from_millis(1500);
 
-/// Maximum number of members that a roll call probes, besides the one whose probe has caused it.
+/// Maximum number of members that are probed at once after a failed probe (a roll call), not counting the member whose
+/// probe failed.
 const ROLL_CALL_SIZE: usize = 16;
 
 /// Result of a probe that the member acked directly. It is used to update network coordinates and statistics.
@@ -70,15 +72,16 @@ pub struct ProbeOutcome {
 #[derive(Debug)]
 pub struct Prober {
     next_round: Moment,
-    /// Probes in progress: at most one regular probe, and those of one roll call.
+    /// Probes in progress: at most one regular probe, plus the batch of probes that follows a failure (a roll call).
     rounds: Vec<ProbeRound>,
-    /// Member whose probe has caused a roll call that has not begun yet.
+    /// Member whose probe has just failed or was refused. If set, a batch of probes of other members (a roll call) is
+    /// waiting to start.
     roll_call_cause: Option<NodeName>,
     recheck: Option<Recheck>,
     pub(super) relay: Relay,
     leave_verifier: LeaveVerifier,
-    /// Whether the latest probe was meant for this agent's neighbour on the repair ring. Such probes alternate with
-    /// probes of random members.
+    /// Whether the latest probe targeted this agent's neighbour on the repair ring. Probes alternate between the
+    /// neighbour and random members.
     is_neighbours_turn: bool,
     /// Earliest time for the next probe of a random member, see [`MIN_RANDOM_PROBE_INTERVAL`].
     next_random_probe: Moment,
@@ -107,14 +110,15 @@ impl Prober {
         }
     }
 
-    /// Returns the time at which to call [`Prober::tick`], but never a time before `now`. The result is stored, and a
-    /// tick that comes much later is treated as a stall of this process. Therefore call this function immediately
-    /// before each wait and at no other time.
+    /// Returns the time at which to call [`Prober::tick`], which is never before `now`. The time is also stored, so
+    /// that `tick` can detect a stall of this process when it is called much later. Call this function immediately
+    /// before each wait, and at no other time.
     ///
     /// A deadline can be in the past without a stall, for example if a confirmation has just shortened a suspicion
     /// timeout. In that case, the lateness of the tick is measured from `now`.
     pub fn schedule_tick(&mut self, members: &Members, now: Moment) -> Moment {
-        // A probe can last many intervals. A stall in that time would go unnoticed without a tick in between.
+        // While a probe is running, tick at least once per probe interval. A probe can last many intervals, and only a
+        // late tick reveals that this process has stalled.
         let latest =
             if !self.rounds.is_empty() { now + members.config().probe_interval } else { Moment::NEVER };
         self.scheduled_tick = self.next_deadline(members).min(latest).max(now);
@@ -142,10 +146,9 @@ impl Prober {
     /// Performs the actions that are due. The caller has to process all received datagrams first, so that acks in the
     /// socket buffer count.
     ///
-    /// If the call is later than scheduled by more than the probe timeout, this agent was suspended or got no processor
-    /// time. Missing acks prove nothing in this case. The current probe is repeated, or extended if it is already a
-    /// retry. All suspicion timeouts are extended by the delay, and this agent requests a sync to catch up on missed
-    /// messages.
+    /// If the call is late by more than the probe timeout, this process was suspended or starved of CPU, so missing
+    /// acks prove nothing. The current probe is then repeated, or extended if it is already a retry. All suspicion
+    /// timeouts are extended by the delay, and this agent requests a sync to catch up on missed messages.
     pub fn tick(&mut self, members: &mut Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
         let lateness = now.since(self.scheduled_tick);
         if lateness > members.config().probe_timeout {
@@ -196,7 +199,8 @@ impl Prober {
         if !self.has_roll_call()
             && let Some(cause) = self.roll_call_cause.take()
             && self.stalls.required_failure_evidence(now) == RequiredEvidence::None
-            // Forged members would cause one roll call after the other.
+            // Skip the batch of probes during a Sybil attack. Forged members never respond, so each batch would trigger
+            // another one.
             && !members.is_sybil_attack_likely()
         {
             self.start_roll_call(cause, members, now, rng, effects);
@@ -206,8 +210,9 @@ impl Prober {
         }
     }
 
-    /// Probes the next members on the repair ring, and `cause` once more. Suspects are included as long as their
-    /// suspicion lacks confirmations, because the members that were asked for indirect pings may have failed too.
+    /// Probes the next members on the repair ring all at once, and probes `cause`, whose probe has failed, again.
+    /// Suspects are included until their suspicion has enough confirmations, because the members that were asked for
+    /// indirect pings the first time may be down too.
     fn start_roll_call(
         &mut self,
         cause: NodeName,
@@ -251,7 +256,8 @@ impl Prober {
             return;
         }
         self.is_neighbours_turn = !self.is_neighbours_turn && members.all_support_tree_broadcast();
-        // Each member is probed at least once in two probe intervals, as long as its predecessor on the ring is running.
+        // Every second probe goes to the next member on the repair ring. Each member is thus probed at least once in
+        // two probe intervals, as long as its predecessor on the ring is running.
         let neighbour =
             members.probed_neighbour().filter(|_| self.is_neighbours_turn).map(|row| row.name.clone());
         if neighbour.is_none() {
@@ -316,7 +322,7 @@ impl Prober {
             tcp_ping_sent: false,
             indirect_pings_at: now + timeout,
             indirect_pings_sent: false,
-            // A TCP ping takes two round trips, so postponing it must not shorten its time.
+            // Postpone the deadline by as much as the TCP ping, which still needs time for two round trips.
             deadline: now + length + allowance,
             tcp: None,
             indirect_peers: Vec::new(),
@@ -427,9 +433,9 @@ impl Prober {
         let from = members.local_name().clone();
         let suspect = Suspect { incarnation: round.incarnation, node: round.node.clone(), from };
         members.handle_suspect(&suspect, now, effects);
-        // A probe takes several intervals if this agent is unhealthy. The member may have refused the connection early
-        // in the probe and restarted since. In that case, count the refusal from now, so that the member has time to
-        // refute.
+        // The crash timeout is measured from the start of the probe, unless the probe took long, as it does when this
+        // agent is unhealthy. The member may then have restarted since it refused the connection, so measure from now
+        // to give it time to refute.
         let is_recent = now.since(round.sent) < members.config().probe_interval * 2;
         let refused_since = if is_recent { round.sent } else { now };
         // HashiCorp agents do not count nacks as confirmations. In clusters with such agents, nacks therefore count
@@ -512,7 +518,8 @@ impl Prober {
             self.recheck.take_if(|it| it.is_passed_by(&msg, from, members, now))
         {
             members.update_probe_record(&node, |r| r.patience_period.end());
-            // A probe from before the refutation would hold up the next one for as long as the patience allowed.
+            // Cancel any probe of this member that is still running. It was started before the refutation, possibly
+            // with an extended deadline, and would delay the next probe until that deadline.
             self.rounds.retain(|round| round.node != node);
             return None;
         }
@@ -561,8 +568,8 @@ impl Prober {
             && caution == RequiredEvidence::AfterOneStall
             && round.has_all_nacks()
         {
-            // All nacks have arrived, so end the retry at the deadline of a regular probe, provided that deadline has
-            // not passed.
+            // All nacks have arrived, so the other members are not slow and the long retry is unnecessary. Shorten it
+            // to the length of a regular probe, unless that time has already passed.
             let regular_end = round.sent + ProbeKind::Regular.duration(members, Duration::ZERO);
             if now <= regular_end {
                 round.deadline = round.deadline.min(regular_end);

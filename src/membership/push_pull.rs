@@ -18,10 +18,11 @@ use std::time::Duration;
 const EXTRA_PUSH_PULL_DELAY: (Duration, Duration) =
     (Duration::from_millis(1000), Duration::from_millis(3000));
 
-/// Delay before a failed sync is repeated. A single failure proves little, because the member may be restarting.
+/// Delay before the first retry of a failed sync. A single failure does not show that TCP is blocked, because the
+/// member may just be restarting.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Interval between further retries, for all members together. Without retries, a large cluster would take hours to
-/// notice that TCP works again.
+/// Interval between further retries of failed syncs. It applies to the agent as a whole, not per member. Without
+/// retries, a large cluster would take hours to notice that TCP works again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Interval between the additional push/pulls that follow the join of a HashiCorp agent. Gossip sometimes fails to
@@ -38,8 +39,8 @@ pub const PARTIAL_PUSH_PULL_ROWS: usize = 64;
 /// Number of members with which this agent syncs after its process has stalled for a long time. One is not enough,
 /// because the chosen member may have failed during the stall.
 const STALL_SYNC_PEERS: usize = 2;
-/// Cluster size up to which every failed sync is retried with another member, provided that the first member has never
-/// responded. In larger clusters, only some of these syncs are retried.
+/// Cluster size up to which a failed sync with a member that has never responded is always retried with another member.
+/// In larger clusters, only a fraction of these syncs is retried.
 const REPLACEMENT_CLUSTER_SIZE: usize = 10_000;
 /// Maximum size of the member rows in a push/pull message to a member without delta sync, in bytes. Together with the
 /// recent events, the message stays within the limits of all receivers.
@@ -47,9 +48,9 @@ pub(crate) const MAX_PUSH_PULL_BYTES: usize = 4 << 20;
 /// Size of a row without its name and tags, in bytes, in the larger of the two dialects.
 const ROW_BYTES: usize = 110;
 
-/// Number of alive messages that this agent may still broadcast for members that it has discovered in the current sync.
-/// Without a limit, a join or the merge of two clusters would fill the broadcast queues of all members. Members that
-/// miss a row because of the limit detect this by comparing digests.
+/// Remaining number of newly discovered members whose alive messages may be rebroadcast in the current sync. Without a
+/// limit, a join or the merge of two clusters would fill the broadcast queues of all members. Members that miss a row
+/// because of the limit detect the gap by comparing digests.
 #[derive(Clone, Copy, Debug)]
 pub struct RebroadcastBudget(usize);
 
@@ -57,9 +58,9 @@ pub struct RebroadcastBudget(usize);
 const MAX_REBROADCAST_ROWS: usize = 256;
 
 impl Members {
-    /// Returns for how many newly discovered members this agent may broadcast alive messages in the next sync. The
-    /// result is zero if this agent has just joined, because all other members already have the information. There is
-    /// no limit if the cluster has HashiCorp agents, because they do not compare digests.
+    /// Returns how many newly discovered members this agent may announce by broadcast in the next sync. The result is
+    /// zero if this agent has just joined, because all other members already have the information. There is no limit if
+    /// the cluster has HashiCorp agents, because they do not compare digests and would not notice a gap.
     pub fn rebroadcast_budget(&self, is_newcomer: bool) -> RebroadcastBudget {
         RebroadcastBudget(match () {
             () if is_newcomer || self.num_active() <= 1 => 0,
@@ -74,8 +75,9 @@ impl Members {
     /// If the table is too large for one message, the result contains this agent's own row and as many others as fit,
     /// beginning with a different row each time.
     pub fn build_push_pull(&self, join: bool, event_history: EventHistory) -> PushPull {
-        // In clusters with HashiCorp agents, omit failed or left members that are about to be pruned. If such a member
-        // restarts, agents that have already pruned it would otherwise apply its old leave to the new process.
+        // In clusters with HashiCorp agents, omit failed or left members that are about to be pruned. A HashiCorp agent
+        // that has already pruned such a member would store the old leave again, and apply it to the member's next
+        // process after a restart.
         let all_native = self.rings().num_hashicorp_members() == 0;
         let is_sent =
             |row: &&Row| all_native || row.is_active() || self.removed.pending.get(&row.name).is_none();
@@ -134,9 +136,10 @@ impl Members {
     }
 
     /// Applies a join intent from a push/pull. If the intent is about this agent and newer than its last one, the agent
-    /// broadcasts a new join intent, so that all members store the higher Lamport time. Otherwise a delayed leave
-    /// intent could be ignored as outdated by this agent, but accepted by other members. They would list this agent as
-    /// leaving, and the agent would never refute it.
+    /// broadcasts a new join intent, so that all members store the higher Lamport time.
+    ///
+    /// Without the broadcast, a delayed leave intent could look outdated to this agent but new to other members. They
+    /// would list this agent as leaving, and the agent would never refute it.
     fn merge_join_intent(&mut self, msg: &JoinIntent, now: Moment, effects: &mut Effects) {
         if self.apply_join_intent(msg, now, effects) && msg.node == self.me {
             self.broadcast_join_intent(now, effects);
@@ -197,8 +200,9 @@ impl Members {
         self.merge_intent(row, now, effects);
     }
 
-    /// Returns whether a row describes a second agent that has claimed the name of an active member. That agent must not
-    /// take the member along when it leaves. Without a claim, the member itself has probably moved.
+    /// Returns whether `row` describes a second process that has claimed the name of an active member from another
+    /// address. A leave of that process must not mark the real member as left. If no such claim is known, a row with
+    /// another address probably means that the member itself has moved.
     fn is_claimant_beside_holder(&self, row: &PeerRow) -> bool {
         let addr = canonical_addr(row.addr);
         self.name_reclaims.claimant_versions(&row.node, addr).is_some()
@@ -260,9 +264,9 @@ impl Members {
         });
     }
 
-    /// Requests syncs after this process has stalled for so long that other members may have declared it failed. Above
-    /// all, the syncs update this agent's Lamport clocks. Otherwise its next event would have an outdated time, and
-    /// members that have restarted would drop the event as a duplicate.
+    /// Requests syncs after this process was paused for so long that other members may have declared it failed. The
+    /// main purpose is to update this agent's Lamport clocks. With stale clocks, its next event would carry an old
+    /// time, and members that have restarted would drop the event as a duplicate.
     pub(super) fn sync_after_stall(
         &mut self,
         lateness: Duration,
@@ -307,17 +311,17 @@ impl Members {
         self.random_rows(1, rng, Row::is_alive).first().map(|row| row.push_pull_request())
     }
 
-    /// Returns a request for a sync that fetches the cluster clocks: with the member at `preferred` if it supports
-    /// stamps, or else with a random member that does.
+    /// Returns a request for a sync that fetches the cluster clocks, which provide the timestamps of user events. Picks
+    /// the member at `preferred` if it supports these timestamps, and otherwise a random member that does.
     pub fn clock_sync_request(&self, preferred: SocketAddr, rng: &mut Rng) -> Option<StreamRequest> {
         let has_clocks = |row: &Row| row.is_alive() && row.name != self.me && row.versions.supports_stamps();
         let row = self.active_row_at(preferred).filter(|row| has_clocks(row));
         row.or_else(|| self.random_rows(1, rng, has_clocks).pop()).map(Row::push_pull_request)
     }
 
-    /// Picks a member that is known to respond, to retry a push/pull that has failed. Returns `None` if the first
-    /// member (`failed`) has responded before. Without this retry, an attacker could fill the table with forged
-    /// members, and this agent would sync with a real member only every few hours.
+    /// Picks a member that has responded before, to retry a push/pull with the member `failed`. Returns `None` if
+    /// `failed` has itself responded before, and is therefore real. Without this retry, an attacker could fill the
+    /// table with forged members, and this agent would sync with a real member only every few hours.
     ///
     /// In very large clusters, only some of the failed syncs are retried, because each sync takes longer.
     pub fn fallback_push_pull_request(&self, failed: &NodeName, rng: &mut Rng) -> Option<StreamRequest> {
@@ -360,7 +364,8 @@ impl PushPullSchedule {
         members.record_sync_result(node, succeeded);
         let delay = match (had_failed, succeeded) {
             (false, true) => return,
-            // A repair often concerns several members, so the next one is tried soon after a success.
+            // Retry soon after a first failure, and also after a recovery: a network fix often affects several members,
+            // so the next failed sync is likely to succeed too.
             (false, false) | (true, true) => FIRST_RETRY_DELAY,
             (true, false) => RETRY_INTERVAL,
         };

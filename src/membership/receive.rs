@@ -79,10 +79,10 @@ pub fn handle_ping(msg: &Ping, from: SocketAddr, members: &Members, effects: &mu
         return;
     }
     let ack = |digest, payload| Message::from(Ack { seq_no: msg.seq_no, digest, payload });
-    // The ack goes to the address in the message only if a known member has this address. Otherwise it goes to the
-    // source address of the datagram, and contains no coordinate. With a coordinate, an ack is three times as long, and
-    // an attacker could send pings with a forged source address to flood another host. The missing digest
-    // makes a member that still lists this agent start a sync.
+    // Reply to the address in the ping only if it belongs to a known member. Otherwise reply to the source address of
+    // the datagram, without a coordinate or a digest. A coordinate would triple the size of the ack, which an attacker
+    // could exploit by forging the source address to flood another host. The missing digest prompts a sender that still
+    // lists this agent to start a sync.
     match members.row_at(&msg.source.node, msg.source.addr) {
         Some(row) => effects.send(row.target(), ack(Some(members.digest()), members.ack_payload())),
         None => effects

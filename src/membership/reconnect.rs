@@ -20,14 +20,14 @@ use std::time::Duration;
 
 /// Average number of reconnect intervals between two attempts to contact a member that has left.
 const LEFT_RETRY_INTERVALS: u32 = 10;
-/// Number of most recently failed members among which an additional reconnect attempt is made.
+/// Number of recently failed members from which the target of an extra reconnect attempt is chosen.
 const LATEST_FAILURES: usize = 10;
-/// Time between a leave and the check whether the member has really left. By then, such a member has either exited, or
-/// signals that it has left by omitting the digest from its TCP acks.
+/// Delay before a leave is verified by contacting the member. If the leave is genuine, the member has exited by then,
+/// or it confirms the leave by omitting the digest from its TCP acks.
 const LEAVE_CHECK_DELAY: Duration = Duration::from_secs(2);
 /// Approximate number of members that verify each leave by contacting the member that has left.
 const VERIFIERS_PER_LEAVE: usize = 5;
-/// Minimum time between two leave checks, counting only members that have never responded to this agent.
+/// Minimum time between two checks of a leave, for members that have never responded to this agent.
 const UNPROVEN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of leaves that are processed in one tick.
 const MAX_PER_TICK: usize = 256;
@@ -37,7 +37,8 @@ const MAX_PER_TICK: usize = 256;
 pub enum ReconnectCause {
     /// The reconnect interval has passed.
     Interval,
-    /// A host of a pair searches for the other host ([`StreamRequest::Search`]).
+    /// A host in a two-host election group has lost its peer and wants to reconnect at once
+    /// ([`StreamRequest::Search`]).
     Search,
 }
 
@@ -80,8 +81,8 @@ impl ReconnectSchedule {
         self.latest_cause
     }
 
-    /// Returns the attempts to reconnect that are due. All live members share this work, so this agent makes an attempt
-    /// in an interval only with some probability.
+    /// Returns the reconnect attempts that are due. All live members share this work, so in each interval this agent
+    /// makes an attempt only with a certain probability.
     ///
     /// Members that have responded before are selected separately from all others, so that forged members cannot crowd
     /// them out.
@@ -100,8 +101,8 @@ impl ReconnectSchedule {
             |row: &Row| members.rows_at(row.addr).any(|at| at.is_active() && at.probes.last_ping_acked);
         let failed: Vec<&Row> = members.failed_rows().rev().filter(|row| !is_replaced(row)).collect();
         let mut requests = Vec::new();
-        // Make an extra attempt for a recently failed member, preferring the most recent ones. Otherwise hosts that are
-        // permanently gone would use up nearly all attempts after a partition.
+        // Make an extra attempt for a recently failed member, preferring the most recent ones. After a partition, hosts
+        // that are permanently gone could otherwise use up nearly all attempts.
         if failed.len() > LATEST_FAILURES && rng.usize(..members.num_active()) < LATEST_FAILURES {
             let last = rng.usize(..LATEST_FAILURES);
             requests.push(reconnect_request(failed[rng.usize(..=last)], members, rng));
@@ -123,9 +124,8 @@ impl ReconnectSchedule {
 
 /// Selects one of the failed or left members, or none.
 ///
-/// The probability that a member is selected is the number of hosts of these members divided by the number of live
-/// members. So all live members together contact each host about once per interval, regardless of the cluster size
-/// (Serf's `reconnect`).
+/// The probability of selecting one is the number of distinct hosts in `gone` divided by `num_alive`. Together, the
+/// live members thus contact each host about once per interval, regardless of the cluster size (Serf's `reconnect`).
 ///
 /// Only one member per host is considered, because a sync with it also provides the state of the other members there.
 /// This also prevents a host with thousands of members from receiving nearly all attempts.
@@ -169,9 +169,9 @@ impl LeaveVerifier {
             .map_or(Moment::NEVER, |(since, _)| *since + LEAVE_CHECK_DELAY)
     }
 
-    /// Starts the leave checks that are due. Each leave is checked by a few random members. Checks of members that have
-    /// never responded to this agent are rate-limited. They cannot be skipped, because shortly after a join, many
-    /// members have not pinged each other yet.
+    /// Contacts members that have recently left, to verify that their leave was not forged. Each leave is checked by a
+    /// few random members. If the member has never responded to this agent, the check is rate-limited but not omitted,
+    /// because many real members have not pinged each other yet shortly after a join.
     pub(super) fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
         for _ in 0..MAX_PER_TICK {
             let next = members

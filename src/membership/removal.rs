@@ -4,8 +4,8 @@
 //! have evicted it. A removal never expires, because a host that was off or suspended can bring back an old member list
 //! at any time.
 //!
-//! An alive message does not prove that the member has returned, because it may come from such a host. The member is
-//! listed again so that it is probed, and its row is deleted as soon as it has failed.
+//! An alive message does not prove that a removed member has returned, because it may come from such an old list. The
+//! member is added to the table again so that it gets probed, but its row is deleted as soon as it is declared failed.
 
 use super::effects::Effects;
 use super::removed_members::{MAX_REMOVALS, Removal, RemovalCause};
@@ -14,14 +14,16 @@ use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
 use crate::wire::message::JoinIntent;
 use std::time::Duration;
 
-/// Minimum time for which a member has to be inactive before its row is removed. The delay lets the member leave or
-/// refute. Serf has the same delay (5 s broadcast timeout plus 1 s propagation delay), but keeps the table locked
-/// meanwhile, and removes failed or left members immediately. Here the delay applies to all members, because a prune
-/// request can be forged, and a member that all others have removed is never found again.
+/// Minimum time for which a member has to be failed or left before a prune deletes its row. The delay gives the member
+/// time to finish leaving or to refute.
+///
+/// Serf waits equally long (5 s broadcast timeout plus 1 s propagation delay), but keeps the table locked meanwhile,
+/// and removes failed or left members immediately. Here the delay applies to those members too, because a prune can be
+/// forged, and a member that all others have removed is never found again.
 const PRUNE_DELAY: Duration = Duration::from_secs(6);
 
 impl Members {
-    /// Records a removal that dates from the time `at`, and applies it to the member's row.
+    /// Records that a member was pruned or reaped at the time `at`, and deletes its row or schedules the deletion.
     pub(super) fn record_removal(
         &mut self,
         name: &NodeName,
@@ -56,7 +58,8 @@ impl Members {
         }
     }
 
-    /// Returns the time until which a member can refute its removal, or `None` if its row may go now.
+    /// Returns the time until which a member's row is kept so that the member can refute its removal. Returns `None` if
+    /// the row may be deleted now.
     pub(super) fn protected_until(&self, name: &NodeName, now: Moment) -> Option<Moment> {
         let row = self.witnessed_row(name)?;
         let last_active_at = if row.is_active() { now } else { row.state_since };
@@ -67,8 +70,8 @@ impl Members {
     pub(super) fn remove_row(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         let Some(row) = self.remove_member(name, effects) else { return };
         let Some(removal) = self.removed.removals.get_mut(name) else { return };
-        // Take the latest Lamport time, because HashiCorp's agents keep raising the time of a leave in their
-        // push/pulls.
+        // Keep the higher Lamport time. The time in the row may have grown since the removal was recorded, because
+        // HashiCorp agents raise the time of a leave with each push/pull.
         removal.ltime = removal.ltime.max(row.status_ltime);
         let cause = removal.cause;
         let expires = match cause {
@@ -80,15 +83,16 @@ impl Members {
         }
     }
 
-    /// Removes a member whose timeout has expired. It has failed or left at the time `since`.
+    /// Removes a failed or left member whose retention timeout has expired. `since` is the time of its failure or
+    /// leave.
     pub(super) fn reap_member(&mut self, name: &NodeName, since: Moment, now: Moment, effects: &mut Effects) {
         if self.removed.removals.get(name).is_none() {
             let removal = Removal { ltime: LamportTime::ZERO, cause: RemovalCause::Reaped };
             self.record_removal(name, removal, since, now, effects);
         }
         self.remove_row(name, now, effects);
-        // If this agent is alone, it may be cut off while the member keeps running. A remembered removal would then hide
-        // the member's next failure.
+        // Do not keep a record of the reap if this agent is alone. The agent may be cut off while the member is still
+        // running, and the record would later hide a real failure of that member.
         if self.num_active() == 1
             && self.removed.removals.get(name).is_some_and(|it| it.cause == RemovalCause::Reaped)
         {
@@ -113,9 +117,9 @@ impl Members {
         }
     }
 
-    /// Broadcasts a join intent for a removed member that has acked a probe. A member that returns after a partition
-    /// sends no join intent itself. Without one, the other members would keep the removal, and would not list the
-    /// member's next failure.
+    /// Broadcasts a join intent on behalf of a removed member that has acked a probe, which cancels the removal on all
+    /// members. A member that returns after a partition sends no join intent itself. If the removal stayed in effect,
+    /// the member's next failure would delete its row instead of listing it as failed.
     pub(super) fn confirm_return(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(removal) = self.removed.removals.get(name)
             && let Some(row) = self.row(name).filter(|row| row.is_active() && !row.leaving)

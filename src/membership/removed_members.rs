@@ -1,10 +1,11 @@
 //! Information about members that are no longer or not yet in the table. The rules are in `removal` and `intent`.
 //!
-//! * **Removals** are the latest prunes and reaps, however old they are.
-//! * **Tombstones** are the rows of recently removed members. Other members may not have noticed the failure yet, and
-//!   their alive messages would cause a join event each time. The tombstone of a reaped member is sent in push/pulls:
-//!   other members do not add an unknown member in that state, and the member itself can refute if it is running.
-//! * **Recent intents** have arrived before the alive messages of their members.
+//! * **Removals** record the most recent prunes and reaps. Their number is limited, but they never expire.
+//! * **Tombstones** are the rows of recently removed members. They filter out stale alive messages from members that
+//!   have not noticed the failure yet, each of which would cause a join event. The tombstone of a reaped member is
+//!   included in push/pulls, so that the member can refute it if it is running. Other receivers ignore a failed or left
+//!   member that is not in their table.
+//! * **Recent intents** are join and leave intents that arrived before the member's first alive message.
 
 use super::row::Row;
 use super::time_indexed_map::TimeIndexedMap;
@@ -53,8 +54,8 @@ pub(super) enum RemovalCause {
 pub(super) struct Tombstone {
     row: Box<Row>,
     cause: RemovalCause,
-    /// Last alive message that was ignored as outdated. It is applied if a newer join intent follows, because a
-    /// restarted HashiCorp agent sends its alive message only once, before its join intent.
+    /// Last alive message that was ignored because of this tombstone. A restarted HashiCorp agent sends its alive
+    /// message only once, before its join intent, so the message is kept and applied when a newer join intent arrives.
     ignored_alive: Option<Box<Alive>>,
 }
 
@@ -133,7 +134,8 @@ impl RemovedMembers {
         self.last_eviction = Some(now);
     }
 
-    /// Returns whether a member was evicted recently. If so, a new member may have taken its name.
+    /// Returns whether a failed or left member was recently evicted from the full table. If so, a new member may be
+    /// using the evicted member's name.
     pub(super) fn has_evicted_recently(&self, now: Moment) -> bool {
         self.last_eviction.is_some_and(|at| now.since(at) < REDISCOVERY_TIME)
     }

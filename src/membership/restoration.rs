@@ -5,10 +5,12 @@
 //! has failed while this agent was stopped, possibly together with the whole cluster. It is then listed as failed, so
 //! that no rollout omits it. `missed_departures` decides whether that causes an event.
 //!
-//! **A list is complete** if the agent has founded its cluster with a new snapshot, has copied a complete list, or has
-//! maintained its own list for as long as departed members stay listed. With an incomplete list, a key rotation could
-//! overlook a stopped host and lock it out. The same applies after a stall of this process, until a member has sent the
-//! departures that this agent may have missed.
+//! **The list is complete** if it contains all failed and left members. This holds if the agent founded its cluster
+//! with a new snapshot, or copied a complete list from another member. It also holds once the agent has maintained its
+//! list for as long as departed members stay listed.
+//!
+//! With an incomplete list, a key rotation could overlook a stopped host and lock it out. The same risk exists after
+//! this process was paused, until another member has sent the departures that this agent may have missed.
 
 use super::effects::Effects;
 use super::missed_departures::{ActiveMember, UnreportedMembers};
@@ -25,7 +27,7 @@ use std::time::Duration;
 /// appear.
 pub const RESTORATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Entry that the snapshot needs for another member.
+/// State of another member as it is to be recorded in the snapshot.
 #[derive(Debug)]
 pub enum SnapshotEntry<'a> {
     Active(&'a Row),
@@ -36,8 +38,8 @@ pub enum SnapshotEntry<'a> {
 impl Members {
     /// Restores the members of the previous process. Call this right after [`Members::new`].
     ///
-    /// An agent whose `attachment` is [`ClusterAttachment::Alone`] despite its snapshot has probably moved to another cluster, and
-    /// restores nothing.
+    /// Nothing is restored if `attachment` is [`ClusterAttachment::Alone`]. An agent that has a snapshot but belongs to
+    /// no cluster has probably been moved to another cluster.
     pub fn restore(
         &mut self,
         previous: PreviousMembers,
@@ -76,14 +78,15 @@ impl Members {
         self.restoration.unreported = unreported;
     }
 
-    /// Adds `absence`, the time for which the cluster has run without this agent, to the ages of the restored members.
-    /// Members that expire as a result are dropped without announcing a removal, because they may have returned and
-    /// failed again in the meantime.
+    /// Ages the failed and left members from the snapshot by `absence`, the time for which the cluster ran without this
+    /// agent. Members that expire as a result are dropped silently. No removal is announced, because they may have
+    /// returned and failed again in the meantime.
     ///
-    /// A member that was active may have failed or left at any time of the absence. If the cluster could have reaped
-    /// such a member by now, this agent drops it too, and relies on the lists of the other members.
+    /// A member that is active in the snapshot may have failed or left at any time during the absence. If the cluster
+    /// could have reaped such a member by now, this agent drops it too, and relies on the lists of the other members.
     pub(crate) fn age_restored_members(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
-        // The absence does not count towards completeness: this agent has not seen which members stopped meanwhile.
+        // An incomplete list becomes complete once it has been maintained for long enough. Exclude the absence from
+        // that time, because this agent did not see which members stopped meanwhile.
         if let Completeness::KeptSince(date) = self.completeness(now) {
             self.set_completeness(Completeness::KeptSince(date.saturating_add(absence)), effects);
         }
@@ -94,8 +97,8 @@ impl Members {
         }
         for name in self.secondhand_names() {
             let Some(row) = self.row(&name) else { continue };
-            // If the departure was only assumed, it may have happened just before this agent restarted, so its age does
-            // not increase.
+            // Do not age a member whose departure was assumed because it did not reappear after the restart. It may
+            // have stopped just before this agent came back.
             let is_assumed = row.is_assumed();
             let since = if is_assumed { row.state_since } else { row.state_since.minus(absence) };
             let timeout = match row.state {
@@ -111,7 +114,8 @@ impl Members {
         }
     }
 
-    /// Drops the restored members and the removals, because the host has entered another cluster.
+    /// Drops the members restored from the snapshot and all removal records, because this host has joined another
+    /// cluster.
     pub(crate) fn forget_previous_cluster(&mut self, now: Moment, effects: &mut Effects) {
         self.give_up_awaited_members(now, effects);
         for name in self.secondhand_names() {
@@ -134,7 +138,7 @@ impl Members {
         self.rows().filter(|row| row.is_secondhand).map(|row| row.name.clone()).collect()
     }
 
-    /// Returns whether the table may still lack members that it would have without the restart.
+    /// Returns whether the member list is still being restored after a restart, so that members may be missing from it.
     pub fn is_restoring(&self) -> bool {
         self.restoration.lacks_departures || !self.restoration.awaited.is_empty()
     }
@@ -150,13 +154,14 @@ impl Members {
         }
     }
 
-    /// Returns whether this process has stalled, and no member has sent its departures since. A host may have joined and
-    /// stopped during the stall, and syncs transfer only active members.
+    /// Returns whether this agent may have missed failures or leaves while its process was paused. A host may have
+    /// joined and stopped during the pause, and syncs transfer only active members. The result stays true until another
+    /// member has sent its list of failed and left members.
     pub(crate) fn has_missed_departures(&self) -> bool {
         self.last_stall_end.is_some_and(|end| end > self.restoration.departures_known_until)
     }
 
-    /// Returns whether the list may lack a stopped member, so that a key rotation needs `-expect`.
+    /// Returns whether a failed or left member may be missing from the list. If so, a key rotation requires `-expect`.
     pub fn may_lack_stopped_members(&self, now: Moment) -> bool {
         self.completeness(now) != Completeness::Complete || self.has_missed_departures()
     }
@@ -168,14 +173,14 @@ impl Members {
 
     pub(crate) fn set_completeness(&mut self, completeness: Completeness, effects: &mut Effects) {
         if std::mem::replace(&mut self.restoration.completeness, completeness) != completeness {
-            // Report this member as relisted, because that makes the event protocol pass the new completeness to the
-            // snapshot.
+            // Add this agent to `relisted`. Any entry there triggers an update of the snapshot, which then stores the
+            // new completeness.
             effects.relisted.push(self.me.clone());
         }
     }
 
-    /// Returns for how long this agent has maintained its incomplete member list. Returns `None` if the list is
-    /// complete and no member from the snapshot is still awaited.
+    /// Returns how long this agent has been maintaining its member list, if the list is still incomplete. Returns
+    /// `None` if the list is complete and the agent is no longer waiting for members from the snapshot to reappear.
     pub(super) fn age_of_incomplete_list(&self, now: Moment) -> Option<Duration> {
         match self.completeness(now) {
             Completeness::Complete if self.restoration.awaited.is_empty() => None,
@@ -189,11 +194,12 @@ impl Members {
         self.config.ceilings.unix_time(now)
     }
 
-    /// Returns the current date for the snapshot, which continues from the last date of the previous process.
+    /// Returns the current time on the clock that dates snapshot entries. After a restart, this clock resumes from the
+    /// last value that the previous process stored.
     ///
     /// The difference between two dates is therefore independent of the wall clock. Time during which the agent was
-    /// stopped is not counted until [`Members::age_restored_members`] adds it. A new snapshot starts at the Unix time, because
-    /// release 1.3.0 reads dates as Unix times.
+    /// stopped is not counted until [`Members::age_restored_members`] adds it. In a new snapshot, the clock starts at
+    /// the Unix time, because release 1.3.0 reads dates as Unix times.
     pub fn snapshot_time(&self, now: Moment) -> Duration {
         self.restoration.start_date.saturating_add(now.since(self.restoration.started_at))
     }
@@ -202,7 +208,8 @@ impl Members {
     /// member from the snapshot that has not reappeared yet.
     pub fn snapshot_entry(&self, name: &NodeName, now: Moment) -> Option<SnapshotEntry<'_>> {
         if let Some((departure, since)) = self.departure(name) {
-            // The snapshot stores whole milliseconds, and an unchanged date needs no new line.
+            // Round down to whole milliseconds, as the snapshot does. An unchanged date then equals the stored one, and
+            // no new line is written.
             let millis = self.snapshot_time(now).saturating_sub(now.since(since)).as_millis();
             let date = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
             return Some(SnapshotEntry::Departed(DatedDeparture { departure, date }));
@@ -214,10 +221,11 @@ impl Members {
     }
 
     /// Records that another member has sent its list of failed and left members, or that no member is able to send one.
-    /// `requested_at` is the time of the request, because a reply can wait in the socket during a stall.
+    /// The list is treated as current as of `requested_at`, not as of its arrival, because the reply may have waited in
+    /// the socket while this process was paused.
     pub(crate) fn record_departures_received(&mut self, requested_at: Moment) {
         self.restoration.lacks_departures = false;
-        // An agent without live members has not been able to ask anybody.
+        // If this agent is alone, there was nobody to ask, so it may still be missing departures.
         if self.num_active() > 1 {
             self.restoration.departures_known_until =
                 self.restoration.departures_known_until.max(requested_at);
@@ -229,8 +237,8 @@ impl Members {
         self.restoration.awaited.get(name).is_some_and(|awaited| ltime < awaited.ltime)
     }
 
-    /// Emits the failure or the leave of a member from the snapshot, which another member has confirmed. Does nothing if
-    /// the event handlers need no such event.
+    /// Emits the failed or leave event for a member that departed while this agent was stopped, once another member has
+    /// confirmed the departure. Does nothing if the event handlers need no such event.
     pub(super) fn confirm_missed_departure(
         &mut self,
         name: &NodeName,

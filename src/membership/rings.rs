@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// Index of the ring for tree broadcast. Index 1 is reserved, because some agents of version 1.0.0 send a second copy
-/// of each broadcast on that ring. Such a copy is handled like the first.
+/// of each broadcast on ring 1. That copy is handled like the one on this ring.
 pub const TREE_RING: u8 = 0;
-/// Index of the ring on which neighbours repair lost messages. Members that do not support tree broadcast receive
-/// messages from the members that follow them on this ring.
+/// Index of the ring on which neighbours repair lost messages. The ring also determines who forwards broadcasts to a
+/// member without tree broadcast support: the members that follow its position.
 pub const REPAIR_RING: u8 = 2;
 
 /// Rings to which a member belongs, depending on its state and protocol version.
@@ -112,9 +112,9 @@ impl Rings {
         self.num_hashicorp
     }
 
-    /// Returns up to `limit` members without tree broadcast support to which this agent (`me`) forwards broadcasts,
-    /// nearest first. Each of them is served by the members that follow it on the repair ring. `servers` is the number
-    /// of these forwarding members.
+    /// Returns up to `limit` members that do not support tree broadcast and to which this agent (`me`) has to forward
+    /// broadcasts, nearest first. Each such member gets its broadcasts from the next `servers` members after its
+    /// position on the repair ring.
     pub fn non_tree_forward_targets(&self, me: &NodeName, servers: usize, limit: usize) -> Vec<&NodeName> {
         let at = ring_position(me, REPAIR_RING);
         let before = neighbours(&self.repair_ring, at, Direction::Backward);

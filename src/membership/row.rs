@@ -35,8 +35,9 @@ pub enum State {
 pub enum AliveCause {
     /// The member is new, returns after a leave, or has other tags or versions than before.
     Change,
-    /// The member contradicts a suspicion or a failure. A member that misses this message may report a false failure.
-    /// A quick restart after a crash looks the same to other members, and gets the same retries and patience.
+    /// The member is refuting a suspicion or a failure. If another member misses this message, it may report a false
+    /// failure. A quick restart after a crash looks the same to other members, so it gets the same retransmissions and
+    /// extended timeouts.
     Refutation,
 }
 
@@ -65,8 +66,8 @@ pub struct Row {
     pub leaving: bool,
     /// Lamport time of the last join or leave intent about the member.
     pub status_ltime: LamportTime,
-    /// Whether the member was added shortly after a tombstone was evicted from the full table. If so, its name may
-    /// really belong to the evicted member.
+    /// Whether the member was added shortly after a failed or left member was evicted from the full table. If so, the
+    /// new member may be using a name that really belongs to the evicted one.
     pub may_have_taken_name: bool,
     /// Whether the row only records a failure or leave that this process has not observed itself, but has read from its
     /// snapshot or received from another member. The protocol treats such a row as absent, see `departures`.
@@ -93,8 +94,9 @@ pub struct ProbeRecord {
     pub udp_misses: u8,
     /// Number of suspicions that the member has refuted since its last direct ack.
     pub refutations: u8,
-    /// Period after the member's latest refutation. It is separate from `refutations`, which counts only the suspicions
-    /// that this agent has seen, and makes `serf status` blame the network.
+    /// Period after the member's latest refutation during which it gets longer timeouts. It is not derived from
+    /// `refutations`, because that field counts only suspicions that this agent has seen, and `serf status` reports it
+    /// as a network problem.
     pub(super) patience_period: PatiencePeriod,
     /// Number of syncs in a row that have failed.
     pub sync_misses: u8,
@@ -149,10 +151,10 @@ impl ProbeRecord {
 }
 
 impl Row {
-    /// Returns whether the member is running, but this agent does not reach it directly over UDP or TCP.
+    /// Returns whether the member seems to be running, but this agent cannot reach it directly over UDP or over TCP.
     ///
-    /// A suspect has usually failed or is restarting. But a member behind a very slow link is suspected again after each
-    /// refutation, without an ack in between.
+    /// A suspect has usually failed or is restarting, so it is included only if it has refuted a suspicion since its
+    /// last ack. This happens to a member behind a very slow link, which is suspected again after each refutation.
     pub fn is_unreached(&self) -> bool {
         match self.state {
             State::Alive => self.probes.lacks_udp() || self.probes.lacks_tcp(),
@@ -166,7 +168,8 @@ impl Row {
         let is_unchanged = self.meta.as_bytes() == msg.meta && self.versions == msg.versions;
         match self.state {
             State::Suspect(_) | State::Failed => AliveCause::Refutation,
-            // This agent has missed the accusation.
+            // Nothing but the incarnation has changed, so the member is refuting a suspicion that never reached this
+            // agent.
             State::Alive if is_unchanged => AliveCause::Refutation,
             State::Alive | State::Left => AliveCause::Change,
         }
@@ -211,8 +214,9 @@ impl Row {
         matches!(self.state, State::Alive | State::Suspect(_))
     }
 
-    /// Returns whether the row stems from the snapshot of an agent that has not witnessed the departure. A later record
-    /// of the departure only corrects such a row, and `missed_departures` decides whether that causes an event.
+    /// Returns whether the member's failure or leave was only inferred after a restart, from a snapshot in which the
+    /// member was still active. A real record of the departure replaces such a row, and `missed_departures` decides
+    /// whether that emits an event.
     pub(super) fn is_assumed(&self) -> bool {
         self.is_secondhand && self.incarnation == Incarnation::default()
     }

@@ -96,7 +96,7 @@ impl Rows {
         if let Some(name) = self.probe_next.take().filter(|_| self.was_out_of_turn) {
             let at = *self.positions.get(&name)? as usize;
             if at >= self.cursor {
-                // Count this probe as the member's turn in the current round.
+                // The member has not been probed in this round yet. Mark it as probed, so that it is not probed twice.
                 self.swap(at, self.cursor);
                 self.cursor += 1;
             }

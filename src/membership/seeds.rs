@@ -5,7 +5,7 @@
 //! both parts of the cluster consider themselves complete. The only sign of the other part is a seed whose address
 //! belongs to no active member. Therefore:
 //!
-//! * Once per reconnect interval, plus or minus half of it, the agent checks whether to contact a seed. It does so if
+//! * At random intervals of 0.5 to 1.5 reconnect intervals, the agent checks whether to contact a seed. It does so if
 //!   the address of a seed is unknown or belongs to no active member, if the agent is alone, or if there are failed
 //!   members.
 //! * All active members together contact each missing seed about once per interval. The probability for each member is
@@ -29,8 +29,8 @@ use std::time::Duration;
 
 /// Maximum number of seeds. If there are more, the oldest of the seeds that came from the snapshot are removed.
 pub(crate) const MAX_SEEDS: usize = 1024;
-/// Upper limit for the average time between this agent's attempts to contact a seed while members seem to be missing,
-/// in reconnect intervals.
+/// Maximum average number of reconnect intervals between this agent's attempts to contact a seed. Applies only while
+/// members seem to be missing.
 pub(crate) const MAX_INTERVALS_BETWEEN_ATTEMPTS: u32 = 10;
 /// Maximum number of addresses per seed.
 const MAX_ADDRESSES: usize = 64;
@@ -61,7 +61,8 @@ pub(super) struct Seed {
 #[derive(Debug)]
 pub struct Seeds {
     pub(super) known: Vec<Seed>,
-    /// Configured seeds that cannot be parsed. They are never contacted, but show that the agent should not be alone.
+    /// Configured seeds that cannot be parsed. They are never contacted, but they show that the user expects this agent
+    /// to join a cluster.
     malformed: Vec<String>,
     next: Moment,
     /// Time at which the current DNS lookup started, if one is in progress.

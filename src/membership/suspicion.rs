@@ -20,8 +20,9 @@ pub struct Suspicion {
     accusers: Vec<NodeName>,
     /// Whether the timeout was already extended because this process stalled.
     was_extended: bool,
-    /// Time at which this agent next sends a suspect message directly to the suspect. Unless this agent is an accuser,
-    /// it first waits for half the minimum timeout, because the refutation usually arrives by then.
+    /// Time at which this agent next sends a suspect message directly to the suspect. If another member raised the
+    /// suspicion, the first message is delayed by half the minimum timeout, because the refutation usually arrives by
+    /// then.
     pub(super) next_notice_at: Moment,
     /// Time of the first TCP connection that the suspect's host refused.
     refused_since: Option<Moment>,
@@ -76,8 +77,9 @@ impl Suspicion {
         self.confirmations() >= self.attainable_confirmations()
     }
 
-    /// Returns the number of confirmations that reduce the timeout to its minimum, given the members that can still
-    /// confirm. If there are none, this agent may be cut off, unless the suspect's host refuses connections.
+    /// Returns how many confirmations reduce the timeout to its minimum, limited to the number of members that can
+    /// still confirm. If no member can confirm, one confirmation is required anyway, because this agent may be cut off.
+    /// That is unnecessary if the suspect's host has refused a connection, which proves that the network works.
     fn attainable_confirmations(&self) -> u32 {
         let least = if self.refused_since.is_none() { 1 } else { 0 };
         self.required_confirmations.min(self.witnesses.max(least))
@@ -112,9 +114,9 @@ impl Suspicion {
         self.deadline().min(self.next_notice_at)
     }
 
-    /// Extends the timeout by `by`, the time for which this agent did not run and could not receive a refutation. The
-    /// first extension adds `grace`, so that a refutation that is already on its way can still arrive. Later extensions
-    /// do not add `grace`. Otherwise an agent that is always late would never declare a member failed.
+    /// Extends the timeout by `by`, the time for which this process was paused and could not receive a refutation. The
+    /// first extension also adds `grace`, so that a refutation in flight can still arrive. Adding `grace` every time
+    /// would keep an agent that is constantly paused from ever declaring a member failed.
     pub fn extend_timeout(&mut self, by: Duration, grace: Duration) {
         self.start += if self.was_extended { by } else { by + grace };
         self.was_extended = true;

@@ -16,7 +16,8 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum time between a member's failure and its return that counts as flapping (Serf's `FlapTimeout`).
+/// Time window for flapping: a member that returns within this time after its failure is counted as flapping (Serf's
+/// `FlapTimeout`).
 const FLAP_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Members {
@@ -314,8 +315,8 @@ impl Members {
         let required = self.config.suspicion_mult.saturating_sub(2);
         let required = if active.saturating_sub(2) < required as usize { 0 } else { required };
         let to_broadcast = self.change_row(&msg.node, |row| {
-            // An incarnation that was clamped to `max_accused_incarnation` never counts as newer. That limit rises with
-            // time, so a repeated message would otherwise look newer each time.
+            // Do not treat a clamped incarnation as newer. It was clamped to `max_accused_incarnation`, which rises
+            // with time, so every duplicate of the message would look newer than the last and restart the suspicion.
             let newer = incarnation > row.incarnation && incarnation == msg.incarnation;
             match &mut row.state {
                 State::Suspect(suspicion) if !newer => {
@@ -348,12 +349,12 @@ impl Members {
         }
     }
 
-    /// Declares a suspect failed if its suspicion timeout has expired. Before that, repeats the accusation directly to
-    /// the suspect.
+    /// Declares a suspect failed if its suspicion timeout has expired. Otherwise sends the suspect message directly to
+    /// the suspect again.
     ///
-    /// Accusers repeat it once per probe interval, and other members start doing so after half the minimum timeout.
-    /// This is necessary because gossip about a suspicion ends after a few ticks. A suspect that was unreachable during
-    /// those ticks would otherwise be declared failed without a chance to refute.
+    /// Accusers resend the message once per probe interval, and other members start doing so after half the minimum
+    /// timeout. Gossip about a suspicion ends after a few ticks, so without these messages, a suspect that was
+    /// unreachable during those ticks would be declared failed without a chance to refute.
     pub(super) fn handle_suspicion_timer(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         let Some(row) = self.rows.get(node) else { return };
         let State::Suspect(suspicion) = &row.state else { return };
@@ -390,7 +391,8 @@ impl Members {
         let next = now + self.config.probe_interval;
         let margin = self.config.probe_timeout / 5;
         self.change_suspicion(node, |suspicion| {
-            // A last notice shortly before the timeout reaches a suspect that has only just returned.
+            // Schedule one last suspect message shortly before the timeout, so that a suspect that has only just become
+            // reachable again can still refute.
             let last = Moment::from_start(suspicion.deadline().since_start().saturating_sub(margin));
             suspicion.next_notice_at = if last > now { next.min(last) } else { next };
         });
@@ -415,7 +417,8 @@ impl Members {
         self.handle_suspect(&Suspect { incarnation, node, from }, now, effects);
         self.change_suspicion(&msg.node, |suspicion| {
             suspicion.record_dead_message(&msg.from, time);
-            // A refutation may have been lost on its way here. A direct suspect message makes the member refute again.
+            // The member may already have refuted, and the refutation may have been lost. Send it a suspect message
+            // directly, so that it refutes again.
             suspicion.next_notice_at = now + time / 2;
         });
     }
@@ -446,13 +449,14 @@ impl Members {
     /// Validates a suspect or dead message. Refutes the message if it is about this agent. Returns the incarnation to
     /// store if it is about another member and not outdated, otherwise `None`.
     ///
-    /// No message is rejected for a high incarnation. Otherwise an attacker could raise a member's incarnation until
-    /// nobody can accuse it any more. However, the stored value is clamped to `max_accused_incarnation`. This limit is
-    /// lower than `max_incarnation`, so that the refutation is accepted even by members whose system clocks are behind.
+    /// A high incarnation is no reason to reject the message. If it were, an attacker could raise a member's
+    /// incarnation so far that the member could never be suspected again. However, the stored value is clamped to
+    /// `max_accused_incarnation`. This limit is lower than `max_incarnation`, so that the refutation is accepted even
+    /// by members whose system clocks are behind.
     ///
-    /// Some members may already have stored a higher incarnation of the accused member, and would ignore a refutation
-    /// of the clamped value. Therefore this agent also sends the accusation to the accused member with its original
-    /// incarnation.
+    /// If the incarnation is clamped, this agent also sends the accused member a suspect message with the original
+    /// value. Other members may have stored that higher value, and would ignore a refutation that exceeds only the
+    /// clamped one.
     fn handle_accusation(
         &mut self,
         what: &'static str,
@@ -526,8 +530,8 @@ impl Members {
     /// Raises this agent's incarnation above both `than` and the current value, and broadcasts an alive message.
     ///
     /// The result is capped at `max_incarnation`, because other members ignore higher values. That limit rises by one
-    /// per second, so a capped increase is retried a second later. If `than` itself exceeds the limit, it is replaced
-    /// by `max_accused_incarnation`, which is the value that other members have stored instead.
+    /// per second, so a capped increase is retried a second later. If `than` itself exceeds the limit,
+    /// `max_accused_incarnation` is used in its place, because other members have clamped the accusation to that value.
     pub(super) fn raise_incarnation(&mut self, than: Incarnation, now: Moment, effects: &mut Effects) {
         let ceilings = self.config.ceilings;
         let ceiling = ceilings.max_incarnation(now);

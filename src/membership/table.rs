@@ -53,7 +53,7 @@ pub enum LocalStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeavePurpose {
     Stop,
-    /// The host is taken out of the cluster for good, so the other members prune it.
+    /// The host is being decommissioned, so the other members prune it from their tables.
     Retirement,
     NewAddress {
         rejoin_at: Moment,
@@ -80,19 +80,23 @@ pub struct Members {
     /// Increase of this agent's incarnation that was deferred because it exceeded `max_incarnation`: the time at which
     /// to try again, and the incarnation to exceed.
     pub(super) deferred_incarnation_raise: Option<(Moment, Incarnation)>,
-    /// End of this agent's last long stall, during which other members may have declared it failed.
+    /// Time at which this process last resumed after a pause that was long enough for other members to declare it
+    /// failed.
     pub(super) last_stall_end: Option<Moment>,
     pub(super) awareness: Awareness,
-    /// Probes without a response, or `None` if another host has responded since the last one.
+    /// Current series of probes to which no host has responded. `None` if a host has responded since the last such
+    /// probe.
     silence: Option<Silence>,
     /// Whether the table has ever contained another active member.
     pub has_joined: bool,
-    /// Errors of the last join that no client has requested, if this agent was still alone after it. Only `serf status`
-    /// reads them.
+    /// Errors of the last join that the agent started on its own, if it found no other member. Used only by
+    /// `serf status`.
     pub join_error: Option<String>,
-    /// This agent's neighbour on the repair ring, if it has just refuted and has not been pinged since.
+    /// This agent's neighbour on the repair ring, if that member has just refuted a suspicion. The prober takes the
+    /// name and pings the member at once (`probe/recheck`).
     pub(super) refuting_neighbour: Option<NodeName>,
-    /// Number of members that could confirm a suspicion, as all suspicions have stored it.
+    /// Number of members that could confirm a suspicion. Each suspicion holds a copy, which is updated when this value
+    /// changes.
     pub(super) witnesses: u32,
     /// State of this agent's network coordinate. `None` if coordinates are disabled.
     pub(super) vivaldi: Option<Box<Vivaldi>>,
@@ -152,8 +156,8 @@ impl Members {
         Ok(members)
     }
 
-    /// Advances the Lamport clock to the last time that the previous process of this agent recorded, so that new
-    /// intents are newer than those of that run. Ignores an implausibly high time.
+    /// Advances the Lamport clock to the last time stored before the restart, so that new intents are newer than all
+    /// intents of the previous process. Ignores an implausibly high time.
     pub fn restore_lamport_clock(&mut self, last: LamportTime, now: Moment) {
         let _ = self.clock.witness(last, now);
     }
@@ -211,7 +215,8 @@ impl Members {
 
     /// Updates the statistics about probes of a member and syncs with it.
     pub(crate) fn update_probe_record(&mut self, node: &NodeName, f: impl FnOnce(&mut ProbeRecord)) {
-        // An indirect ping can target this agent itself, but its own acks prove nothing.
+        // Skip this agent's own row. The agent can be the target of an indirect ping, but an ack to itself says nothing
+        // about the network.
         if *node != self.me {
             self.change_row(node, |row| f(&mut row.probes));
         }
@@ -236,8 +241,8 @@ impl Members {
         Some(row)
     }
 
-    /// Logs a member event in Serf's format, counts it, and queues it for delivery, after any missed departure that the
-    /// event reveals.
+    /// Logs a member event in Serf's format, counts it, and queues it for delivery. If the event implies that a member
+    /// left while this agent was stopped, the leave event is emitted first.
     pub(super) fn emit_event(&mut self, event: MemberEvent, effects: &mut Effects) {
         for leave in self.restoration.unreported.settle(&event) {
             self.emit_event(leave, effects);

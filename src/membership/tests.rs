@@ -33,7 +33,7 @@ use std::time::Duration;
 
 /// Seconds.
 pub(crate) const S: fn(u64) -> Duration = Duration::from_secs;
-/// Time after which a name moves if its previous holder does not refute.
+/// Time after which a name is reassigned to a new address if its previous holder does not refute.
 pub(crate) const SILENCE: Duration = Duration::from_millis(1600);
 /// Milliseconds.
 pub(crate) const MS: fn(u64) -> Duration = Duration::from_millis;
@@ -235,7 +235,7 @@ impl TestMember {
         self.receive_message(Message::from(suspect(node, incarnation, from)));
     }
 
-    /// The member is declared failed, and does not refute it in time.
+    /// Marks `node` as failed or left at once, without the usual wait for a refutation.
     pub(crate) fn dead(&mut self, node: &str, incarnation: u32, from: &str) {
         self.apply_rule(|members, now, effects| {
             members.mark_failed_or_left(&dead(node, incarnation, from), now, effects)

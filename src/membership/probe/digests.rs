@@ -7,8 +7,8 @@ use std::time::Duration;
 
 #[derive(Debug)]
 pub(super) struct DigestMonitor {
-    /// Time since which the membership digests in received acks have differed from this agent's own digest, together
-    /// with the own digest at that time.
+    /// Time at which the digests in received acks began to differ from the local digest, and the local digest at that
+    /// time.
     differs_since: Option<(Moment, u64)>,
     /// Time for which the digests have to differ before this agent requests a sync.
     sync_delay: Duration,
@@ -19,9 +19,9 @@ impl DigestMonitor {
         DigestMonitor { differs_since: None, sync_delay: gossip_convergence_time(members) }
     }
 
-    /// Requests a sync if the digest of another member differs from this agent's digest for longer than gossip needs to
-    /// spread a change. This waiting time doubles with each sync, up to the push/pull interval, because the difference
-    /// is permanent if one of the two members rejects a row of the other.
+    /// Requests a sync if another member's digest differs from the local one for longer than gossip needs to spread a
+    /// change. The delay doubles after each sync, up to the push/pull interval. This backoff is needed because no sync
+    /// can remove the difference if one side rejects a row of the other.
     pub(super) fn compare(
         &mut self,
         theirs: u64,

@@ -1,10 +1,12 @@
-//! The ping that a member gets from its neighbour on the repair ring as soon as it has refuted.
+//! Extra ping that this agent sends to its neighbour on the repair ring right after the neighbour has refuted a
+//! suspicion.
 //!
-//! An ack within the probe timeout shows that the way to the member is free, so the neighbour returns to the usual
-//! timeouts. Without this ping, a member that is reachable only for a moment between its outages would rarely ack a
-//! probe, and many of its outages would go unreported.
+//! A refutation earns a member longer timeouts (`patience`). An ack within the probe timeout shows that the link is not
+//! congested, so this agent returns to the usual timeouts. Without this ping, a flapping member that is only briefly
+//! reachable would rarely ack a probe. It would keep the longer timeouts, and many of its outages would go unreported.
 //!
-//! A missing ack has no effect. Otherwise, on a full link, each refutation would cause the next suspicion.
+//! A missing ack is ignored. If it caused a suspicion, each refutation on a congested link would lead to the next
+//! suspicion.
 
 use crate::membership::effects::Effects;
 use crate::membership::table::Members;
@@ -34,7 +36,7 @@ impl Recheck {
         Some(Recheck { node, seq_no, deadline: now + members.config().probe_timeout })
     }
 
-    /// Returns whether this is the member's ack for the ping, and has arrived in time.
+    /// Returns whether `ack` is the member's response to this ping, and has arrived before the deadline.
     pub(super) fn is_passed_by(&self, ack: &Ack, from: SocketAddr, members: &Members, now: Moment) -> bool {
         ack.seq_no == self.seq_no && now < self.deadline && members.is_plausible_sender(&self.node, from)
     }

@@ -31,8 +31,8 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Returns a random sequence number that no indirect ping uses. If an attacker could predict it, forged acks could
-    /// keep a failed member in the cluster.
+    /// Returns a random sequence number that no pending indirect ping uses. With predictable numbers, an attacker could
+    /// forge acks to keep a failed member listed as alive.
     pub(super) fn random_seq_no(&self, rng: &mut Rng) -> u32 {
         loop {
             let seq_no = rng.u32(..);
@@ -60,8 +60,8 @@ impl Relay {
                 msg.node, msg.target, msg.source.node, msg.source.addr
             );
             counters::REFUSED_UNKNOWN_SENDER.inc();
-            // The target is not in the table, which does not indicate a network problem. Send a nack, so that the
-            // requesting member does not count a missing nack against its own health.
+            // Send a nack even though no ping was sent. An unknown target is not a network problem, but without a nack
+            // the requester would worsen its own local health score.
             if let Some(requester_row) = requester_row.filter(|_| msg.nack) {
                 effects.send(requester_row.target(), Message::from(Nack { seq_no: msg.seq_no }));
             }
@@ -72,9 +72,9 @@ impl Relay {
             return;
         }
         let seq_no = self.random_seq_no(rng);
-        // The requesting member accepts a nack only until its probe interval ends, and has already waited for the probe
-        // timeout. memberlist waits for another full probe timeout before the nack, which is too late if the requesting
-        // member is healthy. Send the nack after four fifths of the time, as in Lifeguard (§IV-A).
+        // Send the nack after four fifths of the time that the requester has left, as in Lifeguard (§IV-A). The
+        // requester has already waited for the probe timeout, and accepts nacks only until its probe interval ends.
+        // memberlist waits another full probe timeout, so its nack arrives too late for a healthy requester.
         let config = members.config();
         let response_time = config.probe_interval.saturating_sub(config.probe_timeout);
         let nack_at = msg.nack.then(|| now + response_time.min(config.probe_timeout) * 4 / 5);

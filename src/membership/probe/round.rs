@@ -12,10 +12,11 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProbeKind {
     Regular,
-    /// A second probe, which is made only after this process has stalled.
+    /// A second, longer probe of the same member. It is used only if this process was recently paused or starved of
+    /// CPU.
     Retry,
-    /// One of the simultaneous probes of neighbouring members that are started after a probe has failed or was refused,
-    /// because hosts often fail together.
+    /// Part of a batch of simultaneous probes of the next members on the ring. The batch starts when a probe fails or
+    /// is refused, because hosts often fail together.
     RollCall,
 }
 
@@ -30,19 +31,21 @@ impl ProbeKind {
         match self {
             ProbeKind::Regular => members.awareness().scale_timeout(interval),
             ProbeKind::Retry => members.awareness().scale_timeout(interval).max(retry_timeout),
-            // Do not scale by the local health, which was good before the failed probe that has started the roll call.
+            // Ignore the local health score here. This batch of probes was triggered by a failed probe, and the score
+            // was good until that failure.
             ProbeKind::RollCall => interval,
         }
     }
 
-    /// Returns whether the local health score (Lifeguard) delays the TCP ping of this probe, and whether a failure of
-    /// the probe worsens the score. A roll call is exempt, because its probes would count one network fault many times.
+    /// Returns whether this probe uses the local health score (Lifeguard): a bad score delays its TCP ping, and its
+    /// failure worsens the score. The simultaneous probes of a roll call do not, because a single network fault would
+    /// be counted once for each of them.
     pub(super) fn uses_local_health(self) -> bool {
         !self.is_roll_call()
     }
 
-    /// Returns the members that are not asked for indirect pings. In a roll call, the members that have not responded
-    /// to their own probes yet would probably not help.
+    /// Returns the members that must not be asked for indirect pings. During a roll call (a batch of simultaneous
+    /// probes), these are the members whose own ack is still missing, because they may be down too.
     pub(super) fn excluded_peers(self, in_progress: &[ProbeRound]) -> Vec<NodeName> {
         match self {
             ProbeKind::Regular | ProbeKind::Retry => Vec::new(),
@@ -50,8 +53,8 @@ impl ProbeKind {
         }
     }
 
-    /// Returns whether a failed probe counts only if some host has responded in the meantime. If nobody responds to a
-    /// roll call, this agent is probably cut off itself.
+    /// Returns whether a failure of this probe is ignored unless some other host has responded during the probe. If
+    /// none of the simultaneous probes of a roll call gets a response, this agent is probably cut off itself.
     pub(super) fn needs_contact(self) -> bool {
         self.is_roll_call()
     }
@@ -105,13 +108,14 @@ impl ProbeRound {
             && members.row(&self.node).is_some_and(|row| row.probes.tcp_ok > 0 || !row.probes.is_tcp_blocked)
     }
 
-    /// Returns whether a failure of this probe of the member `probed` causes a roll call. `health_score` is the local
-    /// health score from before the failure.
+    /// Returns whether a failure of this probe triggers a roll call, which probes the next members on the ring all at
+    /// once. `probed` is the member that did not respond, and `health_score` is the local health score before the
+    /// failure.
     pub(super) fn failure_starts_roll_call(&self, probed: &Row, health_score: u32) -> bool {
         match self.kind {
             _ if self.patience == Patience::Extended => false,
             ProbeKind::Regular | ProbeKind::Retry => health_score == 0,
-            // If a roll call finds a new failure, it continues with the next members on the ring.
+            // If this batch of probes has found a new failure, start another batch for the next members on the ring.
             ProbeKind::RollCall => probed.is_alive(),
         }
     }

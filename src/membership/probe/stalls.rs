@@ -1,17 +1,20 @@
-//! The recent stalls of this process, and how cautious they make the failure detector.
+//! Tracks stalls of this process (times when it was paused or starved of CPU). After a stall, the failure detector
+//! requires more evidence before it suspects a member.
 //!
-//! If this agent got no processor time, members on the same host are probably slow as well. Without caution, the agents
-//! of an overloaded host would keep suspecting each other, and use up the remaining processor time.
+//! If this agent is starved of CPU, members on the same host are probably slow as well. With the usual timeouts, the
+//! agents of an overloaded host would keep suspecting each other, and use up the remaining CPU time.
 
 use crate::membership::config::Config;
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Number of probe intervals for which this agent stays cautious after its process has stalled.
+/// Number of probe intervals after a stall of this process during which a failed probe may have to be repeated before
+/// the member is suspected.
 const STALL_COOLDOWN: u32 = 30;
 
-/// Initial and maximum duration of the second probe after a stall, in probe intervals. The duration doubles if this
-/// agent stalls again within [`STALL_COOLDOWN`]. Time in which this agent does not run is not counted.
+/// Initial and maximum duration of the second probe that is required after a stall of this process, in probe intervals.
+/// The duration doubles if the process stalls again within [`STALL_COOLDOWN`]. The stalls themselves do not count
+/// towards the duration.
 const MIN_RETRY_TIMEOUT: u32 = 10;
 const MAX_RETRY_TIMEOUT: u32 = 80;
 
@@ -25,10 +28,10 @@ const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum RequiredEvidence {
     /// This process has not stalled recently, so the failed probe is sufficient.
     None,
-    /// This process has stalled once. A second, longer probe has to fail, unless all members that were asked for
-    /// indirect pings have sent their nacks in time, which shows that other members are not slow. Without this
-    /// exception, one pause of this agent would delay the detection, because most probes of a member come from a single
-    /// neighbour.
+    /// This process has stalled once, so a second, longer probe has to fail too. The second probe is skipped if all
+    /// requested nacks have arrived in time, which shows that other members are not slow. This exception matters
+    /// because a member is probed mostly by one neighbour, so a single pause of that neighbour would delay the
+    /// detection.
     AfterOneStall,
     /// This process keeps stalling, so its host is probably overloaded. A second, longer probe always has to fail,
     /// because on such a host some members respond in time while others wait for seconds.

@@ -58,7 +58,8 @@ pub(super) struct Index {
     pub suspects: ByTime,
     /// Failed members, ordered by the time of their failure.
     pub failed: ByTime,
-    /// Number of failed members with secondhand rows.
+    /// Number of failed members whose failure this process did not observe itself, but got from the snapshot or from
+    /// another member.
     pub secondhand_failures: usize,
     pub left: ByTime,
     pub addresses: Addresses,

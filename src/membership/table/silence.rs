@@ -1,4 +1,4 @@
-//! Methods of the membership table that track the silence of the other members (`contact.rs`).
+//! Methods of the membership table that track unanswered probes, to detect that this agent is cut off (`contact.rs`).
 
 use super::Members;
 use crate::membership::contact::{Contact, Silence};
@@ -7,8 +7,8 @@ use crate::model::{Moment, NodeName};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// Number of probes in a row without any response after which this agent counts as isolated, although it still lists
-/// other members as alive.
+/// Number of consecutive probes without any response after which this agent considers itself cut off, even if it still
+/// lists other members as alive.
 const MAX_SILENT_PROBES: u32 = 3;
 
 impl Members {
@@ -29,14 +29,18 @@ impl Members {
     /// Records that another host has responded.
     pub(in crate::membership) fn record_contact(&mut self) {
         if self.silence.take().is_some() {
-            // The change log reads the contact with each change of a row.
+            // Make a no-op change to a row, because the change log picks up the new connectivity only when a row
+            // changes.
             self.change_local_row(|_| ());
         }
     }
 
-    /// Records that a stream was refused. Failed members get no probes, so only a reconnect can show that their hosts
-    /// are back. A refusal at any other address proves nothing about them: the name of a seed may lead to this host,
-    /// and a member that crashed earlier may be on this side of the cut.
+    /// Records that `peer` refused a TCP connection. If `peer` is a member that failed while no probes were answered,
+    /// the refusal shows that its host is reachable again, so this agent is no longer cut off. Failed members are not
+    /// probed, so only a reconnect attempt can reveal this.
+    ///
+    /// Refusals from other addresses are ignored: a seed name may resolve to this host, and a member that crashed
+    /// earlier may be on this side of the partition.
     pub(crate) fn record_refusal(&mut self, peer: SocketAddr) {
         if peer.ip() != self.local_row().addr.ip()
             && self.rows_failed_in_silence().any(|row| row.addr == peer)
@@ -45,7 +49,8 @@ impl Members {
         }
     }
 
-    /// Stops waiting for a member that was reaped during the silence, because the user has declared it gone.
+    /// Stops treating a reaped member as evidence that this agent is cut off, because an operator has confirmed with
+    /// `force-leave` that the member is gone.
     pub(in crate::membership) fn give_up_reaped_member(&mut self, name: &NodeName) {
         let was_awaited = self.silence.as_mut().is_some_and(|silence| silence.reaped.remove(name));
         if was_awaited && self.contact() == Contact::Connected {
@@ -53,14 +58,15 @@ impl Members {
         }
     }
 
-    /// Records that a member that failed at this time is being reaped.
+    /// Records that a failed member is being reaped. If it failed while no probes were answered, it still counts as a
+    /// lost peer when this agent decides whether it is cut off.
     pub(in crate::membership) fn record_reaped_failure(&mut self, name: &NodeName, failed_at: Moment) {
         if let Some(silence) = self.silence.as_mut().filter(|silence| failed_at >= silence.since) {
             silence.reaped.insert(name.clone());
         }
     }
 
-    /// Records that nobody has responded since a probe was sent at the time `sent`.
+    /// Records that a probe has ended without a response from any host. `sent` is the time at which the probe started.
     pub(in crate::membership) fn record_silent_probe(&mut self, sent: Moment) {
         let silence = self.silence.get_or_insert(Silence { since: sent, probes: 0, reaped: BTreeSet::new() });
         silence.probes = silence.probes.saturating_add(1);

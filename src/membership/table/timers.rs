@@ -59,8 +59,8 @@ impl Members {
         self.change_all_suspicions(&|suspicion| suspicion.extend_timeout(lateness, grace));
     }
 
-    /// Updates in each suspicion the number of members that could confirm it. The number is capped, so that it changes
-    /// only in small clusters.
+    /// Recomputes how many members could confirm a suspicion, and stores the number in all current suspicions. The
+    /// number is capped at `suspicion_mult`, so it changes only in small clusters.
     pub(in crate::membership) fn update_witnesses(&mut self) {
         let alive = self.num_active().saturating_sub(1 + self.index.suspects.len());
         let witnesses = alive.min(self.config.suspicion_mult as usize) as u32;
@@ -160,7 +160,8 @@ impl Members {
             && self.index.text_size + row.name_and_tags_size() <= MAX_NAMES_AND_TAGS_BYTES
     }
 
-    /// Removes tombstones beyond [`MAX_TOMBSTONES`], beginning with members that are already removed.
+    /// Evicts tombstones until at most [`MAX_TOMBSTONES`] remain. Tombstones of reaped and pruned members are evicted
+    /// before the rows of failed and left members.
     pub(in crate::membership) fn enforce_tombstone_limit(&mut self, now: Moment, effects: &mut Effects) {
         for _ in MAX_TOMBSTONES..self.num_tombstones() {
             if self.removed.tombstones.pop_earliest().is_none() && !self.evict_tombstone(now, effects) {

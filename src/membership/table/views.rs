@@ -18,9 +18,9 @@ use std::time::Duration;
 /// Maximum number of members that `rows_at` and `random_responsive_rows` look up in the table.
 const MAX_CANDIDATES: usize = 16;
 
-/// Thresholds for detecting a Sybil attack, which fills the table with forged members. An attack is assumed to be
-/// possible if more than `SYBIL_CHECK_MIN_MEMBERS` members are active, and there are more than `SYBIL_MEMBERS_PER_HOST`
-/// of them per host that has responded. Members that respond are then probed more often.
+/// Thresholds for detecting a Sybil attack, which fills the table with forged members. An attack is possible if there
+/// are more than `SYBIL_CHECK_MIN_MEMBERS` active members, and more than `SYBIL_MEMBERS_PER_HOST` active members for
+/// each host that has responded. In that case, members that respond are probed more often.
 const SYBIL_CHECK_MIN_MEMBERS: usize = 64;
 const SYBIL_MEMBERS_PER_HOST: usize = 8;
 
@@ -54,12 +54,14 @@ impl Members {
         self.row(name).filter(|row| !row.is_secondhand)
     }
 
-    /// Returns whether the table has no other member, apart from secondhand rows.
+    /// Returns whether this agent is the only member in the table. Failed and left members that are known only from the
+    /// snapshot or from other members (secondhand rows) are ignored.
     pub fn has_witnessed_nobody(&self) -> bool {
         self.rows().all(|row| row.is_secondhand || row.name == self.me)
     }
 
-    /// Returns whether any row has this address, even a secondhand one.
+    /// Returns whether any row has this address. This includes failed and left members that are known only from the
+    /// snapshot or from other members (secondhand rows).
     pub(crate) fn lists_address(&self, addr: SocketAddr) -> bool {
         self.all_rows_at(addr).next().is_some()
     }
@@ -169,7 +171,7 @@ impl Members {
         rows + self.removed.pending.len() + self.removed.tombstones.len() + self.removed.intents.len()
     }
 
-    /// Returns the number of reaped and pruned members whose tombstones still hold back outdated messages.
+    /// Returns the number of reaped and pruned members whose tombstones are still kept to filter out stale messages.
     #[cfg(any(test, feature = "internals"))]
     pub fn num_reaped_and_pruned(&self) -> usize {
         self.removed.tombstones.len()
@@ -208,9 +210,9 @@ impl Members {
         self.rows_at(addr).find(|row| row.is_active())
     }
 
-    /// Returns whether a message from the address `from` can be a response of the member `node`. Only the addresses of
-    /// other active members are rejected. Any other address is plausible, because a host can have several addresses,
-    /// and a relay can replace the source address with this agent's own.
+    /// Returns whether a response from the address `from` could have been sent by the member `node`. Only the addresses
+    /// of other active members are rejected. Any other address is plausible, because a host can have several addresses,
+    /// and a relay can rewrite the source address to this agent's own address.
     pub(crate) fn is_plausible_sender(&self, node: &NodeName, from: SocketAddr) -> bool {
         // Check the row of `node` first, because a forged message can add another member with the same address.
         let is_at = |name| self.row_at(name, from).is_some();
@@ -256,7 +258,8 @@ impl Members {
         if self.all_support_tree_broadcast() {
             self.config.tree_suspicion_timeouts(self.num_active())
         } else {
-            // This includes clusters in which an agent is just restarting, see `announce_shutdown`.
+            // This branch also applies while a native agent restarts, because its last alive message withdraws its
+            // support for tree broadcast (see `announce_shutdown`).
             let (min, max) = self.config.suspicion_timeouts(self.num_active());
             (min.max(self.config.crash_patience), max)
         }
@@ -266,9 +269,9 @@ impl Members {
 
     /// Returns the next member to probe.
     ///
-    /// If an attacker has forged many members, a complete round of probes takes very long. If such an attack seems
-    /// possible, every second probe goes to a member that has responded before, or sometimes to a member that has only
-    /// contacted this agent, so that the real members find each other.
+    /// If an attacker has forged many members, a complete round of probes takes very long. When such an attack seems
+    /// possible, every second probe therefore goes to a member that has responded before. Some of these probes go to a
+    /// member that has only contacted this agent, so that real members discover each other.
     pub fn next_to_probe(&mut self, rng: &mut Rng) -> Option<&Row> {
         if self.has_few_responsive_hosts() {
             let mut order = [AddressEvidence::Acked, AddressEvidence::Contacted];

@@ -84,7 +84,7 @@ fn own_name_is_reasserted_with_a_higher_incarnation() {
     assert_eq!((b.take_broadcasts(), b.incarnation("me")), (vec!["alive me 10".to_string()], 10));
     assert_eq!(b.members.local_row().addr, addr("me"));
     b.clear_effects();
-    // If the other process also raises its incarnation, the two alternate only once per minute.
+    // If the other process raises its incarnation too, this agent outbids it at most once per minute.
     b.alive_at("me", 11, claimant());
     b.assert_no_effects();
     b.now += S(61);
@@ -129,7 +129,8 @@ fn name_moves_after_its_holder_has_failed_or_left() {
 #[test]
 fn refused_claims_are_remembered_for_a_limited_time() {
     let mut b = TestMember::with(&["x"]);
-    // Claims with an outdated incarnation count as well, because the other process cannot know the current one.
+    // A claim with an outdated incarnation is stored as well, because the claiming process cannot know the current
+    // incarnation.
     b.alive_at("x", 0, claimant());
     assert!(b.members.claimant_versions(&source("x", claimant())).is_some());
     assert!(b.members.member_versions(&source("x", claimant())).is_none());
@@ -191,7 +192,7 @@ fn claim_is_granted_only_if_the_holder_becomes_a_suspect_in_time() {
     assert_eq!(place(&b, "a"), (addr("a"), "failed"));
 }
 
-/// The other member receives the broadcasts of `me` in the order in which they were sent.
+/// The broadcasts of the moving agent are delivered to the other member in the order in which they were sent.
 #[test]
 fn address_change_causes_a_leave_and_a_join() {
     let mut mover = TestMember::with(&["a"]);
@@ -281,7 +282,8 @@ fn ipv4_mapped_address_is_equal_but_keeps_its_notation() {
     assert_eq!(b.members.row("a").unwrap().addr, addr("a"));
     b.alive("a", 2);
     b.assert_no_effects();
-    // The row was first received from an agent that supports only one notation.
+    // The member is first announced with a plain IPv4 address, as by an agent that does not keep the IPv4-mapped
+    // notation.
     b.alive("b", 1);
     b.clear_effects();
     b.alive_at("b", 1, mapped("b"));

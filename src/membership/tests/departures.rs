@@ -1,4 +1,4 @@
-//! Tests of secondhand rows, and of their restoration from a snapshot.
+//! Tests of failed and left members that this agent gets from other members or restores from its snapshot.
 
 use super::*;
 use crate::membership::restoration::RESTORATION_TIMEOUT;
@@ -22,7 +22,7 @@ fn departure(node: &str, ltime: u64, fate: fn(LastKnown) -> Fate) -> Departure {
     Departure { node: name(node), ltime: LamportTime(ltime), fate: fate(last_known(node)) }
 }
 
-/// Merges a departure of this age. Returns whether it was news.
+/// Merges a departure that happened `age` ago. Returns whether the table has changed.
 fn learn(me: &mut TestMember, departure: Departure, age: Duration) -> bool {
     let is_news = me.members.merge_departure(departure, age, me.now, &mut Effects::default());
     if me.members.len() < 10 {
@@ -164,7 +164,7 @@ fn pages_transfer_a_full_table_and_keep_its_limit() {
     assert_eq!((me.members.num_left(), compare(&me, None).departures.len()), (MAX_TOMBSTONES, 0));
 }
 
-/// Returns a member whose snapshot lists `a` as active and `b` as failed a minute before the stop.
+/// Returns a member restored from a snapshot in which `a` is active and `b` failed one minute before the agent stopped.
 fn restored(attachment: ClusterAttachment, stopped_at: impl FnOnce(Duration) -> Duration) -> TestMember {
     let mut me = TestMember::alone();
     let date = stopped_at(me.members.system_time(me.now));
@@ -235,7 +235,7 @@ fn nothing_is_restored_after_a_move_but_commands_wait_for_the_rejoin() {
     assert_ne!(me.members.completeness(me.now), Completeness::Complete);
 }
 
-/// Returns the response to a member that knows no departures.
+/// Returns the first page of departures that `me` sends to a member that has none yet.
 fn first_page(me: &TestMember) -> DeparturePage {
     let request = DepartureRequest {
         node: name("new"),

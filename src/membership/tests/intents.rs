@@ -154,7 +154,7 @@ fn lamport_times_above_the_ceiling_are_rejected() {
     assert_eq!((b.time(), b.status("a")), (1, "alive"));
     b.leave("a", ceiling);
     assert_eq!((b.time(), b.status("a")), (ceiling + 1, "leaving"));
-    // The ceiling always leaves room for the next intents.
+    // The upper limit for Lamport times rises with time, so later intents are still accepted.
     b.now += S(1);
     b.join("a", ceiling + 1);
     b.force_leave("a", false);
@@ -248,7 +248,7 @@ fn cancelled_leave_is_broadcast_without_an_event() {
     );
 }
 
-/// The contacted member may be unable to broadcast the alive message.
+/// The joining member cannot rely on the contacted member to broadcast its alive message.
 #[test]
 fn joining_member_broadcasts_its_own_alive_message() {
     let mut b = TestMember::with(&["a"]);
@@ -275,8 +275,8 @@ fn forged_leave_intent_is_refuted_with_a_newer_join_intent() {
     assert_eq!(b.take_broadcasts(), ["join me 21"]);
 }
 
-/// Without this broadcast, the agent would ignore older leave intents, while other members without the join intent
-/// apply them.
+/// A push/pull reveals a newer join intent about this agent. Unless the agent broadcasts a join intent, it would ignore
+/// an older leave intent that other members still apply.
 #[test]
 fn newer_own_intent_from_push_pull_causes_a_broadcast() {
     let mut b = TestMember::with(&["a"]);
@@ -370,8 +370,8 @@ fn local_prune_removes_a_recently_failed_member_at_once() {
     assert_eq!(b.status("a"), "none", "rows from other members do not add it again");
 }
 
-/// Without this delay, two parts of a cluster could remove each other because of a forged message, and would never
-/// merge again.
+/// A prune is delayed so that the member can refute it. Without the delay, a forged message could make two parts of a
+/// cluster remove each other, and they would never merge again.
 #[test]
 fn recently_inactive_member_can_refute_before_a_prune() {
     for (from, objects, status) in [("b", true, "alive"), ("b", false, "none"), ("a", true, "alive")] {
@@ -476,7 +476,7 @@ fn pruned_member_can_join_again_with_its_first_incarnation() {
     assert_eq!(b.take_events(), ["member-join a alive"]);
 }
 
-/// HashiCorp agents send the messages in this order.
+/// A restarted HashiCorp agent sends its alive message first and its join intent afterwards.
 #[test]
 fn pruned_member_can_send_its_alive_message_before_the_join_intent() {
     let mut b = with_pruned_member();

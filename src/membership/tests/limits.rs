@@ -68,8 +68,8 @@ fn number_of_tombstones_is_limited_and_the_oldest_are_removed_first() {
     assert!(bytes.len() < crate::wire::stream::MAX_FRAME / 4, "a join still works: {} bytes", bytes.len());
 }
 
-/// The tombstones of real members are kept, so that these members can return. This includes a member that fails before
-/// it was probed.
+/// When forged members fill the table, the tombstones of real members are kept, so that these members can return. This
+/// holds even for a real member that fails before it was ever probed.
 #[test]
 fn invented_members_do_not_displace_tombstones_of_real_ones() {
     for invented_that_left in [0, 1] {
@@ -112,7 +112,7 @@ fn intents_about_unknown_members_are_limited_and_expire() {
         "the oldest intents are removed"
     );
     b.advance_table(S(301));
-    // Each tick removes only a part, so that other threads can use the table in between.
+    // Each tick removes only a limited number of intents, so that other threads can use the table in between.
     for _ in 0..MAX_INTENTS / 256 {
         b.advance_table(S(1));
     }
@@ -142,7 +142,7 @@ fn tombstones_of_pruned_members_are_limited_and_expire() {
     }
     assert_eq!((b.status(&first), b.status(&last)), ("alive", "none"));
     b.advance_table(S(301));
-    // Each tick removes only a part, so that other threads can use the table in between.
+    // Each tick removes only a limited number of tombstones, so that other threads can use the table in between.
     for _ in 0..MAX_INTENTS / 256 {
         b.advance_table(S(1));
     }
@@ -233,7 +233,7 @@ fn random_selection_in_large_clusters_is_uniform() {
 
 #[test]
 fn test_members_have_unique_addresses() {
-    // Tests that compare addresses rely on this.
+    // Each name needs its own address, because other tests identify members by their addresses.
     let all: std::collections::BTreeSet<_> = (0..3000).map(|i| addr(&format!("m{i}"))).collect();
     assert_eq!(all.len(), 3000);
 }

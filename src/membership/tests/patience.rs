@@ -1,4 +1,4 @@
-//! Tests of the extended patience with a member that has proved an accusation wrong.
+//! Tests of the longer timeouts for a member that has refuted a suspicion.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn recheck(b: &mut TestMember) -> u32 {
     ping.seq_no
 }
 
-/// Returns the time until the running probe of `m0` has made it a suspect.
+/// Runs the failure detector until `m0` becomes a suspect, and returns how long that took.
 fn time_until_suspected(b: &mut TestMember) -> Duration {
     let start = b.now;
     while !b.is_suspect("m0") {

@@ -43,7 +43,8 @@ fn acks_go_to_known_members_or_to_the_source_of_the_ping() {
     assert_eq!(to, [addr("a"), origin, origin].map(|to| (to, "ack 9".to_string())));
 }
 
-/// A member that has missed the leave would otherwise report that only TCP reaches this process, or that it has failed.
+/// If the process stopped sending acks after its leave, a member that missed the leave would report it as failed, or as
+/// reachable only over TCP.
 #[test]
 fn member_that_has_left_responds_to_pings_until_its_process_ends() {
     let mut b = TestMember::with(&["a"]);

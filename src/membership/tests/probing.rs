@@ -61,7 +61,7 @@ fn probe_uses_udp_then_tcp_then_indirect_pings_before_a_suspicion() {
     assert_eq!(record, ProbeRecord { udp_misses: 1, udp_failed: 1, tcp_failed: 1, ..Default::default() });
 }
 
-/// Late acks may be caused by this agent itself if its health is bad.
+/// An unhealthy agent delays the TCP ping, because it may itself be the reason why acks are late.
 #[test]
 fn tcp_ping_waits_for_the_probe_timeout_if_health_is_bad_or_crash_patience_is_zero() {
     let mut ill = TestMember::with(&["a", "b"]);
@@ -278,7 +278,7 @@ fn each_round_probes_all_members_once_despite_changes() {
                     unprobed.push(who);
                 }
                 1 if unprobed.len() + probed.len() > 3 => {
-                    // Members that have left get no gossip, while failed ones still do for some time.
+                    // Remove a random member from the probe round by letting it fail or leave.
                     let at = b.rng.usize(0..unprobed.len() + probed.len());
                     let who = if at < unprobed.len() {
                         unprobed.swap_remove(at)

@@ -103,7 +103,7 @@ fn row() -> impl Strategy<Value = PeerRow> {
     })
 }
 
-/// Input of a member.
+/// One input for the member under test.
 #[derive(Clone, Debug)]
 enum Step {
     Receive(Vec<Message>),
@@ -239,9 +239,9 @@ proptest! {
         for step in history {
             take(&mut b, step, 0);
         }
-        // Restrictions that honest tables fulfil: one row per name, and Lamport times below the ceiling. Known members
-        // keep their address, because a name that leaves in the first push/pull could move to another address in the
-        // second.
+        // Make the rows look like a valid table: one row per name, and plausible Lamport times. Known members keep
+        // their address, because a member that leaves in the first push/pull could otherwise move to another address in
+        // the second.
         let rows: std::collections::BTreeMap<_, _> = rows.into_iter().map(|r| (r.node.clone(), r)).collect();
         let near = |r: &PeerRow| LamportTime(r.status_ltime.0 % 8);
         let at = |node: &str| b.members.row(node).map_or(addr(node), |row| row.addr);
@@ -272,10 +272,11 @@ fn about_a(receive: impl Fn(&mut TestMember)) -> (u32, bool, &'static str) {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// The order of rows in push/pulls does not matter for active members, with one exception that the protocol allows:
-    /// one row reports a leave, and another a failure in a later incarnation. If the leave arrives first, the member
-    /// stays left. If the failure arrives first, the member becomes a suspect. Neither order revives a failed member,
-    /// and the suspicion ends.
+    /// For an active member, the order of rows in push/pulls does not affect the result.
+    ///
+    /// The protocol allows one exception: one row reports a leave, and another reports a failure in a later
+    /// incarnation. If the leave arrives first, the member stays left. If the failure arrives first, the member becomes
+    /// a suspect until the suspicion times out. Neither order revives a failed member.
     #[test]
     fn result_does_not_depend_on_the_order_of_rows(
         (rows, shuffled) in (any::<bool>(), vec((1u32..6, 0u8..3), 1..7)).prop_map(|(left, rows)| {
@@ -292,8 +293,9 @@ proptest! {
         prop_assert_eq!(one.0, expected, "the highest incarnation is stored");
     }
 
-    /// Gossip guarantees less than push/pulls: a failure is final for its incarnation, while a suspicion of a later
-    /// incarnation does not revive a failed member. Therefore alive messages are combined with only one of the two.
+    /// The test combines alive messages with either suspect or dead messages, but never with both. In gossip, unlike in
+    /// push/pulls, the order of those two matters: a dead message is final for its incarnation, and a suspect message
+    /// with a later incarnation does not revive the failed member.
     #[test]
     fn result_does_not_depend_on_the_order_of_messages(
         (messages, shuffled) in (any::<bool>(), vec((1u32..6, any::<bool>()), 1..7)).prop_map(|(dies, messages)| {

@@ -11,7 +11,8 @@ fn state(b: &TestMember, node: &str) -> String {
     }
 }
 
-/// Creates a member that stores this state for `a` in incarnation 5, and knows enough others to require confirmations.
+/// Creates a member that lists `a` with the state `what` and incarnation 5. The cluster is large enough that a
+/// suspicion requires confirmations.
 fn with_state_of_a(what: &str) -> TestMember {
     let mut b = TestMember::with_many(5);
     if what != "none" {
@@ -108,7 +109,8 @@ fn invalid_rows_do_not_block_a_join() {
     assert_eq!(b.members.row("late").unwrap().status_ltime, LamportTime::ZERO);
 }
 
-/// HashiCorp agents remove the row of a failed member earlier than the intent about it.
+/// HashiCorp agents delete the row of a failed member before they delete its intent, so their push/pulls can contain an
+/// intent without a row.
 #[test]
 fn intents_without_a_row_are_applied() {
     let mut b = TestMember::with(&["a", "b"]);
@@ -210,8 +212,8 @@ fn push_pulls_are_periodic_with_an_additional_one_after_a_join() {
     assert!(at.iter().any(|at| (S(1)..=S(3)).contains(at)), "{at:?}");
 }
 
-/// Creates a native member in a cluster with these numbers of HashiCorp and native agents, after one of the former has
-/// joined.
+/// Creates a native member in a cluster of `hashicorp` HashiCorp agents and `ours` native agents, just after a
+/// HashiCorp agent has joined.
 fn round_among(hashicorp: usize, ours: usize) -> (TestMember, PushPullSchedule) {
     let mut b = TestMember::with_many(ours - 1);
     let versions = Versions { protocol_max: 5, ..Versions::OURS };

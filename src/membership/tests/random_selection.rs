@@ -34,7 +34,7 @@ fn responsive_members_are_preferred_if_most_may_be_invented() {
     assert!(names(b.members.random_peers(5, &mut b.rng, &|_| true)).is_superset(&responsive));
 }
 
-/// All members on a host can lie, and they all fail together with their host.
+/// Members on the same host are not independent: one attacker can control them all, and they all fail with the host.
 #[test]
 fn members_on_one_host_are_selected_like_a_single_member() {
     let mut b = TestMember::with_many(9);
@@ -49,7 +49,8 @@ fn members_on_one_host_are_selected_like_a_single_member() {
     assert!((1..600).contains(&drawn), "{drawn} of 1000");
 }
 
-/// Otherwise an attacker could influence every failed probe, and pretend that failed members respond.
+/// Anyone can send pings. If that were enough to be chosen for indirect pings, an attacker could take part in every
+/// failed probe and forge acks for failed members.
 #[test]
 fn member_that_only_pings_rarely_gets_indirect_ping_requests() {
     let mut b = TestMember::with_many(100);

@@ -43,8 +43,8 @@ fn cluster_contacts_each_failed_member_about_once_per_interval() {
     b.dead("m0", 1, "x");
     b.dead("m1", 1, "x");
     b.dead("m2", 1, "m2");
-    // Two members have failed and eighteen are active, so this member contacts one of them in every ninth of 900
-    // intervals on average.
+    // With two failed and eighteen active members, this agent attempts a reconnect with a probability of 1/9 per
+    // interval. That gives about 100 attempts in 900 intervals.
     let tries = reached(&mut b, &mut schedule, S(30 * 900));
     assert!((60..140).contains(&tries.len()), "{}", tries.len());
     let of = |name: &str| tries.iter().filter(|t| **t == format!("reconnect to {name}")).count();
@@ -52,7 +52,8 @@ fn cluster_contacts_each_failed_member_about_once_per_interval() {
     assert_eq!(of("m0") + of("m1"), tries.len(), "no other members: {tries:?}");
 }
 
-/// The address may belong to another member by now. Members without TCP pings cannot be asked for their name.
+/// A reconnect first verifies the name with a TCP ping, because the address may have been reassigned. This is not
+/// possible for members that do not support TCP pings.
 #[test]
 fn reconnect_checks_the_name_if_the_member_supports_tcp_pings() {
     let mut b = TestMember::with(&["a"]);
@@ -88,7 +89,7 @@ fn with_two_that_left() -> TestMember {
     b
 }
 
-/// Otherwise, two parts of a cluster that consider each other as left would never merge again.
+/// Without these attempts, two parts of a cluster that list each other as left would never merge again.
 #[test]
 fn left_members_that_have_responded_before_are_contacted_occasionally() {
     let mut b = with_two_that_left();
@@ -149,7 +150,7 @@ fn leaves_of_members_that_never_responded_are_checked_one_at_a_time() {
     assert_eq!(asked(&mut b, S(20)).len(), 1);
 }
 
-/// An attacker can forge the versions of the member and the number of others as easily as the leave.
+/// An attacker that forges a leave can just as easily forge the member's protocol versions and add fake members.
 #[test]
 fn forged_information_does_not_prevent_the_check_of_a_leave() {
     let mut b = TestMember::with(&["a"]);
@@ -223,7 +224,7 @@ fn active_seed_is_resolved_once_and_not_contacted() {
     b.alive("s", 1);
     let mut seeds = with_seed(&mut b);
     assert_eq!(tried(&mut b, &mut seeds, S(30 * 1000), &[addr("s")]), (1, vec![]));
-    // The address of this agent also counts as active.
+    // A seed that resolves to this agent's own address is not missing, so it is never contacted.
     let mut b = TestMember::with_many(30);
     let mine = addr("me");
     let mut seeds = with_seed(&mut b);

@@ -62,8 +62,8 @@ fn status(members: &Members, node: &str) -> Status {
     members.row(node).unwrap().status()
 }
 
-/// With heavy packet loss, the next accusation can be the only sign of a refutation. The timeout of the old suspicion
-/// must not apply to the new incarnation.
+/// With heavy packet loss, a refutation can get lost, and only the next suspect message reveals the new incarnation.
+/// The timeout of the old suspicion must not apply to the new incarnation.
 #[test]
 fn newer_accusation_restarts_the_suspicion_timeout() {
     let (mut members, _) = table(&["a", "b", "c", "d"]);
@@ -78,8 +78,8 @@ fn newer_accusation_restarts_the_suspicion_timeout() {
     assert_eq!(status(&members, "a"), Status::Alive);
 }
 
-/// If an operator removes a member whose return is not known there yet, the join and the leave intent have the same
-/// time. Members have to agree, whichever of the two they receive first.
+/// An operator may run `force-leave` on an agent that has not yet seen the member rejoin. The join and the leave intent
+/// then have the same Lamport time. All members must reach the same result, whichever intent they receive first.
 #[test]
 fn join_takes_precedence_over_leave_with_equal_time() {
     let (mut members, _) = table(&["a", "b"]);
@@ -110,8 +110,8 @@ fn join_takes_precedence_over_leave_with_equal_time() {
     assert_eq!(status(&members, "b"), Status::Alive);
 }
 
-/// A member has to refute a leave intent with its own time, and also one that other members apply after they have
-/// declared it failed.
+/// A running member has to refute a leave intent about itself in two cases: the intent has the same Lamport time as its
+/// own join, or a push/pull shows that other members have marked it as left with `force-leave`.
 #[test]
 fn own_leave_intent_is_refuted_from_gossip_and_push_pull() {
     let (mut members, _) = table(&["a"]);
@@ -151,7 +151,8 @@ fn digests_differ_if_tags_differ() {
     assert_ne!(one.digest(), other.digest());
 }
 
-/// All members have to store the same run, whichever of the two they receive first.
+/// If two runs of a member have the same incarnation, all members must keep the same alive message, whichever they
+/// receive first.
 #[test]
 fn all_members_prefer_the_same_of_two_runs_with_equal_incarnation() {
     let meta = |v: u8| Tags::from_pairs([format!("version={v}")]).unwrap().encode().unwrap();
@@ -184,8 +185,8 @@ fn all_members_prefer_the_same_of_two_runs_with_equal_incarnation() {
     }
 }
 
-/// Gossip about a suspicion can end during a short network failure. Without notices, the suspect would be declared
-/// failed before it receives the suspicion.
+/// Gossip about a suspicion can end during a short network outage. Unless the accuser resends the suspect message
+/// directly, the suspect would be declared failed without having received it.
 #[test]
 fn accuser_notifies_the_suspect_until_the_timeout_expires() {
     let (mut members, _) = table(&["a", "b", "c", "d"]);
@@ -212,8 +213,8 @@ fn accuser_notifies_the_suspect_until_the_timeout_expires() {
     assert_eq!(reminders, 23 + 1);
 }
 
-/// A suspect may receive from all members, but reach only a few of them. If its broadcast refutation is lost, these few
-/// have to request it before the suspicion ends.
+/// A suspect may be able to receive from all members, but to send to only a few. If its broadcast refutation is lost,
+/// those few members have to ask for it directly before the suspicion times out.
 #[test]
 fn member_requests_a_missing_refutation_before_the_shortest_timeout_expires() {
     let (mut members, _) = table(&["a", "b", "c", "d"]);
@@ -229,8 +230,8 @@ fn member_requests_a_missing_refutation_before_the_shortest_timeout_expires() {
     assert_eq!(requests, [(addr(2), &[Message::from(suspect("a", 1, "me"))][..])]);
 }
 
-/// After a member has moved, others may have missed its failure at the old address. In clusters with hundreds of
-/// members, the next regular probe would detect this only after minutes.
+/// After a member has moved, others may have missed its failure at the old address. In a cluster with hundreds of
+/// members, regular probes would take minutes to detect that the old address is dead.
 #[test]
 fn member_with_a_disputed_address_is_probed_next() {
     let (mut members, mut rng) = table(&["a", "b", "c", "d", "e", "f"]);

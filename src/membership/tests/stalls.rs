@@ -1,4 +1,4 @@
-//! Tests of the failure detector after the own process has not run for some time.
+//! Tests of the failure detector after the agent's process was paused or starved of CPU.
 
 use super::probing::nack;
 use super::*;
@@ -83,7 +83,7 @@ fn recent_stall_requires_a_second_probe_before_a_suspicion() {
     let mut b = TestMember::with(&["a"]);
     let planned = b.prober.schedule_tick(&b.members, b.now);
     b.wake_at(planned + S(3));
-    // The first probe after the stall takes twice as long because of the lower health. The second one follows.
+    // The stall has worsened the local health score, so the first probe takes twice as long. A second probe follows.
     b.run(MS(2000));
     assert!(!b.is_suspect("a"), "the first probe is not sufficient");
     b.run(MS(9999));
@@ -112,7 +112,8 @@ fn nacks_of_all_peers_replace_the_second_probe_only_after_a_single_stall() {
     }
 }
 
-/// If a host has too little processor time for all its processes, no other member may be able to detect the failure.
+/// An agent that keeps stalling must still detect failures. On an overloaded host, all other members may be stalling as
+/// well.
 #[test]
 fn silent_member_is_suspected_despite_repeated_stalls() {
     for (awake, held_up) in [(MS(100), S(1)), (S(1), S(1)), (S(3), S(2)), (S(9), S(30))] {

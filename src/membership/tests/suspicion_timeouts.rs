@@ -4,7 +4,7 @@ use super::*;
 use crate::wire::message::Nack;
 
 impl TestMember {
-    /// Lets the next probe fail, with the result `tcp` of the TCP ping and this number of nacks. Returns the probed
+    /// Runs the next probe so that it fails. The TCP ping ends with `tcp`, and `nacks` nacks arrive. Returns the probed
     /// member.
     fn next_dies(&mut self, tcp: TcpPingResult, nacks: usize) -> String {
         let (who, seq_no) = self.next_round();
@@ -73,7 +73,7 @@ fn old_refused_connection_does_not_end_the_suspicion_at_once() {
     assert_eq!(b.suspicion_time(&who), S(2));
 }
 
-/// The timeout also applies to members that have not been refused a connection themselves.
+/// `crash_patience` is the minimum even if the TCP ping times out instead of being refused.
 #[test]
 fn suspicion_timeout_is_never_below_crash_patience() {
     for (tcp, time) in [(TcpPingResult::Refused, S(5)), (TcpPingResult::Failed, S(6))] {
@@ -117,7 +117,8 @@ fn refused_connection_is_ignored_if_tcp_is_blocked_or_crash_patience_is_zero() {
         blocked.members.record_sync_result(&name(format!("m{member}")), false);
         crashed.members.record_sync_result(&name(format!("m{member}")), false);
     }
-    // Only an ack after the failed sync shows that the process was running at the time.
+    // A failed sync alone does not show that TCP is blocked, because the process may have been down. That takes a UDP
+    // ack after the failed sync, which only `blocked` receives.
     let who = crashed.next_dies(TcpPingResult::Refused, 2);
     assert_eq!(crashed.suspicion_time(&who), S(1));
     for _ in 0..100 {
@@ -156,8 +157,8 @@ fn every_other_probe_goes_to_the_neighbour_on_the_repair_ring() {
     }
 }
 
-/// HashiCorp agents and members without a detection time get the default timings. Afterwards the configured detection
-/// time applies again.
+/// While the cluster has a HashiCorp agent or another member without a detection time, the default timings apply. When
+/// that member is gone, the configured detection time applies again.
 #[test]
 fn members_without_detection_time_restore_the_default_timings() {
     let default = Config::for_profile(Profile::Lan);

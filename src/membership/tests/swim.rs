@@ -70,8 +70,8 @@ fn outdated_alive_message_does_not_revive_a_failed_or_left_member() {
     assert!(b.take_broadcasts().is_empty() && b.take_events().is_empty());
 }
 
-/// HashiCorp agents forget failed members after a while. If one of them restarts with its first incarnation, no other
-/// HashiCorp agent notifies it about the previous one.
+/// HashiCorp agents forget failed members after a while. If a failed member then restarts with incarnation 1, no
+/// HashiCorp agent notifies it of its previous incarnation, so this agent has to.
 #[test]
 fn restarted_member_is_notified_about_its_previous_incarnation() {
     let mut b = TestMember::with(&["a", "b"]);
@@ -92,7 +92,7 @@ fn restarted_member_is_notified_about_its_previous_incarnation() {
     );
 }
 
-/// The member may have been replaced by a HashiCorp agent.
+/// A suspect or failed member may have been replaced by a HashiCorp agent, which cannot read the native dialect.
 #[test]
 fn suspect_and_failed_members_get_messages_in_hashicorps_dialect() {
     let mut b = TestMember::with(&["a", "b"]);
@@ -256,7 +256,8 @@ fn accusation_with_the_maximum_incarnation_can_be_refuted() {
     }
 }
 
-/// Returns the general ceiling for incarnations and the ceiling for accusations.
+/// Returns the highest incarnation that is accepted in an alive message, and the highest that is stored for a suspect
+/// or dead message.
 fn ceilings(b: &TestMember) -> (u32, u32) {
     let ceilings = b.members.config().ceilings;
     (ceilings.max_incarnation(b.now).0, ceilings.max_accused_incarnation(b.now).0)
@@ -298,8 +299,8 @@ fn accusation_above_the_ceiling_is_reduced_and_can_be_refuted() {
     );
     b.alive("a", most + 1);
     assert_eq!(b.take_broadcasts(), [format!("alive a {}", most + 1)]);
-    // The accusation also counts if a forged alive message has raised the stored incarnation above the ceiling for
-    // accusations.
+    // A dead message still takes effect if a forged alive message has raised the stored incarnation above
+    // `max_accused_incarnation`.
     b.alive("a", ceiling);
     b.take_broadcasts();
     b.dead("a", ceiling, "b");
@@ -310,7 +311,8 @@ fn accusation_above_the_ceiling_is_reduced_and_can_be_refuted() {
     );
 }
 
-/// The ceiling rises with time, so each accusation is reduced to a higher incarnation than the previous one.
+/// The incarnation in an accusation is clamped to a limit that rises with time. Each repetition therefore gets a higher
+/// value than the last, but must not be treated as a new suspicion.
 #[test]
 fn repeated_accusations_above_the_ceiling_do_not_restart_the_timeout() {
     let mut b = TestMember::with_many(8);
@@ -322,8 +324,8 @@ fn repeated_accusations_above_the_ceiling_do_not_restart_the_timeout() {
     assert_eq!(b.take_broadcasts(), [format!("suspect m0 {most} by m1"), format!("dead m0 {most} by me")]);
 }
 
-/// A forged message has made one member store a wrong address for `a`, and an incarnation above the ceiling for
-/// accusations.
+/// A forged message has made one member store a wrong address for `a`, and an incarnation above
+/// `max_accused_incarnation`.
 #[test]
 fn accused_member_receives_the_original_incarnation_of_the_accusation() {
     let mut deceived = TestMember::with(&["other"]);
@@ -514,7 +516,8 @@ fn suspicion_of_a_newer_incarnation_gets_the_full_timeout() {
     b.suspect("m0", 1, "m1");
     b.advance_table(S(23));
     b.clear_effects();
-    // The member has refuted the first suspicion, but only the next accusation has arrived here.
+    // The member has refuted the first suspicion. This agent has missed the refutation, and receives only a new suspect
+    // message with the higher incarnation.
     b.suspect("m0", 2, "m2");
     assert_eq!(b.take_broadcasts(), ["suspect m0 2 by m2"]);
     assert_eq!((b.incarnation("m0"), b.suspicion_time("m0")), (2, S(24)));

@@ -29,8 +29,8 @@ fn dialect(b: &TestMember, node: &str) -> Dialect {
 
 // ---- accepted versions -------------------------------------------------------------------
 
-/// Contains existing, possible future and invalid versions. Each is tested by gossip and by push/pull, both alone and
-/// together with all others.
+/// The table covers existing, possible future and invalid versions. Each entry is delivered by gossip and by push/pull,
+/// both alone and together with all other entries.
 #[test]
 fn only_members_with_compatible_versions_are_accepted() {
     let table = [
@@ -117,8 +117,8 @@ fn vector() -> impl Strategy<Value = [u8; 6]> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..Default::default() })]
 
-    /// An accepted member is broadcast to all others. It must not make HashiCorp agents reject the push/pulls of native
-    /// members, but no compatible member may be rejected either.
+    /// This agent must accept exactly the versions that memberlist accepts. Accepted members are gossiped to the whole
+    /// cluster, and an incompatible one would make HashiCorp agents reject the push/pulls of native members.
     #[test]
     fn version_check_matches_memberlist(vector in vector()) {
         let all_can = vector[0] > 0 && compatible(&[THEIRS, Versions::OURS.to_bytes(), vector]);
@@ -148,7 +148,8 @@ proptest! {
         prop_assert_eq!(table(&b), before);
     }
 
-    /// The runs have different versions, and either different or equal incarnations.
+    /// The messages come from several runs of one member with different protocol versions. Their incarnations may be
+    /// equal or different.
     #[test]
     fn result_does_not_depend_on_the_order_of_runs_with_different_versions(
         (messages, shuffled) in vec((1u32..4, 0usize..3, any::<bool>(), any::<bool>()), 1..8)

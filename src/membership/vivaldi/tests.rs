@@ -131,8 +131,8 @@ fn random_latencies_are_estimated_accurately() {
     check::<DIMENSIONS>("random", random, 0.075, 0.33);
 }
 
-/// All members on a circle have twice the distance to the member in its centre that the radius requires. In two
-/// dimensions, only a height can represent this.
+/// The members form a circle around one central member, whose round-trip times are twice the radius. In two dimensions,
+/// only the height component can represent this extra latency.
 #[test]
 fn height_represents_an_access_link() {
     const RADIUS: f64 = 0.100;
@@ -219,7 +219,8 @@ fn update_moves_the_coordinate_along_the_connecting_line() {
     let mut rng = Rng::with_seed(1);
     me.observe_round_trip(&at(0.0, 0.5), ms(2000), &mut RoundTrips::default(), &mut rng).unwrap();
     let [first, rest @ ..] = me.coordinate().position;
-    // The force moves the point by an eighth of the missing second. Gravity has little influence.
+    // The estimate is one second too short, and the update moves the point by an eighth of that error. Gravity has
+    // little influence.
     assert!((first - 1.125).abs() < 0.001, "{first}");
     assert!(rest.iter().all(|part| part.abs() < 1e-9));
     // The adjustment is half of the remaining difference, averaged over twenty measurements.
@@ -233,15 +234,15 @@ fn forged_distant_coordinate_has_little_influence() {
     let mut rng = Rng::with_seed(1);
     me.observe_round_trip(&at(10.0, 0.0), ms(1), &mut RoundTrips::default(), &mut rng).unwrap();
     let moved = me.coordinate().position[0];
-    // The movement is a quarter of nine milliseconds, not of ten seconds.
+    // The estimate is clamped from 10 s to 10 ms, so the point moves by only a quarter of the remaining 9 ms error.
     assert!((moved - 0.002_25).abs() < 1e-5, "{moved}");
     assert!(me.coordinate().adjustment.abs() < 0.001);
 }
 
 #[test]
 fn coordinate_outside_the_valid_range_is_reset() {
-    // The two points are so close that the height grows extremely: a movement of 2.5 s is applied to a distance of a
-    // few microseconds.
+    // The two points are only a few microseconds apart. The change in height is the force (2.5 s) divided by that
+    // distance, so the height leaves the valid range.
     let mut me = Vivaldi { coordinate: at(3e-6, 1.5), ..Vivaldi::default() };
     let other = Coordinate::new([0.0; DIMENSIONS], 0.0, 0.0, 1.0).unwrap();
     me.observe_round_trip(&other, MAX_ROUND_TRIP, &mut RoundTrips::default(), &mut Rng::with_seed(1))
