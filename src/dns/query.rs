@@ -17,7 +17,8 @@ pub(super) const OPT: u16 = 41;
 pub(super) struct Header {
     pub id: u16,
     pub flags: u16,
-    /// First OPT record, also of an invalid query. Without one in the error, a client would give up EDNS (RFC 6891 §7).
+    /// EDNS parameters from the first OPT record. They are kept even if the query is invalid, because a client stops
+    /// using EDNS if the error reply has no OPT record (RFC 6891 §7).
     pub edns: Option<Edns>,
 }
 
@@ -41,8 +42,9 @@ pub(super) struct Edns {
     pub flags: u16,
 }
 
-/// Returns the header, and the body if it is valid. Returns `None` for a message that must get no reply: if servers
-/// replied to replies, two of them could send each other errors forever.
+/// Parses a query into its header and its body. The body is `None` if it is invalid. Returns `None` if the message must
+/// be dropped, because it is too short or is itself a reply. If servers answered replies, two of them could send each
+/// other errors forever.
 pub(super) fn parse(message: &[u8]) -> Option<(Header, Option<Query<'_>>)> {
     let mut reader = Reader(message);
     let mut header = Header { id: reader.read_u16()?, flags: reader.read_u16()?, edns: None };

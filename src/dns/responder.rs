@@ -37,7 +37,7 @@ pub struct ZoneConfig {
     /// Whether the agent is configured to join other members. If so, unknown names get SERVFAIL instead of NXDOMAIN
     /// until the first join has succeeded.
     pub has_seeds: bool,
-    /// Names of this agent's own checks, which exist before their first results.
+    /// Names of this agent's own health checks. Their service names exist in the zone even before the checks have run.
     pub services: Vec<Text>,
 }
 
@@ -139,8 +139,9 @@ impl Responder {
             return Code::ServerFailure;
         }
         if let Some(selection) = &selection {
-            // Members that have failed while this agent may have been cut off are returned only if no other is alive. An
-            // isolated agent knows that only of itself.
+            // Check whether any selected member is known to be alive. If none is, the reply falls back to members that
+            // were declared failed while this agent may have been cut off. An isolated agent can be sure only that it
+            // is alive itself.
             let is_alive = |listed: &ListedHost| {
                 listed.is_current
                     && (self.contact != Contact::Isolated || listed.host.member.name == self.own_name)
@@ -148,7 +149,8 @@ impl Responder {
             add_records(selection, wanted, selection.hosts().any(is_alive), query.record_type, rng, reply);
         }
         if relative.is_empty() && query.record_type == NS {
-            // Each agent serves the zone for its own host. RFC 6303 names the same server for local zones.
+            // The name server is `localhost`, because each agent serves the zone for its own host. RFC 6303 also uses a
+            // fixed NS record for locally served zones.
             reply.add_answer(NS, &[b"\x09localhost\0"]);
         }
         if !reply.has_answers() {
@@ -165,13 +167,15 @@ impl Responder {
         let Some(range) = parse_reverse_name(name) else { return Code::Refused };
         let is_address = range.start() == range.end();
         let Some(members) = self.zone.members_at_first_address(range) else {
-            // After any other error, some clients wait for seconds.
+            // Reply with NXDOMAIN if no member has the address, because some clients wait for seconds after other
+            // errors such as REFUSED.
             let parent_offset = name.first().map_or(0, |length| 1 + usize::from(*length));
             self.add_soa(Section::Authority, parent_offset, reply);
             return if self.awaits_join { Code::ServerFailure } else { Code::NoSuchName };
         };
         if is_address && matches!(record_type, PTR | ANY) {
-            // The address of a failed member may have a new owner.
+            // The address of a failed member may have been reassigned, so return failed members only if no other member
+            // has the address.
             let is_running = |listed: &ListedHost| listed.host.member.status != Status::Failed;
             let has_owner = members.iter().any(is_running);
             let owners = members.iter().filter(|listed| is_running(listed) || !has_owner);
@@ -192,8 +196,9 @@ impl Responder {
         reply.add_record(section, &zone, SOA, &[&zone, b"\x0ahostmaster", &zone, numbers.as_flattened()]);
     }
 
-    /// Returns the leader of an election, as `serf leader` does. An agent that does not vote has to trust the tags. It
-    /// names no leader if it may be cut off, because the other members may have elected a new one.
+    /// Returns the leader of an election, as `serf leader` does. If this agent votes in the election, it uses its own
+    /// result. If it does not vote, it relies on the members' tags. In that case it returns `None` while it may be cut
+    /// off, because the other members may have elected a new leader.
     fn find_leader<'a>(
         &self,
         election: &[u8],

@@ -226,7 +226,7 @@ fn replies_are_authoritative_and_repeat_only_the_flag_rd() {
     let mut agent = cluster();
     for (name, flags) in [("web-1.node.serf", [0x85, 0]), ("x.serf", [0x85, 3]), ("example.com", [0x81, 5])] {
         let mut asked = query(name, A);
-        // AA, TC, RD, RA, Z, AD, CD and a response code.
+        // Set the flags AA, TC, RD, RA, Z, AD and CD and a response code in the query.
         asked[2..4].copy_from_slice(&[0x07, 0xff]);
         assert_eq!(agent.udp(&asked)[2..4], flags, "{name}");
         asked[2] = 0;
@@ -267,7 +267,7 @@ fn edns_is_used_only_if_the_query_has_it_and_within_its_size() {
     }
     let reply = agent.send_query(&with_edns(asked.clone(), 512), Transport::Tcp).unwrap();
     assert_eq!((answers(&reply).len(), is_truncated(&reply)), (600, false));
-    // Version 1 with all flags gets BADVERS in version 0 with the flag DO.
+    // A query with EDNS version 1 and all EDNS flags set gets BADVERS. The reply has version 0 and only the DO flag.
     let mut future = with_edns(asked.clone(), 1232);
     future[asked.len() + 6..][..3].copy_from_slice(&[1, 0xff, 0xff]);
     let reply = agent.udp(&future);
@@ -279,7 +279,8 @@ fn additional_records_are_dropped_before_answers_and_truncated_srv_replies_are_s
     let mut agent = Agent::with_many(40);
     let asked = query("_web._tcp.service.serf", SRV);
     let all: Vec<String> = (0..40).map(|number| format!("web-{number:04}.node.serf:80")).collect();
-    // The header, the query and the OPT record, then 38 bytes for each answer and 16 for each address.
+    // The reply consists of the header, the question and the OPT record, plus 38 bytes for each answer and 16 bytes for
+    // each address record.
     let for_answers = asked.len() + 11 + 40 * 38;
     for size in 512..for_answers + 41 * 16 {
         let reply = agent.udp(&with_edns(asked.clone(), size as u16));
@@ -297,7 +298,7 @@ fn additional_records_are_dropped_before_answers_and_truncated_srv_replies_are_s
 #[test]
 fn large_tcp_replies_stay_valid() {
     let asked = query("web.service.serf", SRV);
-    // Compression pointers reach only the first quarter of this reply.
+    // This reply is so large that compression pointers (14 bits) can address only its first quarter.
     let reply = Agent::with_many(800).send_query(&asked, Transport::Tcp).unwrap();
     let packet = Packet::parse(&reply).unwrap();
     let owners: Vec<String> = packet.additional_records.iter().map(|r| format!("{}:80", r.name)).collect();
@@ -350,7 +351,8 @@ fn replies_get_no_reply_and_invalid_queries_a_short_error() {
         let reply = agent.udp(&message);
         assert!(reply.starts_with(b"\x12\x34\x81\x01\0\0\0\0\0\0\0") && reply.len() <= 23, "{message:?}");
     }
-    // The error has an OPT record if the query has one: here a second one, and one without a question.
+    // An error reply includes an OPT record if the query has one. The two invalid queries here have a duplicate OPT
+    // record and no question, respectively.
     for message in [with_edns(valid.clone(), 512), with_edns([&valid[..4], &[0; 8]].concat(), 512)] {
         assert!(Packet::parse(&agent.udp(&message)).unwrap().opt().is_some());
     }
@@ -366,9 +368,9 @@ fn agent_with_seeds_denies_nothing_until_it_has_joined() {
     }
     let own = agent.me.members.local_row().addr.ip().to_string();
     agent.check(&[("me.node.serf", A, &own), ("me.node.serf", AAAA, EMPTY), ("example.com", A, "REFUSED")]);
-    // Resolvers ask for this name on their way to `me.node.serf`.
+    // Resolvers with QNAME minimisation query this name before they query `me.node.serf`.
     agent.check(&[("node.serf", A, EMPTY)]);
-    // The other member comes and goes before the next query.
+    // Another member joins, leaves and is reaped before the next query.
     agent.announce("a 10.0.0.1");
     agent.leave("a");
     agent.me.advance_table(S(25 * 3600));
@@ -478,12 +480,13 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Also checks what resolvers with QNAME minimisation rely on: all ancestors of a name that exists exist, too.
+    /// Also checks that all ancestors of an existing name exist. Resolvers with QNAME minimisation rely on this.
     #[test]
     fn updated_zone_replies_like_a_new_one(steps in prop::collection::vec((0..4usize, 0..6usize, 0..6usize), 1..25)) {
         const NODES: [&str; 4] = ["a", "A", "a.b", "b"];
         const TAGS: [&str; 6] = ["a=b", "a=a.b", "b=passing", "a.b=a", "B=a", "port=1"];
-        // The name of a service outlasts its members, so it has to exist in both zones.
+        // A service name stays in the zone after its last member is gone. Add a permanent member with the service, so
+        // that the name exists in both the updated and the new zone.
         let mut agent = Agent::with(&["other 10.0.1.1 b=passing"]);
         for (node, first, second) in steps {
             let known = agent.me.members.row(NODES[node]).is_some();

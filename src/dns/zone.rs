@@ -1,9 +1,12 @@
 //! The names below the domain, and the members that each name resolves to.
 //!
-//! Each member owns a few names: one for itself, and for each tag a tag name, a service name and an election name. A
-//! name exists while a member in the table owns it or a name below it. Whether the name resolves to the member depends
-//! on the member's status. Therefore a service whose members have all failed gets an empty reply instead of NXDOMAIN.
-//! The name of a service even outlasts its members' tags, which are missing after a restart until the check has run.
+//! Each member owns several names: its node name, and for each of its tags a tag name, a service name and an election
+//! name. A name exists as long as some member in the table owns that name or a name below it. Whether the name resolves
+//! to the member depends on the member's status. A service whose members have all failed therefore gets an empty reply
+//! instead of NXDOMAIN.
+//!
+//! A service name stays in the zone even when no member has its tag any more, because a restarted member lacks the tag
+//! until its check has run.
 
 use super::name::{self, Domain, MAX_NAME_LEN, split_first_label, strip_parent, suffixes};
 use crate::membership::MemberChange;
@@ -23,7 +26,7 @@ const NAME_MEMORY: usize = 256;
 /// Estimated memory of a reference from a member to a name, in bytes.
 const REFERENCE_MEMORY: usize = 32;
 
-/// Maximum number of services whose names exist without a member.
+/// Maximum number of service names that stay in the zone even if no member provides the service.
 const MAX_KEPT_SERVICES: usize = 4096;
 
 /// Kind of name, which is determined by the label before the domain.
@@ -64,8 +67,8 @@ pub(super) struct ListedHost {
     pub ip: IpAddr,
     /// Port for the SRV record, or 0 if there is none.
     pub port: u16,
-    /// Whether the member is alive, and for an election, whether its tag is `active` as well. Always true for the name
-    /// of the member itself.
+    /// Whether the member is alive. For an election name, the member's election tag also has to be `active`. Always
+    /// true for the member's own node name.
     pub is_current: bool,
 }
 
@@ -85,7 +88,7 @@ struct NameEntry {
     owners: u32,
     /// Number of owners of this name and of all names below it.
     references: u32,
-    /// Whether the name has an owner that is never removed.
+    /// Whether this is a service name that stays in the zone permanently. The flag counts as one of the `owners`.
     is_kept: bool,
     /// Members for each [`ListKind`], ordered by name. The order makes truncated SRV replies the same on all agents.
     lists: [Vec<ListedHost>; 3],
@@ -95,7 +98,8 @@ struct OwnedName {
     kind: NameKind,
     /// Labels to the left of the kind's label, such as `web` in `web.service.serf`.
     name: Vec<u8>,
-    /// [`ListedHost::is_current`], or `None` if the name does not resolve to the member.
+    /// Value of [`ListedHost::is_current`] for the member's entry under this name. `None` if the name does not resolve
+    /// to the member.
     listing: Option<bool>,
     port: u16,
 }
@@ -107,7 +111,7 @@ pub(super) struct Selection<'a> {
     entry: Option<&'a NameEntry>,
     /// Hashes of the other tags in a query with several tags. A member has to have all of them.
     tag_hashes: Vec<u64>,
-    /// Name of the election, if the name is that of a leader.
+    /// Name of the election, if the query asks for its leader (`<election>.leader.<domain>`).
     pub election: Option<&'a [u8]>,
 }
 
@@ -162,7 +166,7 @@ impl Zone {
         }
     }
 
-    /// Lets the name of a service exist from now on.
+    /// Adds a service name to the zone permanently, so that it exists even while no member provides the service.
     pub(super) fn register_service_name(&mut self, service: &Text) {
         let name = name::encode(service.as_bytes()).filter(|_| self.num_kept_services < MAX_KEPT_SERVICES);
         let Some(name) = name else { return };
@@ -304,7 +308,8 @@ impl Zone {
     }
 }
 
-/// Adds a member to a list that is ordered by name, or removes it. Members with equal records are neighbours.
+/// Adds a member to a list that is sorted by name, or removes it. The order ignores case, so that members that produce
+/// the same DNS record are adjacent.
 fn add_or_remove_host(list: &mut Vec<ListedHost>, new: ListedHost, is_added: bool) {
     let order = |listed: &ListedHost| {
         let names = [listed, &new].map(|it| it.host.member.name.as_bytes());
@@ -343,7 +348,8 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
             add(NameKind::Tag, [value, name.clone()].concat(), listing, default_port);
         }
         add(NameKind::Service, name.clone(), listing.filter(|_| *value == ResultTag::PASSING.as_str()), port);
-        // The votes can confirm a leader before its tag or its return is known.
+        // List the member under the election name whatever its role and status. This agent may see a leader win the
+        // vote before gossip delivers the leader's `active` tag or the news that it is alive again.
         add(
             NameKind::Leader,
             name,

@@ -38,7 +38,7 @@ impl Agent {
         for number in 0..count {
             let ip = Ipv4Addr::from(0x0a00_0001 + number);
             let message = agent.alive(&format!("web-{number:04} {ip} web=passing port=80"));
-            // Without the check of all invariants after each member.
+            // Call the table directly, to avoid the slow invariant check after each member.
             agent.me.members.handle_alive(&message, agent.me.now, &mut Default::default());
         }
         agent
@@ -81,7 +81,8 @@ impl Agent {
         self.send_query(message, Transport::Udp).unwrap()
     }
 
-    /// Returns the sorted answers, or else the response code and the authority section.
+    /// Sends a query and returns the sorted answers. If there are no answers, returns the response code and the
+    /// authority section.
     pub(super) fn ask(&mut self, name: &str, record_type: u16) -> String {
         let reply = self.send_query(&query(name, record_type), Transport::Tcp).unwrap();
         let mut found = answers(&reply);
