@@ -2,42 +2,44 @@
 //! voter supports one process at a time, and two majorities of a group overlap. The votes need no stable storage, as in
 //! PaxosLease (Trencseni, Gazso and Reinhardt 2012).
 //!
-//! 1. **Group.** Voters are the members with a tag that has the name of the election, unless it is the result of a
-//!    check. The size of the group is the setting `voters`, or the number of known voters that have not left, whichever
-//!    is larger.
+//! 1. **Group.** The voters are the members that have a tag named after the election, unless that tag holds the result
+//!    of a health check. The size of the group is the setting `voters`, or the number of known voters that have not
+//!    left, whichever is larger.
 //! 2. **Request.** A candidate asks all voters, itself included, to hold their vote for one lease plus `stop_time`.
 //! 3. **Vote.** A voter grants the request if its last vote has expired, or belongs to the same process.
-//! 4. **Lease.** A vote counts for one lease from the time at which its request was sent. A candidate needs more than
+//! 4. **Lease.** A vote is valid for one lease from the time at which its request was sent. A candidate needs more than
 //!    half of the group to become the leader, and a leader needs half of the group to continue. The leader renews its
-//!    votes four to eight times per lease. A leader with an address and no `stop` script continues after the lease,
-//!    until the address has to go. `holds` explains why two members never act at the same time.
+//!    votes four to eight times per lease. A leader with a floating address and no `stop` script continues after the
+//!    lease, until it must remove the address. `holds` explains why two members never act at the same time.
 //! 5. **Restart.** A voter forgets its vote when it restarts, so it does not vote until that vote has expired.
-//! 6. **Release.** A leader releases its votes after `stop` has ended, and a candidate releases them if it gets no
-//!    majority. The release is repeated. Voters ignore the release of an earlier round.
-//! 7. **Turns.** When their own votes become free, candidates begin one after the other, in the order of their names.
-//!    A successor that the release names has a head start of a quarter of the lease, because it may be far away.
+//! 6. **Release.** A leader releases its votes after its `stop` script has ended, and a candidate releases them if it
+//!    gets no majority. The release message is retransmitted. Voters ignore the release of an earlier round.
+//! 7. **Turns.** When a candidate's own vote becomes free, the candidate waits for its *turn* before it requests votes,
+//!    so that candidates start one after the other, in the order of their names. If the release names a successor, the
+//!    successor gets a head start of a quarter of the lease, because its network latency may be high.
 //!
-//! A *pair* gives up this guarantee, so that one of two hosts can lead alone.
+//! A *pair* is an election between two hosts. It gives up the guarantee of a single leader, so that either host can
+//! lead alone.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `contest` | when this member becomes the leader, stays the leader and steps down; its role |
 //! | `canvass`, `release` | how this member requests votes, and gives them back |
-//! | `receive` | what follows from the messages of other voters |
+//! | `receive` | how the messages of other voters are handled |
 //! | `voter` | the votes that this member grants |
 //! | `group` | the other voters and their responses |
 //! | `reach` | whether this member's messages get through to a majority |
 //! | `holds` | for how long the votes are held, how often they are renewed, and why that is safe |
 //! | `pair` | when one of two hosts leads alone, and which of two leaders gives way |
-//! | `stall` | what happens while the thread for scripts and addresses stands still |
+//! | `stall` | what happens while the thread for scripts and addresses is blocked |
 //! | `older_agents` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
 //! | `address_health` | whether the leader or a candidate is unreachable in the network of the floating addresses |
 //! | `ballots` | how a message is built and sent |
 //! | `vote_request` | what a vote request means |
 //! | `reason` | why this member is not the leader |
-//! | `history`, `change`, `lapse` | when and why the leader has changed or has lost its address, for operators |
-//! | `exchange`, `step` | types for the callers, and for all rules |
+//! | `history`, `change`, `lapse` | records for operators: when and why the leader changed or lost its address |
+//! | `exchange`, `step` | types shared with the callers; types shared by all rules |
 //!
 //! This state machine runs no scripts and sets no tags. It receives a [`Candidacy`] for each election from
 //! [`Scripts`](crate::tasks::Scripts), and returns an [`ElectionResult`]. It runs on `serf-probe`. On `serf-handlers`,
@@ -95,7 +97,8 @@ use voter::Voter;
 /// a vote for longer than this duration plus [`MAX_STOP_TIME`].
 const MAX_LEASE: Duration = Duration::from_secs(30);
 
-/// Time for which a leader that withdraws from an election repeats its release. It delays the shutdown of the agent.
+/// Time for which a leader that withdraws from an election keeps retransmitting the release of its votes. The shutdown
+/// of the agent is delayed by this time.
 const LAST_RELEASE_TIME: Duration = Duration::from_millis(400);
 
 /// Digest of the membership table, and the numbers of failed and left members. If these values are unchanged, elections
@@ -120,7 +123,8 @@ pub struct Elections {
     /// Earliest time at which the table is read again.
     next_read: Moment,
     next_step: Moment,
-    /// Time of the oldest change of the results after which [`Elections::set_candidacies`] has not been called.
+    /// Time of the oldest change to the election results that the script thread has not yet acknowledged by calling
+    /// [`Elections::set_candidacies`]. It is used to detect that the thread is blocked.
     unanswered_since: Option<Moment>,
 }
 
@@ -155,7 +159,8 @@ impl Elections {
             self.voter.set_election_removed(&new.name, new.is_ending);
             match self.elections.iter_mut().find(|known| known.candidacy.name == new.name) {
                 Some(known) => {
-                    // A renewal of the address matters only for the next requests.
+                    // Store a renewed address lifetime without triggering a step. It only affects the next vote
+                    // requests.
                     if let (Some(expires), Some(new)) =
                         (&mut known.candidacy.address_expires, new.address_expires)
                     {
@@ -189,14 +194,15 @@ impl Elections {
         self.elections.iter().map(|election| election.result.clone()).collect()
     }
 
-    /// Replaces the roles among the tags of the scripts, which are outdated if their thread stands still.
+    /// Overwrites the role tags in `tags` with this member's current roles. `tags` comes from the script thread, so its
+    /// roles are stale if that thread is blocked.
     pub fn update_role_tags(&self, tags: &mut BTreeMap<Text, ResultTag>) {
         for ElectionResult { name, role, .. } in self.elections.iter().map(|election| &election.result) {
             tags.get_mut(name).into_iter().for_each(|tag| *tag = (*role).into());
         }
     }
 
-    /// Returns whether the thread of the scripts has stood still for long enough to affect this member's role.
+    /// Returns whether the script thread has been blocked for long enough to affect this member's role in an election.
     pub fn is_stalled(&self) -> bool {
         self.elections.iter().any(|it| it.candidacy.readiness == Readiness::Excluded(Reason::Stalled))
     }
@@ -210,7 +216,7 @@ impl Elections {
         Some(election.history.to_copy(&election.candidacy, now))
     }
 
-    /// Returns the latest change of any leader, with the name of its election.
+    /// Returns the most recent leader change across all elections, with the name of its election.
     pub fn latest_change(&self) -> Option<(&Text, &Change)> {
         let changes =
             self.elections.iter().filter_map(|it| Some((&it.candidacy.name, it.history.latest_change()?)));
@@ -317,7 +323,8 @@ impl Elections {
             ContestStage::Standby if election.is_removed => return,
             ContestStage::Standby => election.next_connectivity_test(self.lease),
             _ if stall::lets_votes_expire(election) => return,
-            // The voters name the leader, so a change has to reach them at once.
+            // Voters report who the leader is, based on these requests. So send a request immediately when this member
+            // starts or stops being the active leader.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
             // Until a quorum has granted a renewal, retry at shorter intervals.
             _ => {

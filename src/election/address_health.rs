@@ -1,20 +1,20 @@
-//! Decides whether the leader has become unreachable in the network of its floating addresses. The votes do not show
-//! that, because they may travel through another network.
+//! Decides whether the leader has become unreachable in the network of its floating addresses. The votes cannot reveal
+//! this, because they may travel through another network.
 //!
-//! **If an address has answered in this term, and then stops answering all other candidates while two of these still
-//! reach each other, the leader hands over.** Everything else is a warning: many networks filter or rewrite ARP, so an
-//! address that has never answered may well work for the clients. The former leader is `failed` until the new leader
-//! answers it, or until the address is vacant.
+//! **The leader steps down if one of its addresses has answered ARP requests in this term and then stops answering all
+//! other candidates, while two of those candidates still reach each other.** Any other anomaly only causes a warning:
+//! many networks filter or rewrite ARP, so an address that has never answered may well work for the clients. The former
+//! leader has the role `failed` until it gets ARP replies from the new leader, or until no member holds the address.
 //!
-//! **A candidate that gets no answer while another one does is *passed over*: until it gets an answer, it makes no
-//! offer to lead, and takes the last turn.** So it is not chosen as a successor or for its priority, but still takes
-//! over if no other member can. The candidate keeps this state itself, because it has to outlast the leader that has
-//! noticed it.
+//! **A candidate that gets no ARP reply while another candidate does is *passed over*: until it gets a reply, it does
+//! not offer to lead, and requests votes only after all other candidates.** It is therefore neither chosen as a
+//! successor nor preferred for its priority, but still takes over if no other member can. The candidate stores this
+//! state itself, because the state must survive a change of leader.
 //!
-//! Each candidate asks for the addresses (`tasks/floating/requests.rs`), and thereby also receives the ARP requests of
-//! the others. The leader collects an [`ArpSummary`] from each, and judges each of its interfaces separately. Only
-//! replies from the leader's hardware addresses count, because a router with proxy ARP also answers in the wrong
-//! network.
+//! Each candidate sends ARP requests for the addresses (`tasks/floating/requests.rs`), and also receives the ARP
+//! requests of the other candidates. The leader collects an [`ArpSummary`] from each candidate, and evaluates each of
+//! its own interfaces separately. Only replies from the leader's hardware addresses count, because a router with proxy
+//! ARP also replies in the wrong network.
 //!
 //! Nothing here affects the guarantee of a single leader: the result only keeps a member from leading.
 
@@ -36,12 +36,14 @@ const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a candidate's ARP results stay valid. The same limit applies to the leader's report that another host
 /// answers for the address.
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);
-/// Longest time between two summaries of a candidate that does not count as a pause. It allows for one lost message.
+/// Maximum gap between two ARP summaries from a candidate. After a longer gap, its reporting is considered interrupted.
+/// The value tolerates one lost message.
 const MAX_REPORT_GAP: Duration = Duration::from_millis(2500);
-/// Maximum time by which the last answer to a candidate may lag behind the newest answer to any candidate. Beyond it,
-/// the leader passes on the newer result. A small lag is normal, because candidates ask at different times.
+/// Maximum time by which a candidate's last ARP reply may lag behind the newest reply that any candidate has received.
+/// If the lag is larger, the leader forwards the newer result to the lagging candidate. A small lag is normal, because
+/// candidates send their ARP requests at different times.
 const MAX_ANSWER_LAG: Duration = Duration::from_secs(2);
-/// Time after a takeover in which a late answer can still come from the previous leader.
+/// Time after a takeover during which a late ARP reply can still come from the previous leader.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
 
 /// ARP results that another candidate has reported. The times are converted to this member's clock, and may be earlier
@@ -51,9 +53,9 @@ struct Report {
     from: NodeName,
     /// Time at which the leader requested the report.
     sent: Moment,
-    /// Time since which the reports of this candidate have arrived without interruption. ARP requests that went
-    /// unanswered during an interruption are ignored, because only `stop_time` decides how long a pause may last before
-    /// the address moves.
+    /// Time since which this candidate's reports have arrived without interruption. ARP requests that went unanswered
+    /// during an interruption are ignored. The leader may merely have been paused, and only `stop_time` should decide
+    /// how long a pause may last before the address moves.
     unbroken_since: Moment,
     summary: ArpSummary<Moment>,
 }
@@ -103,7 +105,8 @@ impl HeldSegment {
         })
     }
 
-    /// Returns the summary of a candidate that gets answers, if the candidate `name` has had none for longer.
+    /// Returns the ARP summary with the most recent reply, if the candidate `name` has had no reply or its last reply
+    /// is more than `MAX_ANSWER_LAG` older. The leader forwards that summary to `name`.
     fn summary_to_forward(&self, name: &NodeName) -> Option<&ArpSummary<Moment>> {
         let answered = self.reports.iter().map(|it| &it.summary).filter(|it| it.unanswered_since().is_none());
         let best = answered.max_by_key(|summary| summary.last_answered)?;
@@ -125,7 +128,8 @@ impl HeldSegment {
                 .is_some_and(|start| last_answer < start && start < own.summary.last_asked)
         });
         accusers.clone().any(|report| {
-            // A standby that is passed over makes no offer.
+            // A standby that gets no ARP replies stops offering to lead, but can still take over. So check its role as
+            // well as its offer.
             let can_lead = group
                 .peer(&report.from)
                 .is_some_and(|peer| peer.record.offer.is_some() || peer.role == Role::Standby);
@@ -153,24 +157,30 @@ pub(super) struct AddressHealth {
     /// State for each network segment in which this member holds floating addresses. Empty if it holds none.
     segments: Vec<HeldSegment>,
     next_inquiry: Moment,
-    /// Whether this member has given up the addresses because they had stopped answering.
+    /// Whether this member has stepped down because its floating addresses stopped answering the ARP requests of the
+    /// other candidates.
     has_given_up: bool,
-    /// Addresses that have not answered this member since it has learned that they answer another candidate.
+    /// Floating addresses that answer another candidate's ARP requests, but not this member's. An address is removed
+    /// from the list when this member gets a reply from it.
     answer_only_others: Vec<IpAddr>,
-    /// Checksum of the leader's addresses. Its ARP results apply to this member only if both have the same addresses.
+    /// Checksum of the leader's floating addresses. ARP results from the leader apply only if this member is configured
+    /// with the same addresses.
     leader_digest: u32,
-    /// Whether this member knows of no leader that has had a quorum recently.
+    /// Whether the leadership appears to be vacant: no leader is known to have had a quorum recently.
     is_vacant: bool,
-    /// Senders whose answers count for this member.
+    /// Hardware addresses from which an ARP reply is accepted as coming from the leader.
     leader_hardware: LeaderHardware,
     /// Parameters for this member's ARP requests. `None` while it sends none.
     pub(super) arp_plan: Option<ArpPlan>,
-    /// Answer of a host that is not the leader, and the time at which the leader last reported it.
+    /// ARP reply for a floating address from a host other than the leader, and the time at which the leader last
+    /// reported that reply.
     intruder: Option<(Claim, Moment)>,
 }
 
 impl AddressHealth {
-    /// Returns whether this member must not lead. A vacancy only suspends that, because this member may be cut off.
+    /// Returns whether this member is barred from leading because its addresses stopped answering ARP requests. While
+    /// no leader is known, the bar is suspended but not cleared, because this member may merely be cut off from the
+    /// leader.
     pub(super) fn is_unreachable(&self) -> bool {
         self.has_given_up && !self.is_vacant
     }
@@ -184,7 +194,8 @@ impl AddressHealth {
         self.intruder.map(|(claim, _)| claim)
     }
 
-    /// Returns the segments that this member holds, each with this member's own observation.
+    /// Returns the network segments in which this member holds floating addresses, each with this member's own ARP
+    /// results for the segment.
     fn held_segments<'a>(
         &'a self,
         candidacy: &'a Candidacy,
@@ -231,7 +242,8 @@ impl AddressHealth {
         candidacy.observations.iter().map(|own| convert_times_to_ages(&own.summary, now)).collect()
     }
 
-    /// Returns the summaries to pass on to a candidate: one for each segment in which its answers lag behind.
+    /// Returns the ARP summaries that the leader forwards to `candidate`: one for each network segment in which another
+    /// candidate has received a clearly more recent ARP reply.
     fn summaries_to_forward(
         &self,
         candidate: &NodeName,
@@ -249,7 +261,8 @@ impl AddressHealth {
         }
     }
 
-    /// Handles the summary of another candidate that gets answers, which the leader has passed on.
+    /// Handles an ARP summary that the leader has forwarded. The summary shows that the address answers another
+    /// candidate, although this member has had no recent reply.
     fn handle_forwarded_summary(&mut self, summary: &ArpSummary<u32>) {
         let is_new = !self.answer_only_others.contains(&summary.segment);
         if is_new && self.answer_only_others.len() < MAX_ADDRESSES {
@@ -265,7 +278,8 @@ impl AddressHealth {
         }
     }
 
-    /// Updates the verdict and the intruder.
+    /// Evaluates the latest ARP results. Updates whether this member must give up its addresses or is ranked last as a
+    /// candidate, and whether a host other than the leader answers for an address.
     fn update(&mut self, candidacy: &Candidacy, group: &Electorate, now: Moment) {
         self.intruder.take_if(|(_, reported)| now >= *reported + REPORT_LIFETIME);
         // If the whole agent was paused until the address expired, its ARP results are outdated and are ignored.
@@ -296,14 +310,17 @@ impl AddressHealth {
         let mut testable =
             candidacy.observations.iter().filter(|own| own.ability == ArpAbility::Possible).peekable();
         let is_answered = testable.peek().is_some() && testable.all(|own| own.is_answered);
-        // There are no observations after a reload has changed the addresses.
+        // Clear the flag once the addresses answer this member. Also clear it if there are no ARP results, which is the
+        // case after a reload has changed the addresses.
         self.has_given_up &= !(is_answered || candidacy.observations.is_empty());
-        // An address stays in the list before the first ARP request for it, which can come later than a takeover.
+        // Keep an address in the list until it answers, even if this member has not sent an ARP request for it yet. A
+        // takeover can happen before that first request.
         self.answer_only_others.retain(|address| {
             let mut own = candidacy.observations.iter().filter(|own| own.addresses.contains(address));
             self.leader_digest == candidacy.address_digest && own.all(|own| own.lacks_answer())
         });
-        // The warning keeps its text for as long as the same host answers.
+        // Keep reporting the same foreign host for as long as it replies, so that the text of the warning does not
+        // change.
         let known = self.intruder().filter(|known| foreign.iter().any(|it| it.hardware == known.hardware));
         if let Some(claim) = known.or(foreign.first().copied()) {
             self.intruder = Some((claim, now));
@@ -336,7 +353,8 @@ impl AddressHealth {
             observations
                 .any(|own| own.addresses.contains(address) && own.summary.unanswered_since().is_some())
         };
-        // The leader has warnings of its own, and a member that has given up the addresses has the role `failed`.
+        // Skip this warning on the leader, which has its own warnings, and on a member that has given up the addresses,
+        // whose role `failed` already shows the problem.
         if let Some(address) = self.answer_only_others.iter().find(is_lasting)
             && self.segments.is_empty()
             && !self.has_given_up
@@ -355,7 +373,8 @@ impl AddressHealth {
 
 /// Converts the times of a summary to ages.
 fn convert_times_to_ages(summary: &ArpSummary<Moment>, now: Moment) -> ArpSummary<u32> {
-    // A leader of release 1.3.0 ignores a candidate whose last ARP request is a few seconds old.
+    // Always report the age of the last ARP request as 0. A leader that runs release 1.3.0 ignores a candidate whose
+    // last request is a few seconds old.
     ArpSummary { last_asked: 0, ..summary.convert_times(|at| to_millis(now.since(at))) }
 }
 

@@ -21,14 +21,15 @@ pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettin
     SharedSettings {
         voters: encode_voters(candidacy.rules.voters),
         lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
-        // `spare_time` is not included, because different values are safe, and release 1.2.0 would warn about the
-        // difference.
+        // `spare_time` is left out of the shared settings. Members can safely use different values, and release 1.2.0
+        // would warn about the difference.
         stop_time_ms: to_millis(candidacy.rules.stop_time),
         address_digest: candidacy.address_digest,
     }
 }
 
-/// Updates the warnings of an election, and logs the new ones. Each kind of warning names only one member.
+/// Updates the configuration warnings of an election, and logs the new ones. If several members have the same problem,
+/// the warning names only the first.
 pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     let group = &election.group;
     let own = own_settings(election, ctx.lease);
@@ -78,14 +79,15 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     election.warnings = warnings;
 }
 
-/// Returns whether two members have settings that must not differ. For a witness, only the size of the group matters.
+/// Returns whether the election settings of two members conflict. If either member is a witness (it votes but never
+/// leads), only the group sizes are compared.
 fn are_in_conflict(own: SharedSettings, other: SharedSettings) -> bool {
     let includes_witness = own.lease_ms == 0 || other.lease_ms == 0;
     if !includes_witness {
         return own != other;
     }
     match (decode_voters(own.voters), decode_voters(other.voters)) {
-        // A pair has no witness.
+        // A two-host election (`pair`) must not have a witness, so this combination is always a conflict.
         (Voters::Pair, _) | (_, Voters::Pair) => true,
         (Voters::Count(own), Voters::Count(other)) => own != other,
         (Voters::Unset, _) | (_, Voters::Unset) => false,

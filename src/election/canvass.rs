@@ -10,8 +10,8 @@ use crate::wire::ballot::{Ballot, BallotKind, to_millis};
 use fastrand::Rng;
 use std::time::Duration;
 
-/// Minimum interval between two vote requests to a failed member that does not respond. It does not apply to a pair,
-/// whose failed host may be a second leader.
+/// Minimum interval between two vote requests to a failed member that does not respond. Two-host elections (`pair`) are
+/// exempt, because the host that is listed as failed may be acting as a second leader.
 const FAILED_VOTER_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Elections {
@@ -65,7 +65,8 @@ impl Elections {
             } else {
                 self.pings.send(row, rng.u32(..), ctx, effects);
             }
-            // A failed member may have returned with an earlier release.
+            // Send no settings to a failed member, because it may have restarted with an earlier release that does not
+            // support this message.
             if let Some(settings) =
                 settings.clone().filter(|_| !peer.has_failed && row.versions.supports_election_settings())
             {

@@ -15,7 +15,8 @@ pub enum ChangeKind {
     /// The first leader that this member knows.
     First(NodeName),
     Takeover(NodeName, Departure),
-    /// A takeover that may have happened earlier, because this member was without a leader for some time.
+    /// A takeover that this member noticed after it had known no leader for some time. The takeover itself may have
+    /// happened earlier than recorded.
     LateTakeover(NodeName, Departure),
     /// A term has ended, and no successor is known.
     Vacancy(Departure),
@@ -23,7 +24,7 @@ pub enum ChangeKind {
     FailedTakeover(Departure),
 }
 
-/// End of a term.
+/// End of a leader's term: who the leader was, and why the term ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Departure {
     pub former: NodeName,
@@ -36,7 +37,7 @@ pub enum Cause {
     /// Another member has stepped down, and its tags do not show why.
     HandedOver,
     Silent,
-    /// The leader and most other voters were silent, so the fault may be that of this member.
+    /// Neither the leader nor a majority of the voters responded, so this member may be the one that was cut off.
     NoContact,
     /// A new process has appeared under the name of the leader.
     Restarted,
@@ -46,13 +47,14 @@ pub enum Cause {
     Shutdown,
     /// A reload has removed the election, or has made the member a witness.
     Reconfigured,
-    /// One of the previous two.
+    /// Either `Shutdown` or `Reconfigured`; which of the two is unknown.
     Withdrawn,
     Other(Reason),
 }
 
 impl Cause {
-    /// Returns whether the change is known to be neither an operator's act nor the effect of a priority.
+    /// Returns whether the term is known to have ended because of a fault, rather than through an operator's action or
+    /// a member with a higher priority.
     pub(super) fn is_unplanned(&self) -> bool {
         match self {
             Cause::Silent | Cause::NoContact | Cause::Restarted | Cause::Check(..) => true,
@@ -115,7 +117,7 @@ impl Display for ChangeKind {
 }
 
 impl Display for Departure {
-    /// Describes the cause. "It" is the former leader.
+    /// Writes why the term ended. In these texts, "it" refers to the former leader.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match &self.cause {
             Cause::HandedOver => return write!(f, "it handed over; for the reason, look on {}", self.former),

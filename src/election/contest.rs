@@ -31,26 +31,28 @@ const TURN_MARGIN: Duration = Duration::from_millis(5);
 const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
 
 /// Time for which this member ignores priorities after yielding to a member with a higher priority. The period ends
-/// early if a leader is elected. Without it, everyone would keep yielding to a high-priority member that cannot win,
-/// and no leader would be elected.
+/// early if a leader is elected. This keeps all members from yielding forever to a high-priority member that cannot
+/// win.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Time for which a member whose check fails ignores further offers after yielding to one. It is shorter than
-/// [`HANDOVER_INTERVAL`], because the clients of such a leader get errors.
+/// Time for which a member with a failing health check does not yield again after it has yielded to a healthy
+/// candidate. The time is shorter than [`HANDOVER_INTERVAL`], because clients get errors while an unhealthy member
+/// leads.
 const LAST_RESORT_HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns whether a member waits for its turn. The tag of a member that has just begun to vote may still be
-/// `starting`.
+/// Returns whether a peer is waiting for a chance to become a candidate. This includes the role `starting`, because the
+/// tag of a peer that has just begun to vote may not have been updated yet.
 fn is_waiting(peer: &Peer) -> bool {
     matches!(peer.role, Role::Standby | Role::Starting)
 }
 
-/// Release of the votes of a round. Voters do not confirm it, so it is repeated at growing intervals.
+/// Message that frees the votes of a finished round. Voters do not acknowledge it, so it is retransmitted at growing
+/// intervals.
 #[derive(Debug)]
 pub(super) struct Release {
     /// Member that should be the next candidate.
     pub(super) successor: Option<NodeName>,
-    /// Whether the round has made this member the leader.
+    /// Whether this member won the round, so that releasing the votes ends its term as the leader.
     pub(super) ends_term: bool,
     pub(super) since: Moment,
     /// Time of the next transmission.
@@ -66,7 +68,7 @@ pub(super) struct Election {
     pub(super) group: Electorate,
     pub(super) reach: ReachTest,
     pub(super) address_health: AddressHealth,
-    /// Additional state of a pair. It stays empty in other elections.
+    /// Additional state for a two-host election (`pair`). Unused in other elections.
     pub(super) pair: Pair,
     pub(super) stage: ContestStage,
     /// Reason why this member is not the leader.
@@ -91,20 +93,22 @@ pub(super) struct Election {
     pub(super) release: Option<Release>,
     /// Time at which this member last sent its settings to the voters.
     pub(super) settings_sent: Option<Moment>,
-    /// Mistakes in the configuration of the group or its network, which have been logged.
+    /// Current warnings about the configuration of the group or its network. Each has already been logged.
     pub(super) warnings: Vec<String>,
-    /// Whether this member may vote. It may not for some time after the start of the agent.
+    /// Whether this member may vote. It is false during the voting delay after the agent starts.
     can_vote: bool,
     /// Whether this member has reserved its vote for the leader but cannot grant it yet, because the leader asks for a
     /// longer hold time than this member's own.
     withholds_vote: bool,
     /// Earliest time of the next candidacy.
     next_try: Moment,
-    /// Whether the last holder of this member's vote has chosen this member as the next candidate.
+    /// Whether the member that last held this member's vote named this member as its successor when it released the
+    /// vote.
     is_successor: bool,
     /// Whether too few voters have responded in the last round.
     lacks_contact: bool,
-    /// Time at which this member last yielded to an offer. `None` once another member has led since then.
+    /// Time at which this member last yielded to a better candidate. Reset to `None` when another member becomes the
+    /// leader.
     yielded: Option<Moment>,
     /// Time since which this member has been ready to become the leader.
     ready_since: Option<Moment>,
@@ -112,7 +116,7 @@ pub(super) struct Election {
     contact_since: Option<Moment>,
     /// Time at which this member became eligible as a candidate and began to wait for its turn.
     vacant_since: Option<Moment>,
-    /// Time at which this member noticed a second leader to which it may have to give way.
+    /// Time at which this leader noticed a second leader for which it may have to step down.
     rival_since: Option<Moment>,
     /// See [`ElectionResult::former_rivals`].
     former_rivals: u32,
@@ -167,7 +171,8 @@ impl Election {
         self.candidacy.rules.voters == Voters::Pair
     }
 
-    /// Updates [`Election::result`] after a step. Returns whether the scripts have to learn of the change at once.
+    /// Updates [`Election::result`] after a step. Returns whether the script thread must be notified of the change
+    /// immediately.
     pub(super) fn update_result(&mut self, lease: Duration, now: Moment) -> bool {
         let since = self.candidacy.retest_from;
         let reach = TestedReach { since, is_isolated: self.reach.result == Reach::Minority };
@@ -212,8 +217,8 @@ impl Election {
                 let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);
                 self.lease_until.max(Moment::from_start(removal))
             }
-            // An older agent only sends acks and holds no vote, so with such agents the next leader may wait only for
-            // the lease.
+            // Without an address to keep, the term ends with the lease. The same applies if the group has older agents:
+            // they only ack pings and hold no vote, so the next leader may take over as soon as the lease ends.
             TermLimit::Address | TermLimit::Lease => self.lease_until,
         }
     }
@@ -228,7 +233,8 @@ impl Election {
         configured_hold_time(&self.candidacy.rules, lease)
     }
 
-    /// Returns this member's offer to become the leader, or `None` if the member is not ready or is passed over.
+    /// Returns the offer with which this member tells other candidates that it could lead. Returns `None` if this
+    /// member is not ready, or if the floating addresses answer other candidates but not this member.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
         let since = self.ready_since.filter(|_| self.can_vote && !self.address_health.is_passed_over())?;
         let is_steady =
@@ -236,7 +242,8 @@ impl Election {
         Some(Offer { priority: self.candidacy.rules.priority, is_steady })
     }
 
-    /// Returns whether a leader may step down for this member, because of its priority.
+    /// Returns whether this member is a ready standby with a priority above zero, so that a leader may step down in its
+    /// favour.
     pub(super) fn may_replace_leader(&self) -> bool {
         self.stage == ContestStage::Standby && self.candidacy.rules.priority > 0 && self.ready_since.is_some()
     }
@@ -244,15 +251,17 @@ impl Election {
     /// Returns the time at which a member that is not a candidate next tests whether it reaches a majority.
     pub(super) fn next_connectivity_test(&self, lease: Duration) -> Moment {
         let interval = self.reach.interval(self.candidacy.retest_from, lease, self.group_size(|_| true));
-        // A member that may replace the leader tests more often, because its offer counts as steady only if it has
-        // reached a majority within every lease.
+        // A member that may replace the leader tests more often. The leader yields only to a member with steady
+        // connectivity, which means that a majority has responded to that member in every lease period.
         self.last_requests + if self.may_replace_leader() { interval.min(lease / 3) } else { interval }
     }
 
-    /// Records that a member is the leader, had a quorum at the time `confirmed`, and holds it for the time `hold`.
+    /// Records that `name` is the leader. It had a quorum at the time `confirmed`, and those votes stay valid for the
+    /// duration `hold`.
     pub(super) fn record_leader(&mut self, name: &NodeName, confirmed: Moment, hold: Duration) {
         let is_known = self.leader.as_ref().is_some_and(|(known, _)| known == name);
-        // A replaced leader that wakes up still sends a request with its old quorum.
+        // Ignore a stale claim. A leader that was replaced while it was paused still sends a request with its old
+        // quorum time when it resumes.
         if !is_known && self.confirmed > Some(confirmed) {
             return;
         }
@@ -267,7 +276,7 @@ impl Election {
         }
     }
 
-    /// Returns the name of the member whose votes are known to be valid.
+    /// Returns the name of the current leader, or `None` if no leader's votes are known to be valid.
     pub(super) fn leader(&self, now: Moment) -> Option<&NodeName> {
         self.leader.as_ref().filter(|(_, until)| now < *until).map(|(name, _)| name)
     }
@@ -312,7 +321,7 @@ impl Election {
     ///
     /// A leader needs only half of the votes, because no other candidate can then get a majority. A member that joins
     /// during the term cannot vote right away. Until it can, it is left out of the group size, provided that it
-    /// responds to requests. In a pair, the own vote is a quorum.
+    /// responds to requests. In a two-host election (`pair`), this member's own vote is a quorum.
     pub(super) fn latest_quorum_time(&self, ctx: &StepContext<'_>) -> Option<Moment> {
         if self.is_pair() {
             return self.group.own_vote;
@@ -362,7 +371,8 @@ impl Election {
                 }
             }
         } else {
-            // A reload can turn any election into a pair, and back.
+            // Reset the state for two-host elections, because a reload can switch the setting `pair` on or off at any
+            // time.
             self.pair = Pair::default();
         }
         let stage = self.stage;
@@ -402,8 +412,8 @@ impl Election {
 
     /// Returns the reason why this member must not be a candidate, if there is one.
     fn ineligibility_reason(&self, ctx: &StepContext<'_>, voter: &Voter) -> Option<Reason> {
-        // If the leader was killed and has restarted, it has lost its votes. Still wait for it to run its `stop`
-        // script.
+        // If the previous leader was killed and has restarted, it no longer has its votes. Wait for it anyway until it
+        // has run its `stop` script, or until the script timeout has passed.
         let last_vote = voter.latest_vote(&self.candidacy.name).filter(|vote| vote.released.is_none());
         let is_restarted = |peer: &Peer| {
             last_vote.is_some_and(|vote| vote.holder == peer.name)
@@ -415,7 +425,8 @@ impl Election {
         } else if self.is_removed || ctx.members.local_row().status() != Status::Alive {
             Some(Reason::Excluded)
         } else if self.candidacy.finished_term < self.term {
-            // The votes were given up during a stall, and the scripts have not noticed that yet.
+            // This member gave up its votes while the script thread was blocked, and that thread has not finished the
+            // term yet.
             Some(Reason::Stalled)
         } else if self.candidacy.rules.voters == Voters::Unset && ctx.members.has_witnessed_nobody() {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
@@ -427,7 +438,8 @@ impl Election {
         }
     }
 
-    /// Returns the number of candidates whose turn comes before the turn of this member.
+    /// Returns this member's position in the order in which candidates start to request votes: the number of candidates
+    /// that start earlier.
     fn candidate_rank(&self, ctx: &StepContext<'_>, last_holder: Option<&NodeName>) -> u32 {
         let goes_last = matches!(self.candidacy.readiness, Readiness::Penalized | Readiness::LastResort)
             || self.address_health.is_passed_over();
@@ -477,8 +489,11 @@ impl Election {
         self.candidacy.readiness == Readiness::LastResort || priority > self.candidacy.rules.priority
     }
 
-    /// Returns the reason why this member has to yield to the offer of another member, if there is one. Further offers
-    /// are then ignored for some time. `must_be_steady` applies only to an offer that is better by its priority.
+    /// Decides whether this member yields to another member that has offered to lead, and returns the reason if so.
+    /// After yielding, this member ignores further offers for some time.
+    ///
+    /// If `must_be_steady` is set, the other member must have been healthy and connected for a while. This condition is
+    /// waived if this member's own health check fails.
     fn yield_to_better_offer(&mut self, ctx: &StepContext<'_>, must_be_steady: bool) -> Option<Reason> {
         let (reason, must_be_steady, interval) = if self.candidacy.readiness == Readiness::LastResort {
             (Reason::CheckNotPassing, false, LAST_RESORT_HANDOVER_INTERVAL)
@@ -509,7 +524,9 @@ impl Election {
         {
             return self.stage;
         }
-        // A leader that has stepped down for this member has already passed over those that are not steady.
+        // Yield if a better candidate exists. If the previous leader named this member as its successor, consider only
+        // candidates that have been healthy and connected for a while, because that leader has already skipped the
+        // others.
         if self.yield_to_better_offer(ctx, self.is_successor).is_some() {
             return ContestStage::Standby;
         }
@@ -536,9 +553,11 @@ impl Election {
         if has_lost { ContestStage::Standby } else { self.stage }
     }
 
-    /// Returns the time for which a candidate waits for its votes. Distant voters need two round trips if a rival has to
-    /// withdraw first. A candidate to which no majority responds gives up sooner, because it may be unable to receive,
-    /// and ties up the votes meanwhile. If the responses were only late, its next candidacy is a long one.
+    /// Returns how long a candidate waits for votes before it gives up.
+    ///
+    /// The normal timeout allows two round trips to distant voters, which are needed if a competing candidate has to
+    /// withdraw first. The timeout is shorter if no majority responds, because this member may be unable to receive and
+    /// would tie up votes for nothing. If the responses were merely late, the next candidacy gets the normal timeout.
     fn candidacy_time(&self, lease: Duration) -> Duration {
         MIN_CANDIDACY_TIME.max(if self.contact_since.is_some() { lease / 2 } else { lease / 4 })
     }
@@ -573,7 +592,8 @@ impl Election {
         }
     }
 
-    /// Looks for a second leader. Returns the time after which this leader has to give way to it.
+    /// Checks whether a second leader exists that takes precedence. If so, returns how long this leader waits before it
+    /// steps down.
     fn time_until_yielding_to_second_leader(&mut self, ctx: &StepContext<'_>) -> Option<Duration> {
         if self.is_pair() {
             return self.pair.time_until_yielding_to_second_leader(&self.candidacy, &mut self.group, ctx);

@@ -20,14 +20,14 @@ pub const DEFAULT_SPARE_TIME: Duration = Duration::from_millis(900);
 /// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
 pub(crate) const MAX_ADDRESSES: usize = 64;
 
-/// Shortest lifetime that Linux accepts for an address.
+/// Minimum lifetime that Linux accepts for an IP address.
 pub(crate) const MIN_ADDRESS_LIFETIME: Duration = Duration::from_secs(1);
 
-/// Maximum time by which Linux removes an expired address late. It checks the lifetimes whenever any address changes,
-/// and then not again for a second.
+/// Maximum delay with which Linux removes an expired address. The kernel checks the lifetimes whenever any address
+/// changes, and then waits a second before the next check.
 pub const ADDRESS_EXPIRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The settings `voters` and `pair`, which exclude each other.
+/// Configured size of the group, from the mutually exclusive settings `voters` and `pair`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Voters {
     /// Only the membership table determines the size of the group.
@@ -64,7 +64,7 @@ pub struct VotingRules {
     pub timeout: Duration,
 }
 
-/// Time at which the term of a leader ends if it gets no more votes.
+/// Rule for when a leader's term ends if its votes are not renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TermLimit {
     /// The term ends with the lease, which leaves the whole `stop_time` to the `stop` script.
@@ -73,11 +73,11 @@ pub enum TermLimit {
     Address,
 }
 
-/// Treatment of the votes of a member whose thread for scripts and addresses stands still (`stall.rs`).
+/// What a member does with its votes while its thread for scripts and addresses is blocked (`stall.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfStalled {
     GiveUpVotes,
-    /// A `stop` script has to run before another member may lead.
+    /// Keep renewing the votes, because this member's `stop` script must run before another member may lead.
     KeepVotes,
 }
 
@@ -85,10 +85,11 @@ pub enum IfStalled {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
     Ready,
-    /// The member has failed as the leader recently, so all other candidates get their turn first.
+    /// The member has recently failed as the leader, so it requests votes only after all other candidates have had
+    /// their chance.
     Penalized,
-    /// The member's check fails, and the election has the setting `last_resort`. The member makes no offer, takes the
-    /// last turn, and yields to any offer.
+    /// The member's health check fails, but the setting `last_resort` lets it lead if no other member can. It does not
+    /// offer to lead, requests votes after all other candidates, and yields to any member that offers to lead.
     LastResort,
     /// The member must not become the leader, for this reason.
     Excluded(Reason),
@@ -109,17 +110,19 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Returns whether this member can ask for the addresses, and has had no answer to its latest ARP request.
+    /// Returns whether this member is able to send ARP requests for the addresses, but got no reply to the latest one.
     pub(super) fn lacks_answer(&self) -> bool {
         self.ability == ArpAbility::Possible && self.summary.last_answered != Some(self.summary.last_asked)
     }
 }
 
-/// Result of this member's ARP requests on all interfaces, by which a pair decides while its hosts cannot talk.
+/// Combined result of this member's ARP requests on all interfaces. In a two-host election (`pair`), it decides which
+/// host leads while the hosts cannot exchange election messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArpEvidence {
     pub holder: Holder,
-    /// Time after which an ARP request or reply of the other host has arrived. `None` if none has arrived recently.
+    /// Lower bound for the arrival time of the latest ARP request or reply from the other host. `None` if none has
+    /// arrived recently.
     pub other_seen: Option<Moment>,
     /// Whether ARP requests arrive from a candidate with a lower hardware address than that of this host.
     pub other_goes_first: bool,
@@ -130,9 +133,9 @@ pub struct ArpEvidence {
 pub enum Holder {
     #[default]
     Untested,
-    /// This host cannot ask for any of the addresses.
+    /// This host cannot send ARP requests for any of the addresses.
     Untestable,
-    /// The last few requests have had no answer. The value is the time at which the last answer was due.
+    /// The last few ARP requests got no reply. The value is the time at which the last request timed out.
     Nobody(Moment),
     Other(HardwareAddress),
 }
@@ -141,7 +144,7 @@ pub enum Holder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MisplacedAddress {
     pub address: IpAddr,
-    /// The setting `interface`.
+    /// Name of the interface that the setting `interface` specifies.
     pub named: String,
     /// Name of the interface that is in the network of the address.
     pub home: String,
@@ -154,7 +157,8 @@ pub enum ArpAbility {
     /// The interface has no IP address to use as the sender. RFC 5227 forbids periodic ARP requests without a sender
     /// address.
     NoSource,
-    /// The interface has no IP address either, but that is intended, because the floating address names the interface.
+    /// The interface has no IP address to use as the sender, as with `NoSource`. No warning is needed, because the
+    /// floating address is explicitly configured for this interface.
     Waived,
     /// The interface does not use ARP, like a tunnel.
     NoArp,
@@ -163,7 +167,8 @@ pub enum ArpAbility {
 /// Parameters for the ARP requests with which this member tests the leader's floating addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArpPlan {
-    /// `None` in a pair whose leader is silent, or that has no leader.
+    /// Leader whose addresses are tested. `None` in a two-host election (`pair`) that has no leader, or whose leader
+    /// has stopped sending requests.
     pub leader: Option<NodeName>,
     pub leader_hardware: LeaderHardware,
     pub candidates: u32,
@@ -203,7 +208,7 @@ pub struct Candidacy {
     pub name: Text,
     pub rules: VotingRules,
     pub is_witness: bool,
-    /// Whether a reload has removed the election, which still waits for its `stop` script.
+    /// Whether a reload has removed the election, and it is only kept until its `stop` script has ended.
     pub is_ending: bool,
     /// Checksum of the floating addresses, or 0 if there are none.
     pub address_digest: u32,
@@ -215,8 +220,8 @@ pub struct Candidacy {
     pub readiness: Readiness,
     /// Role of this member based on the state of the election's scripts, without regard to the votes.
     pub role: Role,
-    /// Latest term that is completely over, which includes running the `stop` script. Until a term is over in this
-    /// sense, the member keeps renewing its votes.
+    /// Latest term that has completely ended, including its `stop` script. The member keeps renewing its votes until
+    /// this field reaches the current term.
     pub finished_term: u32,
     /// Results of the ARP requests for the current floating addresses, one for each interface that this member has
     /// tested.
@@ -228,15 +233,17 @@ pub struct Candidacy {
     pub details: CandidacyDetails,
 }
 
-/// Facts that only the history of an election reads.
+/// Details that are only reported to operators, for example in the history of an election. They do not affect the
+/// voting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CandidacyDetails {
     pub addresses: Vec<Network>,
     /// Name of the election's check.
     pub check: Option<Text>,
-    /// Cause behind [`Reason::Excluded`] or [`Reason::CheckNotPassing`].
+    /// Specific cause of the exclusion, if this member cannot lead because of [`Reason::Excluded`] or
+    /// [`Reason::CheckNotPassing`].
     pub exclusion: Option<Cause>,
-    /// Latest lapses of the address on this host, the oldest first.
+    /// Recent occasions on which this host briefly lost the floating address while it was the leader, oldest first.
     pub lapses: Arc<Vec<Lapse>>,
 }
 
@@ -254,32 +261,37 @@ pub struct ElectionResult {
     pub name: Text,
     /// Latest round that this member has won, or 0.
     pub term: u32,
-    /// Time for which a vote counts.
+    /// Time for which a vote is valid after its request was sent.
     pub lease: Duration,
     /// End of the current term according to its [`TermLimit`]. The `stop` script has to start at this time. In an
     /// election without an address, a renewal of the lease sends no notification, so fetch the current value before
     /// acting on it.
     pub lease_until: Moment,
-    /// Reason for which the votes have ended the current term, until its `stop` script has ended.
+    /// Reason why this member is stepping down as the leader. It is set from the end of the term until the `stop`
+    /// script has ended.
     pub resignation: Option<Reason>,
     /// Time until which the votes rule out another leader. Whatever the leader sets up has to expire by then.
     pub held_until: Moment,
     /// Number of times that a voter has responded again after an interruption, as when a partition heals.
     pub reunions: u32,
-    /// Number of times that a second leader of a pair has given way to this member.
+    /// Number of times that the other host of a two-host election (`pair`) was also a leader, and stepped down in
+    /// favour of this member.
     pub former_rivals: u32,
-    /// Whether another member is known to be the leader. Only an election with an address is notified of a change.
+    /// Whether another member is known to be the leader. A change of this field triggers a notification only in an
+    /// election with a floating address.
     pub has_other_leader: bool,
-    /// Whether this member has the votes of a pair, and the other host offers to lead.
+    /// Whether this member leads a two-host election (`pair`) or is stepping down from it, and the other host has
+    /// offered to lead.
     pub has_ready_partner: bool,
     /// Role to publish in the tag of the election.
     pub role: Role,
-    /// Whether this member grants votes, which it does only after a delay at the start of the agent. `role` does not
-    /// show this while it is `failed` or `maintenance`, for example.
+    /// Whether this member grants votes. It is false during the voting delay after the agent starts. `role` does not
+    /// always reveal the delay, for example while the role is `failed` or `maintenance`.
     pub grants_votes: bool,
     /// Result of the connectivity test. `None` while a requested test is still in progress.
     pub reach: Option<TestedReach>,
-    /// Whether this member has given up the floating addresses because they had stopped answering.
+    /// Whether this member has stepped down because its floating addresses stopped answering the ARP requests of the
+    /// other candidates.
     pub is_unreachable: bool,
     /// Parameters for testing the leader's floating addresses. `None` in an election without an address. Except in a
     /// pair, it is also `None` while there is no leader.
@@ -307,7 +319,7 @@ pub struct ElectionStatus {
     /// Size of the group.
     pub voters: usize,
     pub configured_voters: Voters,
-    /// Member whose votes are known to be valid. It can be this member.
+    /// Current leader, if its votes are known to be valid. It can be this member.
     pub leader: Option<NodeName>,
     /// Latest time at which a leader is known to have had a quorum.
     pub confirmed: Option<Moment>,

@@ -10,17 +10,18 @@ use std::time::Duration;
 /// lower priority.
 pub(super) const STEADY_TIME: Duration = Duration::from_secs(5);
 
-/// Returns the time for which the other candidates wait for a named successor, before their turns begin.
+/// Returns how long the other candidates wait for a successor that the previous leader has named, before they request
+/// votes themselves.
 ///
-/// The release has to reach the successor, and its requests have to come back, which takes a round trip. An offer
-/// therefore counts only if it has arrived within this time. Otherwise a nearer candidate would win, and yield to the
-/// same offer again.
+/// The wait covers one round trip: the release travels to the successor, and the successor's vote requests travel back.
+/// For the same reason, a member's offer to lead is ignored if the response took longer than this time. Such a member
+/// would lose to a nearer candidate, which would then yield to the same offer again.
 pub(super) fn successor_head_start(lease: Duration) -> Duration {
     lease / 4
 }
 
-/// Returns the value of a member's tag for an election, if the member is a voter. The result of a health check that has
-/// the name of the election does not make a voter.
+/// Returns the value of a member's tag for an election, or `None` if the member is not a voter. A tag that holds the
+/// result of a health check with the same name as the election does not make the member a voter.
 pub(super) fn voter_tag(row: &Row, election: &Text) -> Option<Text> {
     // Most members of a large cluster do not take part in the election. Search the raw bytes for its name first, which
     // is faster than decoding the tags.
@@ -34,7 +35,8 @@ pub(super) fn voter_tag(row: &Row, election: &Text) -> Option<Text> {
 pub(super) struct Peer {
     pub(super) name: NodeName,
     pub(super) role: Role,
-    /// Whether the value of the member's tag is no role. Such a member counts as a witness.
+    /// Whether the member's election tag has a value that is not a valid role. Such a member is treated as a witness:
+    /// it votes, but never leads.
     pub(super) has_foreign_tag: bool,
     pub(super) has_failed: bool,
     /// Whether the member supports votes. HashiCorp's agents and earlier releases only respond to pings.
@@ -88,14 +90,16 @@ impl Electorate {
             let published = ResultTag::parse_role(&voter_tag(row, election)?);
             let role = published.unwrap_or(Role::Witness);
             let has_failed = row.status() == Status::Failed;
-            // If `voters` is set, a member that is first seen as failed counts as replaced. This process cannot tell
-            // whether another member has joined in its place, and `voters` gives the size of the group anyway.
+            // If `voters` is set, treat a member that is already failed when first seen as replaced. This process
+            // cannot tell whether another member has joined in its place, and `voters` fixes the size of the group
+            // anyway.
             let is_replaced = has_failed && candidacy.rules.voters != Voters::Unset;
             let new = PeerRecord { since: now, role_since: now, is_replaced, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| {
                 if known.role == role { known.record } else { PeerRecord { role_since: now, ..known.record } }
             });
-            // The tag is faster than the next response, and a successor that cannot lead would waste its head start.
+            // Drop the peer's offer to lead as soon as its tag shows that it cannot lead, without waiting for its next
+            // response. If the peer were named as the successor, the other candidates would wait for it in vain.
             if record.role_since == now && matches!(role, Role::Maintenance | Role::Failed) {
                 record.offer = None;
             }
@@ -112,7 +116,8 @@ impl Electorate {
             })
         });
         self.peers = peers.collect();
-        // A pair keeps asking a failed host, which may be a second leader, until another host has taken its place.
+        // In a two-host election (`pair`), a failed host may be acting as a second leader. So keep it as a voter, which
+        // is still sent requests, until another host has taken its place.
         if candidacy.rules.voters == Voters::Pair {
             let has_partner = self.peers.iter().any(|peer| !peer.has_failed);
             self.peers.iter_mut().for_each(|peer| peer.record.is_replaced = peer.has_failed && has_partner);
@@ -207,7 +212,7 @@ impl Electorate {
     }
 
     /// Returns the peer that offers to lead with the highest priority, together with that priority. Only responses to
-    /// requests sent at or after `since` count. If `must_be_steady` is set, the peer also has to have been healthy and
+    /// requests sent at or after `since` count. If `must_be_steady` is set, the peer must also have been healthy and
     /// responsive for [`STEADY_TIME`].
     pub(super) fn highest_priority_offer(&self, since: Moment, must_be_steady: bool) -> Option<(&Peer, u32)> {
         let offers = self.voters().filter(|peer| peer.record.responded >= Some(since)).filter_map(|peer| {

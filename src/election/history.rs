@@ -1,5 +1,5 @@
-//! The latest changes of the leader of one election, for `serf leader -history` and for the log. The history only
-//! observes: no decision reads it, and it causes no message.
+//! Records the recent leader changes of one election, for `serf leader -history` and for the log. The history is purely
+//! informational: it affects no decision and causes no message.
 
 use super::change::{Cause, Change, ChangeKind, Departure};
 use super::exchange::Candidacy;
@@ -15,10 +15,11 @@ use std::time::Duration;
 /// Maximum number of changes that are shown.
 const MAX_CHANGES: usize = 16;
 
-/// Minimum time without a leader that keeps an entry of its own. A shorter time is part of the takeover.
+/// Minimum time without a leader that gets its own entry in the history. A shorter gap is recorded as part of the
+/// takeover that follows.
 const MIN_VACANCY: Duration = Duration::from_secs(5);
 
-/// Time after the last request of a former leader during which its tags count as the cause of its handover.
+/// Time after a former leader's last vote request during which its tags are read to find out why it stepped down.
 const TAG_DELAY: Duration = Duration::from_secs(2);
 
 /// Copy of a history for operators.
@@ -28,7 +29,8 @@ pub struct LeaderHistory {
     pub since: Moment,
     /// Changes, the oldest first.
     pub changes: Vec<Change>,
-    /// Lapses of the address on this host, the oldest first. They have their own limit, so they displace no change.
+    /// Occasions on which this host briefly lost the floating address, oldest first. This list has its own size limit,
+    /// so its entries never evict leader changes.
     pub lapses: Vec<Lapse>,
 }
 
@@ -37,28 +39,31 @@ pub(super) struct Sighting {
     pub(super) leader: Option<NodeName>,
     /// Whether this member has won the votes, and waits for its address or its `start` script.
     pub(super) is_taking_over: bool,
-    /// Time and cause of the end of this member's term, in case it has just ended.
+    /// Time and cause to record if this member's own term has just ended. Ignored in all other cases.
     pub(super) own_end: (Moment, Cause),
-    /// Whether this member needs a majority, and reaches none.
+    /// Whether this member cannot reach a majority of the voters. Always false in a two-host election (`pair`), which
+    /// needs no majority.
     pub(super) is_isolated: bool,
 }
 
-/// Process and round by which the requests of one term are recognised.
+/// Identifies a term by the process id and the round number in the leader's vote requests.
 type TermId = (u64, u32);
 
 /// Latest term that this member has seen.
 #[derive(Debug)]
 struct Term {
     leader: NodeName,
-    /// `None` for this member, and for a leader that sends no vote requests.
+    /// Id of the term. `None` if the leader is this member, or an older agent that sends no vote requests.
     id: Option<TermId>,
-    /// Cause of the end. While the term lasts, it is the cause that the leader's messages so far would show.
+    /// Reason why the term ended. While the term lasts, this is a provisional value based on the leader's latest
+    /// message.
     cause: Cause,
     last_request: Moment,
     has_ended: bool,
 }
 
-/// Latest change, while it waits for its cause or for the successor before it is logged.
+/// Deadlines until which the latest leader change is not logged yet. The delay gives the former leader's tags time to
+/// reveal the cause, and a successor time to appear.
 #[derive(Debug)]
 struct Unsettled {
     tags_until: Moment,
@@ -69,16 +74,18 @@ struct Unsettled {
 pub(super) struct History {
     /// `None` before the first step.
     since: Option<Moment>,
-    /// Changes, the oldest first. There is one more than is shown, because a vacancy can be withdrawn.
+    /// Leader changes, oldest first. One more entry is kept than is shown, because the last entry is removed again if
+    /// it records a vacancy that turns out to be brief.
     changes: Vec<Change>,
     term: Option<Term>,
     /// Sender of the latest request that claims the leadership.
     claim: Option<(NodeName, TermId)>,
     was_taking_over: bool,
     unsettled: Option<Unsettled>,
-    /// Addresses of this member's latest term, which a reload may since have removed.
+    /// Floating addresses that this member held in its latest term. They are copied here because a reload may remove
+    /// them from the configuration before the change is logged.
     addresses: Vec<Network>,
-    /// Member that this member has proposed at the end of its latest term.
+    /// Successor that this member named at the end of its latest term.
     pub(super) proposed_successor: Option<NodeName>,
 }
 
@@ -92,12 +99,14 @@ impl History {
         }
     }
 
-    /// Returns the latest change, unless that is only the first leader.
+    /// Returns the latest leader change. The entry for the first leader that this member saw is not a change, and is
+    /// skipped.
     pub(super) fn latest_change(&self) -> Option<&Change> {
         self.changes.last().filter(|change| change.kind.departure().is_some())
     }
 
-    /// Records what a message of another member shows about the end of its term.
+    /// Inspects an election message for hints about why the current leader's term ends, such as a voluntary handover or
+    /// a restart.
     pub(super) fn record_ballot(&mut self, ballot: &Ballot, now: Moment) {
         let cause = match ballot.kind {
             BallotKind::Request { confirmed_ms: Some(_), .. } => {
@@ -120,7 +129,7 @@ impl History {
         }
     }
 
-    /// Records that a second leader has given way to this member.
+    /// Records that a second leader has stepped down in favour of this member.
     pub(super) fn record_former_rival(
         &mut self,
         former: NodeName,
@@ -142,7 +151,8 @@ impl History {
         }
         if std::mem::replace(&mut self.was_taking_over, is_taking_over) && !is_taking_over && !leads {
             let kind = ChangeKind::FailedTakeover(Departure { former: me.clone(), cause: own_end.1.clone() });
-            // A broken script fails every few seconds, which would soon displace the first cause.
+            // Do not record the same failed takeover twice in a row. A broken script fails every few seconds, and the
+            // repeats would soon push the original cause out of the history.
             if self.changes.last().is_none_or(|last| last.kind != kind) {
                 self.add(kind, ctx.now, candidacy, ctx);
             }
@@ -191,7 +201,8 @@ impl History {
         let Some(old) = self.term.replace(new) else {
             return self.add(ChangeKind::First(leader), ctx.now, candidacy, ctx);
         };
-        // If the term is the same, the leader has never changed, and only this member has missed its requests.
+        // If the term id is unchanged, the leader was in office the whole time, and this member merely missed its
+        // requests.
         let is_resumed = id.is_some() && id == old.id;
         let is_withdrawn = |it: &mut Change| {
             matches!(it.kind, ChangeKind::Vacancy(_)) && (is_resumed || ctx.now < it.at + MIN_VACANCY)
@@ -263,8 +274,8 @@ impl History {
     }
 }
 
-/// Returns the cause of a handover that the row of the former leader shows. Its check is assumed to have the same name
-/// as that of this member.
+/// Returns why the former leader stepped down, if its status or tags reveal the cause. Assumes that the former leader's
+/// health check has the same name as this member's.
 fn read_cause_from_tags(row: &Row, candidacy: &Candidacy) -> Option<Cause> {
     if matches!(row.status(), Status::Leaving | Status::Left) {
         return Some(Cause::Shutdown);

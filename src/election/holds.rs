@@ -1,32 +1,37 @@
-//! The time for which a candidate asks the voters to hold their votes, and the time until which they do.
+//! Computes how long a candidate asks the voters to hold their votes, and tracks when the granted votes expire.
 //!
 //! # Why two members never act at the same time
 //!
-//! 1. **A vote is held for the requested time**, which is called the *hold*. The candidate counts it from the sending
-//!    of the request. The voter counts it from the later arrival, and adds a margin for the drift of the clocks. So no
-//!    other member gets a majority before [`Holds::until`].
-//! 2. **A restart frees no vote early.** A voter that has restarted grants no vote for [`MIN_STARTUP_VOTING_DELAY`], or
-//!    for the hold of the next candidate if that is longer. All releases with votes do that. A hold is therefore safe
-//!    if it is not longer than this minimum, or if all candidates have it. The lease plus `stop_time` is the same on
-//!    all candidates whenever it is longer, as the manual demands. Whatever this module adds to that sum ends at the
-//!    minimum, so it is safe beside members that add less or nothing, such as those of release 1.2.0.
-//! 3. **Everything ends by [`Holds::until`], even without the agent.** The lifetime of an address ends
-//!    [`ADDRESS_EXPIRY_DELAY`] earlier (`tasks/floating/addresses.rs`), and `start` receives the time as `SERF_LEASE_MS`. This
-//!    covers an agent that is killed or frozen. For IPv6, the kernel alone can be later, so a second process helps it
-//!    (`daemon/floating/sweeper.rs`). In a pair, which promises no single leader, the address can stay a second longer,
-//!    because the other host waits while the address answers its ARP requests.
-//! 4. **A running leader stops in time.** With a `stop` script, its term ends with the lease, which is `stop_time`
-//!    before the end of the hold. With only an address to remove, it ends [`ADDRESS_EXPIRY_DELAY`] before the end of
-//!    the hold, or with the lease if that is later.
-//! 5. **A term has no gaps.** Votes extend a term only if they arrive before its end. Up to then, no other term can
-//!    have begun.
+//! 1. **A vote is held for the requested time**, which is called the *hold*. The candidate measures the hold from when
+//!    it sends the request. The voter measures it from when the request arrives, which is later, and adds a margin for
+//!    clock drift. So no other member gets a majority before [`Holds::until`].
+//! 2. **A restart does not free a vote early.** A voter that has restarted grants no vote for
+//!    [`MIN_STARTUP_VOTING_DELAY`], or for the hold of the next candidate if that is longer. All releases that support
+//!    voting behave this way. A hold is therefore safe if it does not exceed this minimum delay, or if all candidates
+//!    use the same hold. If the lease plus `stop_time` exceeds the minimum, the manual requires the sum to be the same
+//!    on all candidates. This module never extends a hold beyond the minimum, so an extension is safe even if other
+//!    members extend less or not at all, as release 1.2.0 does.
+//! 3. **Everything expires by [`Holds::until`], even if the agent is killed or frozen.** The lifetime of an address
+//!    ends [`ADDRESS_EXPIRY_DELAY`] earlier (`tasks/floating/addresses.rs`), and the `start` script receives the time
+//!    as `SERF_LEASE_MS`. The kernel can remove an IPv6 address too late, so a helper process removes it as well
+//!    (`daemon/floating/sweeper.rs`). In a pair, which does not guarantee a single leader, the address can stay a
+//!    second longer, because the other host waits as long as the address answers its ARP requests.
+//! 4. **A running leader stops in time.** If the leader has a `stop` script, its term ends with the lease, which is
+//!    `stop_time` before the end of the hold. If it only has an address to remove, its term ends
+//!    [`ADDRESS_EXPIRY_DELAY`] before the end of the hold, or with the lease if that is later.
+//! 5. **A term has no gaps.** Votes extend a term only if they arrive before the term ends. Until then, no other term
+//!    can have begun.
 //!
-//! # Which pauses of the other voters an address outlasts
+//! # How long the other voters can pause before the leader loses its address
 //!
-//! The address can stay until [`ADDRESS_EXPIRY_DELAY`] before the end of the hold. A pause can begin when the votes are
-//! one [`renewal_interval`] old, and after a loss of packets the next request follows within a sixteenth of the lease.
-//! With the default hold of 2.9 s, that leaves 1.5 s. A takeover needs the hold and its margin, less the age of the
-//! votes. So frequent renewals buy the same calm at half the price of a longer hold.
+//! The leader can keep the address until [`ADDRESS_EXPIRY_DELAY`] before the end of the hold. In the worst case, the
+//! pause begins when the votes are already one [`renewal_interval`] old. After packet loss, up to a sixteenth of the
+//! lease also passes before the next request. With the default hold of 2.9 s, the address therefore survives a pause of
+//! 1.5 s.
+//!
+//! A failover takes the hold plus its drift margin, minus the age of the votes. Renewing more often and holding longer
+//! both let the address survive longer pauses, but renewing more often adds only half as much to the average failover
+//! time.
 
 use super::exchange::{ADDRESS_EXPIRY_DELAY, Candidacy, MIN_ADDRESS_LIFETIME, VotingRules};
 use super::voter::MIN_STARTUP_VOTING_DELAY;
@@ -56,7 +61,8 @@ fn address_vote_interval(lease: Duration) -> Duration {
 
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    /// Vote requests of the last lease period: the time at which each was sent, and the end of its hold time.
+    /// Vote requests sent within the last lease period. Each entry has the send time, and the time at which the
+    /// requested votes expire.
     requests: Vec<(Moment, Moment)>,
     /// See [`ElectionResult::held_until`](super::ElectionResult::held_until).
     pub(super) until: Moment,
@@ -65,11 +71,11 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    /// Returns the hold time for the next requests of a member whose address expires at the time `expires`. `usual` is
-    /// the hold time without an address.
+    /// Returns how long the next requests ask the voters to hold their votes, for a member whose floating address
+    /// expires at `expires`. `usual` is the hold time of an election without an address.
     ///
-    /// An address outlasts a short lease. The leader asks for the longer time only when it has to renew the address,
-    /// so that on average its successor waits less.
+    /// The minimum lifetime of an address can exceed a short lease, so renewing the address needs a longer hold time.
+    /// The leader asks for it only when a renewal is due, which keeps the average failover time low.
     pub(super) fn hold_time_for_address(
         &self,
         usual: Duration,
@@ -83,12 +89,14 @@ impl Holds {
         // The hold time counts from the request, but the address is renewed only after the responses have arrived.
         let round_trip = self.last_quorum.map_or(lease / 8, |(_, round_trip)| round_trip);
         let time_to_renew = address_vote_interval(lease) / 2 + round_trip * 2;
-        // A longer time than the voting delay would be unsafe, because a voter that restarts forgets the vote.
+        // Cap the extended hold time at the startup voting delay. A voter that restarts forgets its vote and waits only
+        // for that delay, so a longer hold time would be unsafe.
         usual.max(MIN_STARTUP_VOTING_DELAY.min(ADDRESS_HOLD + time_to_renew))
     }
 
     pub(super) fn record_request(&mut self, hold: Duration, lease: Duration, now: Moment) {
-        // After `stop_time` has been lowered, a voter that restarts no longer waits for the old time.
+        // Shorten the recorded expiry if `stop_time` has been lowered. A voter that restarts then waits only for the
+        // new, shorter hold time before it votes again.
         self.until = self.until.min(now + hold.max(MIN_STARTUP_VOTING_DELAY));
         self.requests.retain(|(sent, _)| now.since(*sent) <= lease);
         self.requests.extend((!hold.is_zero()).then_some((now, now + hold)));

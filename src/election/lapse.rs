@@ -4,7 +4,8 @@ use crate::model::{Moment, format_duration};
 use std::fmt::{self, Display};
 use std::time::Duration;
 
-/// Time within which [`FREQUENT_LAPSES`] lapses are a concern.
+/// Time window for counting how often the leader has lost its address. [`FREQUENT_LAPSES`] losses within this window
+/// are reported as a problem.
 const CONCERN_TIME: Duration = Duration::from_secs(600);
 const FREQUENT_LAPSES: usize = 3;
 
@@ -30,7 +31,7 @@ impl LapseCause {
     pub(crate) const ALL: [LapseCause; 3] =
         [LapseCause::Stall, LapseCause::LateVotes, LapseCause::OtherProgram];
 
-    /// Returns the name for programs.
+    /// Returns the machine-readable name of the cause.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             LapseCause::Stall => "stall",
@@ -58,8 +59,8 @@ impl Display for Lapse {
     }
 }
 
-/// Returns the cause of the latest lapse, if the lapses are frequent enough to be a concern. `lapses` begins with the
-/// oldest.
+/// Returns why the leader last lost its floating address, if such losses have recently been frequent enough to report.
+/// `lapses` is ordered oldest first.
 pub(crate) fn cause_of_frequent_lapses(lapses: &[Lapse], now: Moment) -> Option<LapseCause> {
     let num_recent = lapses.iter().filter(|lapse| now < lapse.at + CONCERN_TIME).count();
     lapses.last().filter(|_| num_recent >= FREQUENT_LAPSES).map(|lapse| lapse.cause)

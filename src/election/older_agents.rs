@@ -1,8 +1,8 @@
 //! The rule for groups with agents that cannot vote: HashiCorp's, and releases of this program before 1.1.0.
 //!
-//! Their acks to pings count as votes, but do not rule out a second leader. A candidate that needs these acks, or
-//! competes with such agents, therefore does what those agents do: it publishes the role `changing`, waits for
-//! objections, and waits until the old leader is declared failed.
+//! When such an agent acks a ping, the ack counts as a vote, but does not rule out a second leader. A candidate that
+//! needs these acks, or competes with such agents, therefore follows their protocol: it publishes the role `changing`,
+//! waits for competing claims, and waits until the old leader is declared failed.
 
 use super::group::{Electorate, Peer};
 use super::step::{ContestStage, StepContext};
@@ -34,7 +34,8 @@ pub(super) fn may_lead_without_votes(peer: &Peer) -> bool {
     !peer.can_vote && peer.role.claims_leadership()
 }
 
-/// Returns whether a member's vote or ack counts for a claim.
+/// Returns whether a peer's vote or ack counts towards the majority that a candidate needs before it claims the
+/// leadership through its tag.
 pub(super) fn counts_for_claim(peer: &Peer) -> bool {
     !peer.has_failed && peer.role != Role::Isolated
 }
@@ -71,9 +72,9 @@ pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepC
 /// Returns the minimum time between publishing the role `changing` and running the `start` script. The delay gives
 /// an existing leader time to ping all members, including those whose tables are outdated after a disconnect.
 ///
-/// If a voter has failed, the delay is longer. A leader that refuses all connections is declared failed after
-/// `crash_patience`, but may keep leading until its lease ends. In earlier releases, the lease is three probe
-/// intervals.
+/// If a voter has failed, the delay is longer, so that it covers the rest of that voter's lease. A leader that refuses
+/// all connections is declared failed after only `crash_patience`, but may keep leading until its lease ends. In
+/// earlier releases, the lease is three probe intervals.
 fn claim_delay(group: &Electorate, ctx: &StepContext<'_>) -> Duration {
     let config = ctx.members.config();
     let delay = CLAIM_DELAY + config.probe_interval / 4;
@@ -102,8 +103,8 @@ impl Pings {
         self.0.push((seq_no, to.name.clone(), ctx.now));
     }
 
-    /// Returns `None` if an ack belongs to none of these pings. Otherwise returns the receiver and the time of the
-    /// ping, and whether the ack counts.
+    /// Finds and removes the ping that `ack` responds to. Returns the receiver of the ping, its send time, and whether
+    /// the ack counts as a vote. Returns `None` if no ping matches.
     pub(super) fn match_ack(
         &mut self,
         ack: &Ack,
@@ -111,9 +112,9 @@ impl Pings {
         members: &Members,
     ) -> Option<(NodeName, Moment, bool)> {
         let (_, node, sent) = self.0.swap_remove(self.0.iter().position(|(known, ..)| *known == ack.seq_no)?);
-        // Only native agents put a digest in their acks, and they are listed with HashiCorp's dialect after they stop.
-        // A digest from a member that is listed this way therefore means that the member has restarted. It may now vote
-        // for another candidate, so its ack does not count.
+        // Do not count an ack with a digest if the table lists its sender with HashiCorp's dialect. Only native agents
+        // send digests, and they are listed with HashiCorp's dialect only after they have stopped. So the sender has
+        // restarted, and may now be voting for another candidate.
         let is_outdated = |row: &Row| ack.digest.is_some() && !row.versions.supports_native_dialect();
         let counts = members.is_plausible_sender(&node, from) && !members.row(&node).is_some_and(is_outdated);
         Some((node, sent, counts))

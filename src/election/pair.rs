@@ -1,14 +1,17 @@
-//! Rules for a pair: two hosts that prefer two holders of their address to none.
+//! Rules for a *pair*: an election between two hosts that favours availability. It accepts that both hosts may hold the
+//! floating address, rather than risk that neither does.
 //!
-//! **A host that gets no response from the other one takes the address alone, unless the other one still answers ARP
-//! requests for it. If two leaders meet, one of them gives way at once, and the other announces the address again.**
+//! **A host that gets no response from the other host takes the address on its own, unless the other host still answers
+//! ARP requests for the address. If two leaders discover each other, one steps down immediately, and the other
+//! announces the address again.**
 //!
-//! A candidate wins with both votes as in any election, and a leader needs only its own vote. A standby grants its vote
-//! to the leader, so it can vote for itself only when the leader has been silent for the time of that vote.
+//! A candidate wins with both votes, as in any election, but a leader needs only its own vote to continue. A standby
+//! grants its vote to the leader, so it can vote for itself only after the leader has fallen silent and that vote has
+//! expired.
 //!
-//! If two leaders respond to each other, the name that sorts first stays. Behind a firewall, they meet only through
-//! ARP, and the lower hardware address stays. The second way is slower on purpose, because both leaders would give way
-//! if the two orders were applied together.
+//! If two leaders can exchange election messages, the one whose name sorts first stays. If a firewall separates them,
+//! they discover each other only through ARP, and the one with the lower hardware address stays. The ARP rule is
+//! deliberately slower, because both leaders could step down if the two rules applied at the same time.
 
 use super::exchange::{ArpEvidence, Candidacy, Holder, Readiness, Voters};
 use super::group::Electorate;
@@ -19,25 +22,27 @@ use crate::model::{Moment, NodeName};
 use crate::wire::ballot::Precedence;
 use std::time::Duration;
 
-/// Maximum age of the last unanswered ARP request, or of a release, when a host takes the address alone. In a longer
-/// time, the other host may have taken the address.
+/// Maximum age of the evidence that the floating address is free, when a host takes the address without the other
+/// host's vote. The evidence is an unanswered ARP request, or the leader's release of its votes. If it is older, the
+/// other host may have taken the address since.
 const MAX_EVIDENCE_AGE: Duration = Duration::from_millis(500);
 
 /// Minimum time for which a candidate waits for the other host, which may have become a candidate at the same time.
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
 
-/// Time for which a candidate lets the other host go first, if the hosts exchange only ARP packets. It is longer than
-/// an agent needs from its first ARP request to a takeover, so that two hosts that boot together do not both take over.
+/// Time for which a candidate defers to the host with the lower hardware address, if only ARP packets get through
+/// between the hosts. It is longer than an agent needs from its first ARP request to a takeover, so that two hosts that
+/// boot together do not both take over.
 const HEAD_START: Duration = Duration::from_secs(4);
 
-/// Time for which ARP packets of a silent host have to arrive before they cause a warning. A host that boots sends them
-/// before it has joined.
+/// Time for which the other host must send ARP packets without responding to election messages before a firewall
+/// warning is logged. The delay is needed because a booting host sends ARP packets before it has joined.
 const FIREWALL_NOTICE_TIME: Duration = Duration::from_secs(2);
 
 /// Interval at which a host contacts its seeds and the failed members while the other host is missing.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Latest request of another member for the vote of this member, whether or not it was granted.
+/// Latest vote request that this member has received from another member, whether or not it was granted.
 #[derive(Debug)]
 struct Request {
     from: NodeName,
@@ -54,16 +59,17 @@ pub(super) enum Rival {
     Suspected,
 }
 
-/// State of this member in a pair.
+/// Additional state of this member in a two-host election.
 #[derive(Debug, Default)]
 pub(super) struct Pair {
     request: Option<Request>,
     rival: Option<Rival>,
-    /// Time at which the leader has released its votes, and chosen this member as its successor.
+    /// Time at which the previous leader released its votes and named this member as its successor.
     handed_over: Option<Moment>,
-    /// Time since which nothing on this host has kept it from leading.
+    /// Time since which this host has been eligible to lead without interruption.
     eligible_since: Option<Moment>,
-    /// Time since which ARP packets of the other host have arrived, although the other host does not respond.
+    /// Time since which the other host has been sending ARP packets without responding to election messages, which
+    /// suggests a firewall.
     muted_since: Option<Moment>,
     next_search: Moment,
 }
@@ -78,20 +84,22 @@ impl Pair {
         }
     }
 
-    /// Handles the release of another member's votes. Repetitions have no effect.
+    /// Handles the message with which the other host releases its votes. Retransmissions of the message have no effect.
     pub(super) fn handle_release(&mut self, precedence: Precedence, group: &mut Electorate, now: Moment) {
         if self.request.take().is_some() {
             self.handed_over = (precedence == Precedence::First).then_some(now);
             if precedence == Precedence::First {
                 self.rival.get_or_insert(Rival::Suspected);
             }
-            // The sender may have been a second leader, and may have announced the address until now.
+            // Announce the floating address again. The sender may have been a second leader, so clients may still be
+            // sending to its hardware address.
             group.request_address_announcement();
         }
     }
 
     pub(super) fn update(&mut self, candidacy: &Candidacy, group: &Electorate, ctx: &StepContext<'_>) {
-        // Half a lease covers at least two requests of a leader.
+        // Forget the other host's request after half a lease. An active leader sends at least two requests in that
+        // time.
         self.request.take_if(|request| ctx.check_due_or_schedule(request.arrived + ctx.lease / 2));
         let is_eligible = !matches!(candidacy.readiness, Readiness::Excluded(_));
         self.eligible_since = is_eligible.then(|| self.eligible_since.unwrap_or(ctx.now));
@@ -116,11 +124,13 @@ impl Pair {
         if self.request.is_some() || !ctx.is_within_lease(group.own_vote) {
             return false;
         }
-        // A leader that stops has removed the address before its release, and may no longer vote.
+        // After a handover, take over immediately. The previous leader removed the address before it released its
+        // votes, and may be unable to vote because it is shutting down.
         if self.handed_over.is_some_and(|at| ctx.now < at + MAX_EVIDENCE_AGE) {
             return true;
         }
-        // A host whose link or check has just recovered may have been cut off, so the leader's requests need time.
+        // Wait for one lease after becoming eligible. A host whose link or health check has just recovered may have
+        // been cut off, and needs time to receive the requests of an existing leader.
         let has_listened =
             self.eligible_since.is_some_and(|since| ctx.check_due_or_schedule(since + ctx.lease));
         let must_wait = candidacy.arp_evidence.other_goes_first
@@ -128,15 +138,19 @@ impl Pair {
             && !ctx.check_due_or_schedule(round_since + HEAD_START);
         let is_vacant = match candidacy.arp_evidence.holder {
             Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
-            // A host that responds without its vote may have the address through another program.
+            // Without an ARP test, assume that the address is free only if the other host is silent. If that host
+            // responds but withholds its vote, another program may have put the address on it.
             Holder::Untestable => !has_recent_response(group, ctx),
             Holder::Untested | Holder::Other(_) => false,
         };
         has_listened && is_vacant && !must_wait && ctx.check_due_or_schedule(round_since + RESPONSE_TIME)
     }
 
-    /// Looks for a second leader. Returns the time after which this leader has to give way to it. The clients may
-    /// have followed the other leader, so the address is announced again: at its release, or here if it sends none.
+    /// Checks whether a second leader exists that takes precedence. If so, returns how long this leader waits before it
+    /// steps down.
+    ///
+    /// If this leader stays, it announces the address again, because clients may have switched to the other leader.
+    /// That happens when the other leader releases its votes, or in this function if the other leader does not respond.
     pub(super) fn time_until_yielding_to_second_leader(
         &self,
         candidacy: &Candidacy,
@@ -151,14 +165,17 @@ impl Pair {
         if answers && candidacy.arp_evidence.other_goes_first {
             return Some(ctx.lease / 2);
         }
-        // A rival that neither responds nor answers may receive nothing at all, and could not serve the clients.
+        // Stay the leader and announce the address again. This includes a second leader that sends requests, but
+        // responds neither to election messages nor to ARP: it may be unable to receive anything, and so could not
+        // serve the clients.
         if answers || self.other_leader().is_some() {
             group.request_address_announcement();
         }
         None
     }
 
-    /// Returns a second leader once, when it has given way. Call this in each step, with the stage at its beginning.
+    /// Returns the second leader after it has stepped down, and forgets it so that it is reported only once. Call this
+    /// in every step, passing the stage from the start of the step.
     pub(super) fn take_former_rival(
         &mut self,
         stage: ContestStage,
@@ -175,12 +192,14 @@ impl Pair {
             self.rival.get_or_insert(Rival::Suspected);
             return None;
         }
-        // The rival sends requests until its `stop` script has ended.
+        // The second leader keeps sending vote requests until its `stop` script has ended, so report it only after the
+        // requests have stopped.
         self.rival.take_if(|_| self.request.is_none())
     }
 
-    /// Returns whether the search for the other host is due. Votes need both hosts in each other's list of members,
-    /// and the regular reconnects are too rare to end a time with two leaders.
+    /// Returns whether it is time to contact the seeds and failed members to find the missing other host. The hosts can
+    /// only vote once they list each other as members, and the regular reconnect attempts are too infrequent to end a
+    /// split brain quickly.
     pub(super) fn begin_search_if_due(&mut self, group: &Electorate, ctx: &StepContext<'_>) -> bool {
         let is_due = group.num_alive() < 2 && ctx.check_due_or_schedule(self.next_search);
         if is_due {
@@ -209,8 +228,9 @@ impl Pair {
     }
 }
 
-/// Returns whether a member of a pair withholds its vote, because another program has the address on its host, or
-/// because that is not known yet. The other host then asks for the address before it takes over.
+/// Returns whether this host of a two-host election must withhold its vote. It does so if another program has put the
+/// floating address on this host, or if that has not been checked yet. Without the vote, the other host tests the
+/// address with ARP before it takes over.
 pub(super) fn must_withhold_vote(candidacy: &Candidacy) -> bool {
     let reasons = [Reason::AgentStarted, Reason::Address(AddressObstacle::TakenByProgram)];
     candidacy.rules.voters == Voters::Pair && reasons.map(Readiness::Excluded).contains(&candidacy.readiness)

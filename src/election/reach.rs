@@ -28,8 +28,8 @@ pub(super) struct ReachTest {
     pub(super) valid_from: Moment,
 }
 
-/// Returns the time between two tests that succeed. It grows with the group, so that the tests of all members together
-/// cause about half of the traffic of the leader.
+/// Returns the interval between two connectivity tests while the tests succeed. The interval grows with the group size,
+/// so that the tests of all members together cause about half as much traffic as the leader's vote requests.
 pub(super) fn connectivity_test_interval(lease: Duration, group_size: usize) -> Duration {
     lease.saturating_mul(u32::try_from(group_size.max(2)).unwrap_or(u32::MAX)) / 2
 }
@@ -39,7 +39,7 @@ impl ReachTest {
         self.open_since.get_or_insert(now);
     }
 
-    /// Evaluates the responses to the open requests.
+    /// Updates the result of the connectivity test, based on the responses to the requests that are outstanding.
     pub(super) fn update(&mut self, group: &Electorate, majority: usize, ctx: &StepContext<'_>) {
         let Some(open_since) = self.open_since else { return };
         let is_recent = |sent: Moment| sent >= open_since && ctx.now < sent + ctx.lease;

@@ -14,7 +14,7 @@ pub enum Reason {
     NoPartner,
     HigherPriority,
     AnotherLeader,
-    /// A vote of the previous process may not have expired yet.
+    /// The agent has just started, and a vote that it granted before the restart may not have expired yet.
     CannotVoteYet,
     WaitsForVotes,
     /// This member has a majority, but its `start` script has not succeeded yet.
@@ -32,15 +32,18 @@ pub enum Reason {
     StartFailed,
     /// This member has failed as the leader, and may lead again if no other member does.
     FailedEarlier,
-    /// A shortage has kept the repeated `start` script from running.
+    /// The periodic rerun of the `start` script could not be launched for lack of resources, for example because the
+    /// process table is full.
     StartNotLaunched,
-    /// This member has handed over without its `stop` script, which still has to run.
+    /// This member has handed over the leadership although its `stop` script could not be launched. The script still
+    /// has to run.
     StopNotLaunched,
-    /// The thread for scripts and addresses stands still.
+    /// The thread that runs scripts and manages floating addresses is blocked.
     Stalled,
     /// The votes left too little time to run the `start` script or to add the address.
     LateVotes,
-    /// The kernel has refused the address for a reason that an inspection would not find.
+    /// The kernel refused to add the floating address, for a reason that the checks before the candidacy
+    /// (`AddressObstacle`) do not detect.
     AddressRefused,
     /// The other candidates reach each other in the network of the floating addresses, but do not reach this member
     /// there.

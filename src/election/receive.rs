@@ -78,8 +78,8 @@ impl Elections {
         }
     }
 
-    /// Decides on a vote request, and records what it shows about its sender. Returns the response, or `None` if the
-    /// request is ignored.
+    /// Grants or denies a vote request, and records whether its sender claims to be the leader. Returns the response,
+    /// or `None` if the request is ignored.
     fn handle_vote_request(
         &mut self,
         ballot: &Ballot,
@@ -103,7 +103,7 @@ impl Elections {
             RequestPurpose::Contend => ballot.from < *members.local_name(),
             RequestPurpose::Lead { .. } => true,
         };
-        // Withdraw the own candidacy, because the votes would be split otherwise.
+        // Withdraw this member's candidacy in favour of the sender, to avoid a split vote.
         if election.stage == ContestStage::Candidate && sender_goes_first {
             begin_release(election, now);
             send_release(election, self.process, &mut self.voter, members, now, effects);

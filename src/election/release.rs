@@ -12,7 +12,7 @@ use crate::model::{Moment, NodeName};
 use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use std::time::Duration;
 
-/// Time between a release and its first repetition. The interval then doubles.
+/// Delay before the message that releases the votes is first retransmitted. The interval then doubles.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Ends the current round, and chooses the voter that should be the next candidate.
@@ -24,20 +24,23 @@ pub(super) fn begin_release(election: &mut Election, now: Moment) {
     election.release = Some(Release { successor, ends_term, since: now, next: now });
 }
 
-/// Returns the best offer in the responses to the requests up to the time `asked`.
+/// Returns the voter with the highest priority among those that have offered to lead. `asked` is the send time of this
+/// member's last vote requests, and only offers from shortly before that time or later are considered.
 fn choose_successor(
     election: &mut Election,
     asked: Moment,
     ends_term: bool,
     must_be_steady: bool,
 ) -> Option<NodeName> {
-    // The responses to the latest requests may still be on their way.
+    // Also accept offers from slightly earlier responses, because the responses to the latest requests may still be in
+    // flight.
     let since = asked.minus(election.result.lease / 3);
     // A candidate that has not won proposes a successor only if the successor outranks it. Otherwise two
     // candidates that cannot win would keep proposing each other.
     let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);
     let best = election.group.highest_priority_offer(since, must_be_steady).filter(is_better);
-    // The successor in a pair would take the address without asking for it, although another program has it here.
+    // In a two-host election, name no successor if another program may have put the address on this host. A named
+    // successor would take the address without testing it with ARP first.
     let successor =
         best.filter(|_| !pair::must_withhold_vote(&election.candidacy)).map(|(peer, _)| peer.name.clone());
     if ends_term {
@@ -46,12 +49,13 @@ fn choose_successor(
     successor
 }
 
-/// Chooses again if the successor has withdrawn its offer, because the other candidates would wait for it in vain. That
-/// happens if a rollout drains both hosts together.
+/// Picks a new successor if the named one no longer offers to lead, because the other candidates would wait for it in
+/// vain. This happens, for example, if a rollout takes the leader and its successor out of service at the same time.
 fn replace_withdrawn_successor(election: &mut Election, now: Moment) {
     let Some(Release { successor: Some(name), ends_term, since, .. }) = &election.release else { return };
     let has_withdrawn = election.group.peer(name).is_none_or(|peer| peer.record.offer.is_none());
-    // Once the turns have begun, a new successor would only compete with the candidate whose turn it is.
+    // Replace the successor only during its head start. After that, the other candidates begin to request votes, and a
+    // new successor would only compete with them.
     if has_withdrawn && now < *since + successor_head_start(election.result.lease) {
         let successor = choose_successor(election, election.last_requests.min(*since), *ends_term, false);
         if let Some(release) = &mut election.release {
@@ -60,7 +64,7 @@ fn replace_withdrawn_successor(election: &mut Election, now: Moment) {
     }
 }
 
-/// Sends the release of the last round to the voters, and schedules its repetition.
+/// Sends the voters the message that releases the votes of the last round, and schedules its retransmission.
 pub(super) fn send_release(
     election: &mut Election,
     process: Option<u64>,

@@ -1,13 +1,14 @@
-//! Rule for a member whose thread for scripts and addresses stands still, while the thread for the votes goes on. The
-//! votes would otherwise keep all other members from taking the address.
+//! Handles a *stall*: the thread for scripts and addresses is blocked, while the election thread keeps running. Without
+//! this rule, the leader would keep renewing its votes, and no other member could take over the floating address.
 //!
-//! **If that thread has not responded for a lease, and the address has been expired for as long, the member stops
-//! renewing its votes. It is no candidate until the thread works again.** Outside a pair, a leader with a `stop` script
-//! keeps its votes, because two hosts would act; it only ceases to be named as the leader.
+//! **The member stops renewing its votes if the script thread has not responded for one lease, and the address has been
+//! expired for at least as long. The member is not a candidate until the thread recovers.** A leader with a `stop`
+//! script keeps its votes, except in a pair, because two hosts would be active at once if another took over. Such a
+//! leader is merely no longer reported as the leader.
 //!
-//! The term lasts until its votes expire, or until the other host of a pair leads. If the thread works again before
-//! that, the term goes on. Otherwise the votes are released only when the thread has confirmed the end of the term,
-//! because the thread may still act on the last hold time that it has read.
+//! The term lasts until its votes expire, or until the other host of a pair takes over. If the thread recovers before
+//! that, the term continues. If it recovers later, the votes are released only after the thread has confirmed the end
+//! of the term, because the thread may still act on the last hold time that it read.
 
 use super::contest::Election;
 use super::exchange::{IfStalled, Readiness};
@@ -15,16 +16,20 @@ use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use crate::model::{Moment, Role};
 
-/// Applies the rule. `unanswered_since` is the time of the oldest result to which the scripts have not responded.
+/// Marks this member as ineligible if the script thread has been blocked for too long, and gives up the leadership
+/// where that is safe. `unanswered_since` is the time of the oldest election result that the thread has not
+/// acknowledged.
 pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ctx: &StepContext<'_>) {
-    // In a pair, the other host can have taken over alone while this member still has its own vote.
+    // Also check for another leader. In a two-host election, the other host can take over on its own while this
+    // member's vote for itself is still valid.
     let has_term = election.stage == ContestStage::Leader
         && ctx.now < election.term_end()
         && election.pair.other_leader().is_none();
     let candidacy = &mut election.candidacy;
     let is_needless = match (election.stage, candidacy.if_stalled) {
         (ContestStage::Standby, _) => matches!(candidacy.readiness, Readiness::Excluded(_)),
-        // Without an address, the effect of `start` does not depend on the thread.
+        // Without a floating address, a blocked script thread does no harm, because whatever the `start` script has set
+        // up stays in effect.
         (_, IfStalled::KeepVotes) => candidacy.address_expires.is_none(),
         (_, IfStalled::GiveUpVotes) => false,
     };
@@ -32,7 +37,7 @@ pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ct
     if is_needless || !ctx.check_due_or_schedule(since + ctx.lease) {
         return;
     }
-    // The next response of the scripts replaces these values.
+    // These values are temporary. The script thread overwrites them with its next `Candidacy` message when it recovers.
     candidacy.readiness = Readiness::Excluded(Reason::Stalled);
     match candidacy.if_stalled {
         IfStalled::GiveUpVotes if has_term => {}
@@ -50,7 +55,8 @@ pub(super) fn lets_votes_expire(election: &Election) -> bool {
         && election.candidacy.if_stalled == IfStalled::GiveUpVotes
 }
 
-/// Returns whether the votes of a term that a stall has ended have to be released now.
+/// Returns whether this member must now release the votes of a term that ended because the script thread was blocked.
+/// The release is due once that thread has finished the term.
 pub(super) fn owes_release(election: &Election, ctx: &StepContext<'_>) -> bool {
     let is_unreleased = election.stage == ContestStage::Standby && election.release.is_none();
     let may_be_held = ctx.now < election.lease_until + election.vote_hold_time(ctx.lease);

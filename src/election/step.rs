@@ -1,4 +1,5 @@
-//! The stages of an election, and the time and the membership table as all rules see them in one step.
+//! Types that all election rules share: the stages of an election, and the context of one step (current time and
+//! membership table).
 
 use super::group::Peer;
 use super::reason::Reason;
@@ -37,8 +38,9 @@ impl StepContext<'_> {
         self.check_due_or_await_step(time, Duration::ZERO)
     }
 
-    /// Returns whether a time has passed. If not, schedules a step for `patience` after this time. Routine messages
-    /// thereby go out with the next renewal of the votes, and need no wake-up of the sender or the receiver.
+    /// Returns whether `time` has passed. If not, schedules a step for `time + patience` at the latest. This slack lets
+    /// routine messages go out together with the next vote renewal, which saves a wake-up on both the sender and the
+    /// receiver.
     pub(super) fn check_due_or_await_step(&self, time: Moment, patience: Duration) -> bool {
         if self.now < time {
             self.next.set(self.next.get().min(time + patience));

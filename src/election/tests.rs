@@ -14,7 +14,7 @@ use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use crate::wire::message::{Ack, Ping};
 use crate::wire::message::{Alive, Message, ProbeMessage, Source};
 
-/// A member called `me`. Its scripts end at once.
+/// Test member with the name `me`. Its simulated scripts finish immediately.
 struct Candidate {
     member: TestMember,
     elections: Elections,
@@ -33,7 +33,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Creates a member that has just started, and knows others in these roles.
+    /// Creates a member that has just started. `others` has the names and roles of the other members in its table.
     fn with(voters: Option<usize>, others: &[(&'static str, &str)]) -> Candidate {
         let connected = others.iter().map(|(name, _)| *name).collect();
         let member = TestMember::alone();
@@ -74,7 +74,7 @@ impl Candidate {
         candidate
     }
 
-    /// Another member publishes a role.
+    /// Simulates that the member `who` publishes `role` in its election tag.
     fn see(&mut self, who: &str, role: &str) {
         self.incarnation += 1;
         let meta = Tags::from_pairs([format!("vip={role}")]).unwrap().encode().unwrap();
@@ -120,7 +120,8 @@ impl Candidate {
         sent
     }
 
-    /// Advances the time until the election is in this stage, for at most five seconds. Returns whether it is.
+    /// Advances the time until the election is in `stage`, for at most five seconds. Returns whether the stage was
+    /// reached.
     fn reaches_stage(&mut self, stage: ContestStage) -> bool {
         (0..1000).any(|_| {
             self.run(MS(5));
@@ -149,8 +150,8 @@ impl Candidate {
         self.responses.push((self.member.now + self.delay, from, response));
     }
 
-    /// Passes a message of another member to the elections. Returns whether the response grants a vote, if there is
-    /// one.
+    /// Delivers an election message from another member. Returns whether the response grants the vote, or `None` if
+    /// there is no vote response.
     fn receive(&mut self, from: &str, round: u32, kind: BallotKind) -> Option<bool> {
         let process = u64::from(from.as_bytes()[0]);
         let ballot = Ballot { election: "vip".into(), from: name(from), process, round, kind };
@@ -175,7 +176,7 @@ impl Candidate {
         self.elections.statuses(self.member.now)[0].to_string()
     }
 
-    /// Returns the member that `serf leader` and DNS name.
+    /// Returns the leader that `serf leader` and DNS would report.
     fn named_leader(&self) -> Option<NodeName> {
         self.elections.statuses(self.member.now).remove(0).leader
     }
@@ -231,7 +232,8 @@ fn member_leads_while_it_has_a_quorum() {
     me.connected.clear();
     let before = me.member.now;
     me.run(MS(1450));
-    // A description that is requested before the next step does not rely on the outdated role.
+    // A status that is requested after the lease has ended must not report the stale role `active`, even if no step has
+    // run since.
     assert!(me.leads() && me.elections.statuses(before + S(2))[0].role == Role::Changing);
     me.run(S(10));
     assert_eq!(me.description(), "isolated: 1 of 3 voters respond: no quorum");
@@ -299,7 +301,8 @@ fn agents_that_cannot_vote_are_waited_for() {
     me.run(MS(200));
     assert!(me.leads());
 
-    // The ack of a witness proves nothing, so the candidate waits until the old leader is declared failed.
+    // An ack from an older agent does not rule out another leader, so the candidate waits until the old leader is
+    // declared failed.
     let mut me = Candidate::with(Some(3), &[("a", "active"), ("old", "witness")]);
     me.connected = vec!["old"];
     me.run(S(10));
@@ -414,7 +417,7 @@ fn agent_that_cannot_vote_delays_a_takeover_only_briefly_if_no_voter_has_failed(
     assert!(me.leads());
 }
 
-/// Otherwise a host with a loose cable would take the address each time that it returns.
+/// Without this delay, a high-priority host with a flapping link would take over the address each time it reconnects.
 #[test]
 fn preferred_member_has_to_respond_for_five_seconds_before_the_leader_yields() {
     let mut me = Candidate::with(Some(3), &[("w1", "witness"), ("w2", "standby")]);
@@ -443,7 +446,8 @@ fn only_a_voter_can_report_another_host_with_the_address() {
     }
 }
 
-/// A successor has to wait for the hold of the last request.
+/// The hold time should stay short when possible, because a successor cannot take over until the last requested votes
+/// have expired.
 #[test]
 fn short_hold_is_extended_only_for_a_renewal_of_the_address() {
     let (usual, lease, now) = (MS(600), MS(400), Moment::ZERO);
@@ -452,7 +456,8 @@ fn short_hold_is_extended_only_for_a_renewal_of_the_address() {
     assert!(hold(MS(100)) > exchange::MIN_ADDRESS_LIFETIME + exchange::ADDRESS_EXPIRY_DELAY);
 }
 
-/// The address is renewed only after the responses have arrived, so it would lapse in a slow network otherwise.
+/// The address is renewed only after the responses have arrived. If the hold time ignored the round trip, the address
+/// would expire in a slow network.
 #[test]
 fn hold_for_an_address_allows_for_the_latest_round_trip() {
     let (lease, start) = (MS(400), Moment::ZERO);
@@ -460,7 +465,7 @@ fn hold_for_an_address_allows_for_the_latest_round_trip() {
         let mut holds = holds::Holds::default();
         holds.record_request(MS(600), lease, start);
         holds.begin_term(Some(start), start + round_trip);
-        // Later steps see the same quorum again.
+        // Recording the same quorum again in a later step must not change the measured round trip.
         holds.record_quorum(Some(start), start + MS(300));
         holds.hold_time_for_address(MS(600), lease, start + MS(300), start + MS(300))
     };
@@ -476,7 +481,8 @@ fn candidate_that_is_excluded_before_the_votes_arrive_does_not_lead() {
     assert!(!me.reaches_stage(ContestStage::Leader));
 }
 
-/// Half of the votes are a quorum only for a leader, which then waits longer before its next requests.
+/// Half of the votes are a quorum for a leader, but not for a candidate. So the candidate must keep retrying quickly,
+/// rather than wait for the leader's longer renewal interval.
 #[test]
 fn candidate_with_half_of_the_votes_soon_repeats_a_lost_request() {
     let mut me = Candidate::with(Some(4), &[("w1", "witness"), ("w2", "witness")]);

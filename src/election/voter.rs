@@ -22,7 +22,8 @@ pub(super) struct Vote {
     is_granted: bool,
     /// Set once the candidate has released the vote. The value determines how soon this member may become a candidate.
     pub(super) released: Option<Precedence>,
-    /// Value of `until` when a reload removed the election.
+    /// Value that `until` had when a reload removed the election from the configuration. `None` if the election has not
+    /// been removed.
     retired: Option<Moment>,
 }
 
@@ -59,8 +60,9 @@ impl Voter {
         self.started + startup_voting_delay(hold)
     }
 
-    /// Returns the end of a vote that this member has reserved for the leader, but cannot grant yet. A witness has to
-    /// wait for the leader's `stop_time`, which can be longer than its own.
+    /// Returns when the vote expires that this member has reserved for the leader but cannot grant yet. This happens
+    /// after a restart: the member must first wait out the leader's hold time, which can be longer than its own, for
+    /// example on a witness.
     pub(super) fn reserved_until(&self, election: &Text) -> Option<Moment> {
         self.latest_vote(election).filter(|vote| !vote.is_granted).map(|vote| vote.until)
     }
@@ -77,10 +79,11 @@ impl Voter {
         }
     }
 
-    /// Returns the end of this member's last vote. A new election may be a removed one under another name, so the first
-    /// vote in it waits for the votes in all removed elections.
+    /// Returns when this member's last vote in `election` expires. If it has not voted in this election yet, returns
+    /// the latest expiry of its votes in removed elections, because a reload may have merely renamed one of them.
     fn last_vote_end(&self, election: &Text) -> Moment {
-        // The wait is limited, because a tag can keep this member voting in a removed election.
+        // Cap the wait for removed elections. This member keeps voting in a removed election as long as it has the
+        // election's tag, so that vote might never expire.
         let retired = || {
             self.votes.values().filter_map(|vote| Some(vote.until.min(vote.retired? + MAX_STOP_TIME))).max()
         };

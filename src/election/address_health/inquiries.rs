@@ -9,8 +9,8 @@ use crate::model::{Moment, NodeName, Role};
 use crate::wire::ballot::{Ballot, BallotKind};
 use std::time::Duration;
 
-/// Time after a leader's votes have expired in which another candidate is expected to take over. After that, the
-/// address counts as vacant.
+/// Time within which another candidate is expected to take over after the leader's votes have expired. After this time,
+/// the floating address is considered to have no holder.
 const VACANCY_TIME: Duration = Duration::from_secs(4);
 
 /// Passes the current leader to the election's `AddressHealth`, and evaluates the ARP results that have arrived.
@@ -19,7 +19,7 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
     let confirmed = election.confirmed.unwrap_or(Moment::ZERO);
     election.address_health.is_vacant =
         ctx.now >= confirmed + election.vote_hold_time(ctx.lease) + VACANCY_TIME;
-    // The verdict of an earlier term is cleared when this member leads again.
+    // If this member gave up its addresses in an earlier term, clear that flag when it becomes the leader again.
     election.address_health.has_given_up &=
         election.stage != ContestStage::Leader || election.round_since <= confirmed;
     let is_pair = election.is_pair();
@@ -32,8 +32,8 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
         address_health.leader_hardware = LeaderHardware::Unreported;
     }
     let others = || group.voters().filter(|peer| peer.role != Role::Witness);
-    // A pair begins to test the address as soon as its leader falls silent, so that it has the result when the leader's
-    // votes expire.
+    // In a pair (a two-host election), treat the leader as absent as soon as its vote requests stop. This starts the
+    // ARP test for a takeover early, so that the result is ready when the leader's votes expire.
     let is_heard =
         |name: &NodeName| name == ctx.members.local_name() || !is_pair || pair.other_leader().is_some();
     let leader = leader.filter(is_heard);
@@ -46,8 +46,8 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
     address_health.update(candidacy, group, ctx.now);
 }
 
-/// Asks all candidates for their ARP results, if that request is due. A candidate without answers also receives the
-/// results of a candidate with answers. `process` is the random id of this process.
+/// Asks all candidates for their ARP results, if that request is due. A candidate that gets no ARP replies is also sent
+/// the results of a candidate that does. `process` is the random id of this process.
 pub(in crate::election) fn send_inquiries_if_due(
     election: &mut Election,
     process: Option<u64>,
@@ -107,7 +107,8 @@ pub(in crate::election) fn handle_ballot(
             election.address_health.handle_summary(&ballot.from, sent, &summary);
             Vec::new()
         }
-        // Releases before 1.5.0 ignore such a summary, because it carries the id of another process.
+        // The leader has forwarded another candidate's summary. Releases before 1.5.0 ignore this message, because it
+        // carries the leader's process id instead of the receiver's.
         BallotKind::ArpSummary { summary, .. } if election.leader(now) == Some(&ballot.from) => {
             election.address_health.handle_forwarded_summary(&summary);
             Vec::new()

@@ -47,8 +47,8 @@ impl Election {
     pub(in crate::election) fn status(&self, lease: Duration, now: Moment) -> ElectionStatus {
         let voters = self.group_size(|_| true);
         let reachable = if self.stage == ContestStage::Standby && self.reach.result == Reach::Majority {
-            // Tests are rare, and each one ends as soon as a majority has responded. So count the responses of the last
-            // two tests.
+            // A standby tests its connectivity rarely, and each test ends as soon as a majority has responded. One test
+            // can therefore miss reachable voters, so count the responses to the last two tests.
             self.num_responding(connectivity_test_interval(lease, voters) * 2 + lease, now)
                 .min(self.group.num_alive())
         } else {
@@ -70,13 +70,14 @@ impl Election {
         }
     }
 
-    /// Passes the state after a step to the history.
+    /// Records the election's current state in the history of leader changes. Called after each step.
     pub(in crate::election) fn update_history(&mut self, ctx: &StepContext<'_>) {
         let leads = self.is_active(ctx.now);
         let exclusion = &self.candidacy.details.exclusion;
         let reason = match (self.stage, self.candidacy.readiness) {
             (ContestStage::Resigning(reason), _) => reason,
-            // A stall ends a term by letting its votes expire.
+            // If the script thread is blocked, this member lets its votes expire. Report the blocked thread as the
+            // cause, rather than the lost quorum.
             (_, Readiness::Excluded(Reason::Stalled)) => Reason::Stalled,
             _ if ctx.now >= self.term_end() => Reason::NoQuorum,
             (_, Readiness::Excluded(reason)) => reason,
@@ -84,7 +85,8 @@ impl Election {
         };
         let cause = match (reason, exclusion) {
             (Reason::Excluded | Reason::CheckNotPassing, Some(cause)) => cause.clone(),
-            // An election without an address or a script is removed at once, so no candidacy has brought the cause.
+            // The exact cause is unknown here. An election without an address or a script is removed immediately,
+            // before a `Candidacy` message could report the cause.
             (Reason::Excluded, None) if self.is_removed => Cause::Withdrawn,
             _ => Cause::Other(reason),
         };

@@ -3,7 +3,7 @@
 use super::*;
 
 impl Candidate {
-    /// Lets another member send the requests of a leader for a second.
+    /// Simulates one second of vote requests from `leader`, in which it claims to be the leader.
     pub(super) fn follow(&mut self, leader: &str, round: u32) {
         for _ in 0..2 {
             self.run(MS(500));
@@ -16,7 +16,7 @@ impl Candidate {
         self.run(MS(5));
     }
 
-    /// Returns the changes after the first leader.
+    /// Returns the descriptions of the recorded leader changes, without the entry for the first leader.
     pub(super) fn story(&self) -> Vec<String> {
         let changes = self.elections.history(&"vip".into(), self.member.now).unwrap().changes;
         changes.iter().filter(|it| it.kind.departure().is_some()).map(|it| it.kind.to_string()).collect()

@@ -23,7 +23,8 @@ fn host_does_not_lead_alone_while_requests_of_the_other_one_arrive() {
     assert!(me.leads());
 }
 
-/// The other host may be a second leader, and answers long before the table lists it as alive.
+/// A host that is listed as failed may be a second leader, and can respond long before the membership table lists it as
+/// alive again.
 #[test]
 fn host_that_is_listed_as_failed_from_the_start_is_asked_for_its_vote() {
     let mut me = host_of_pair();
