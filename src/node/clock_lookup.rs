@@ -1,5 +1,6 @@
-//! Requests a sync when this agent receives a stamp for which it has no running cluster clock. This happens after two
-//! clusters have merged, after all members have restarted, and while a join of this agent is in progress.
+//! Requests a sync when this agent receives a timestamp from a cluster clock that it does not have, or has not
+//! synchronized since a restart. This happens after two clusters have merged, after all members have restarted, and
+//! while this agent is joining.
 
 use crate::membership::{Members, StreamRequest};
 use crate::model::Moment;
@@ -7,20 +8,21 @@ use fastrand::Rng;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Minimum time between two of these syncs. It limits the load that forged stamps can cause.
+/// Minimum interval between two syncs that fetch an unknown cluster clock. It limits the load that forged timestamps
+/// can cause.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct ClockLookup {
-    /// Address from which the latest stamp with an unknown clock has arrived. `None` if no sync is pending.
+    /// Sender of the latest timestamp that refers to an unknown cluster clock. `None` if no sync is pending.
     source: Option<SocketAddr>,
     /// Earliest time for the next sync.
     next_at: Moment,
 }
 
 impl ClockLookup {
-    /// Schedules a sync with `source`. The sync takes place even if the clock arrives in the meantime, because it also
-    /// delivers any event that this agent has dropped for lack of the clock.
+    /// Schedules a sync with `source` to fetch an unknown cluster clock. The sync takes place even if the clock arrives
+    /// in the meantime, because it also delivers any events that this agent dropped while the clock was missing.
     pub(super) fn request(&mut self, source: SocketAddr) {
         self.source = Some(source);
     }

@@ -37,7 +37,8 @@ pub struct PendingUpdates {
     tcp_ping_results: Vec<(u32, TcpPingResult)>,
     /// Members that have pinged this agent for the first time.
     pinged_by: Vec<NodeName>,
-    /// Whether a member has pinged this agent while its name was contested.
+    /// Whether a known member has pinged this agent while another process claimed this agent's name. Such a ping ends
+    /// the name conflict in this agent's favour.
     settles_name: bool,
 }
 
@@ -72,8 +73,8 @@ impl DatagramProtocol {
         }
     }
 
-    /// Returns the address that this agent advertised when it last received a ping while it listed other active members.
-    /// Such a ping proves that the agent has joined a cluster, and that this address works.
+    /// Returns the address that this agent was advertising when it last received a ping while it had other active
+    /// members. Such a ping proves that the agent has joined a cluster and is reachable at this address.
     pub fn last_pinged_address(&self) -> Option<SocketAddr> {
         self.reached_at
     }
@@ -153,8 +154,9 @@ impl DatagramProtocol {
                         if ping.node == *me && ping.source.node != *me && members.num_active() > 1 {
                             self.reached_at = Some(members.local_row().addr);
                         }
-                        // The source of the datagram is not compared, because a member behind NAT or with several
-                        // addresses sends from another address than the one that it advertises.
+                        // Identify the sender by the address in the ping, not by the source address of the datagram. A
+                        // member behind NAT or with several addresses may send from an address other than the one it
+                        // advertises.
                         updates.settles_name |= ping.node == *me
                             && members.is_name_contested()
                             && members.row_at(&ping.source.node, ping.source.addr).is_some();
@@ -183,13 +185,13 @@ impl DatagramProtocol {
         updates
     }
 
-    /// Stores and judges an event from a datagram, if it is new. The event thread cannot judge it, because a sync may
-    /// have raised the minimum Lamport time by then.
+    /// Stores a user event from a datagram if it is new, and decides whether to deliver it. The decision cannot be left
+    /// to the event thread, because a sync may have raised the minimum Lamport time by then.
     ///
-    /// If this agent lacks the running clock that the stamp refers to, it requests a sync. A broadcast is then stored
-    /// without its stamp, because this agent could not pass the clock on. Two kinds of events are dropped until the
-    /// sync delivers them: an event from a repair, which may be very old, and an event that would be skipped without
-    /// its stamp, because the stamp can still show that it is new.
+    /// If the event's timestamp refers to a cluster clock that is not running on this agent, the agent requests a sync.
+    /// It stores the event without the timestamp, because it could not forward the clock along with the event. Two
+    /// kinds of events are dropped instead, and delivered by the sync: retransmitted events, which may be very old, and
+    /// events that would be skipped without a timestamp, because the timestamp may show that they are new.
     fn store_event(
         &mut self,
         mut event: UserEvent,
@@ -233,7 +235,7 @@ impl DatagramProtocol {
         }
     }
 
-    /// Adds the time of the cluster to the acks for members that support stamps.
+    /// Piggybacks the current time of the cluster clock on outgoing acks, if the receiver supports event timestamps.
     fn attach_cluster_clock(&self, members: &Members, now: Moment, effects: &mut Effects) {
         for transmit in effects.transmits.iter_mut().filter(|transmit| transmit.allow_piggyback) {
             let is_ack = |message: &Message| matches!(message, Message::Probe(ProbeMessage::Ack(_)));

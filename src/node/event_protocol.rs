@@ -1,8 +1,8 @@
 //! State machine for user events and queries. It detects duplicates, coalesces events, and delivers all events in
 //! order. It also handles key commands and name conflicts.
 //!
-//! This file handles member events and user events; the other files handle requests of RPC clients, queries, internal
-//! queries, keys, runs and surveys.
+//! This file handles member events and user events. The other files handle requests of RPC clients, queries, internal
+//! queries, keys, `serf run` and `serf jobs`.
 
 mod admission;
 mod internal;
@@ -69,7 +69,7 @@ pub struct EventSettings {
 pub struct EventContext<'a> {
     pub members: &'a Members,
     pub now: Moment,
-    /// Unix time of the system clock. It only dates the records of `serf jobs`.
+    /// Current Unix time of the system clock. It is used only for the timestamps that `serf jobs` shows.
     pub date: Duration,
     pub rng: &'a mut Rng,
     pub output: &'a mut EventOutput,
@@ -85,7 +85,7 @@ enum QueryOwner {
     NameVote,
 }
 
-/// Survey of `serf jobs` or `serf version -all`, with the id of the RPC request that has started it.
+/// Request to the members for `serf jobs` or `serf version -all`, with the id of the RPC request that started it.
 #[derive(Debug)]
 struct ClientSurvey {
     request_id: RequestId,
@@ -95,7 +95,7 @@ struct ClientSurvey {
 /// State of `serf run` and `serf jobs`.
 #[derive(Debug, Default)]
 struct Runs {
-    /// Runs that clients of this agent have started.
+    /// `serf run` commands in progress that clients of this agent have started.
     rollouts: BTreeMap<RequestId, Rollout>,
     jobs: Jobs,
     history: History,
@@ -206,8 +206,8 @@ impl EventProtocol {
         self.update_event_receivers();
     }
 
-    /// Lets the script executor record the user events that match an event handler, instead of this state machine. An
-    /// event that still waits for its handler would otherwise be lost in a restart.
+    /// Makes the script executor, instead of this state machine, mark user events as handled in the snapshot if they
+    /// match an event handler. This keeps a restart from losing an event that is still queued for its handler.
     pub fn let_scripts_record_user_events(&mut self) {
         self.recorder = EventRecorder::Scripts;
     }
@@ -401,8 +401,9 @@ impl EventProtocol {
     }
 
     fn record_handled(&self, event: &UserEvent, ctx: &mut EventContext) {
-        // If no handler or RPC stream receives user events, skipping an event does no harm. Only raise the floor then,
-        // which saves one snapshot line per event.
+        // If a handler or RPC stream receives user events, record each event individually. If none does, skipping an
+        // event after a restart is harmless, so only raise the Lamport time below which all events are considered
+        // handled. That saves one snapshot line per event.
         let line = if self.events.has_receivers() {
             Line::Handled(event.key())
         } else {
@@ -426,7 +427,7 @@ impl EventProtocol {
         let event = self.events.create_event(name, payload, coalesce, ctx.now)?;
         self.deliver_user_event(event.clone(), ctx);
         // Do not broadcast while this agent is alone. Members that join soon afterwards would receive the event without
-        // the clock of its stamp. They get both from a sync instead.
+        // the cluster clock that its timestamp refers to. They get both the event and the clock from a sync instead.
         if ctx.members.num_active() > 1 {
             request_broadcast(event, ctx);
         }
@@ -486,8 +487,8 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
             Some(Line::Active(member.name.clone(), member.addr, description))
         }
         MemberEventKind::Leave | MemberEventKind::Failed => Some(Line::from_event(event)),
-        // Keep the address of a reaped member that has not responded since this agent restarted. This host may be the
-        // one that is cut off, and needs the address to rejoin.
+        // Keep the address of a reaped member in the snapshot if the member has not responded since this agent
+        // restarted. This host may be the one that is cut off, and would need the address to rejoin.
         MemberEventKind::Reap => None,
     };
     ctx.output.snapshot_lines.extend(line);
@@ -496,7 +497,7 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
     }
 }
 
-/// Passes the present entry of a member to the snapshot.
+/// Adds a snapshot line with the member's current state in the table: active, failed or left, or no longer listed.
 fn record_listing(name: &NodeName, ctx: &mut EventContext) {
     let line = ctx.members.snapshot_entry(name, ctx.now).map(|listing| match listing {
         SnapshotEntry::Active(row) => {

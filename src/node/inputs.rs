@@ -50,8 +50,8 @@ pub struct RequestId(pub u64);
 /// Input for [`EventProtocol`](super::EventProtocol).
 #[derive(Debug)]
 pub enum EventInput {
-    /// New user event from a datagram, with the decision whether it runs. It is already stored in
-    /// [`UserEvents`](crate::messaging::events::user_events::UserEvents).
+    /// New user event from a datagram, with `Ok` if it is to be delivered, or the reason for skipping it. The event is
+    /// already stored in [`UserEvents`](crate::messaging::events::user_events::UserEvents).
     UserEvent(Arc<UserEvent>, Result<(), SkipReason>),
     Query(Query),
     QueryResponse(QueryResponse),
@@ -79,9 +79,10 @@ pub enum EventInput {
         /// Output of the handler. `None` if no handler responds.
         response: Option<Vec<u8>>,
     },
-    /// Report of this member's scripts about the jobs of `serf run`.
+    /// Progress report from this member's script executor about the jobs of `serf run`.
     JobUpdate(Box<JobUpdate>),
-    /// History of the previous process. It has to precede the first [`EventInput::JobUpdate`].
+    /// Job history that was saved before the agent restarted. This input must precede the first
+    /// [`EventInput::JobUpdate`].
     StoredHistory(Box<MemberHistory>),
     /// The client of this run has cancelled it, or has disappeared.
     CancelRun(JobId),
@@ -166,8 +167,8 @@ pub enum HistorySource {
     Request,
     /// The other member has responded to a push/pull or delta sync of this agent.
     Response,
-    /// The other member was unknown to this agent, and has responded to a join that this agent began while it was
-    /// alone.
+    /// The history is the response to a join. This agent was alone when it began the join, and did not know the
+    /// responding member.
     Join,
     /// The Lamport clocks come from a ping or an ack, which carries no events.
     Ping,

@@ -54,7 +54,8 @@ pub struct EventOutput {
     pub replies: Vec<(RequestId, EventReply)>,
     /// Events to deliver to the daemon, or to the program that embeds the member.
     pub events: Vec<Event>,
-    /// Events of `serf run` for the scripts. A member without handlers and checks has none.
+    /// Events about `serf run` jobs, for the script executor. Always empty on a member without event handlers and
+    /// health checks.
     pub job_events: Vec<JobEvent>,
     /// Changes of the keyring and its file, each with the query that has requested the change.
     /// [`EventInput::KeyChangeFinished`] reports the result.
@@ -101,8 +102,9 @@ pub enum FetchUrgency {
     Nothing,
     /// Members have joined or changed. These events are coalesced anyway, so they can wait a moment for further events.
     Soon,
-    /// Used when members have failed or left, because queries may be waiting for their responses. Also used when a
-    /// member is drained, or another process claims the name of this agent.
+    /// Fetch the events immediately. Used when members have failed or left, because queries may be waiting for their
+    /// responses. Also used when a rollout takes a member out of service, or another process claims the name of this
+    /// agent.
     Now,
 }
 
@@ -127,10 +129,12 @@ pub enum EventReply {
     Responded(Result<(), QueryError>),
     /// Responses of all members to a key command, or the reason why the query was not sent.
     Keys(Result<Box<KeyReport>, Problem>),
-    /// Response of each member to a query of a rotation. If the query was not sent, the reply is [`EventReply::Keys`].
+    /// Each member's response to a query that is part of a key rotation. If the query was not sent, the reply is
+    /// [`EventReply::Keys`].
     Rotation(RotationReport),
     Run(RunProgress),
-    /// Result of starting a survey. The histories of the members follow as [`EventReply::Progress`].
+    /// Result of starting a `serf jobs` or `serf version -all` request. The members' responses follow as
+    /// [`EventReply::Progress`].
     SurveyStarted(Result<SurveyPlan, Problem>),
 }
 

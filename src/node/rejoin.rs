@@ -55,8 +55,9 @@ pub fn choose_former_members(
     alive
 }
 
-/// Returns whether `addr` is the address of this agent, or a loopback address with the same port, which the agent had
-/// before it was opened to the network. The snapshot of a renamed host lists its former name at such an address.
+/// Returns whether `addr` is this agent's current address, or a loopback address with the same port, which the agent
+/// may have used before it was configured to listen on the network. If the host was renamed, its snapshot lists the old
+/// name at such an address, and the agent must not try to rejoin itself.
 fn is_own_address(addr: SocketAddr, own: SocketAddr) -> bool {
     let was_closed = addr.ip().is_loopback() && !own.ip().is_loopback() && addr.port() == own.port();
     addr == own || was_closed

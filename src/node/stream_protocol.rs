@@ -73,20 +73,23 @@ pub struct StreamProtocol {
     reconnect: ReconnectSchedule,
     /// Whether the next sync also requests the failed, left and pruned members.
     is_departure_request_due: bool,
-    /// Earliest time at which this agent sends a departure request in reaction to another member's request.
+    /// Earliest time at which this agent may again react to a member's request for failed and left members by sending
+    /// its own request back.
     next_invitation: Moment,
     /// Whether this process has synced with another member. Until then, it cannot tell whether the members of its
     /// snapshot belong to the cluster that it joins.
     has_synced: bool,
-    /// Set when a sync has revealed a long absence of this agent.
+    /// Member that has revealed in a sync that this agent was offline for a long time. For a few seconds, lists of
+    /// failed and left members are accepted only from that member.
     sole_source: Option<sole_source::SoleSource>,
     pub seeds: Seeds,
-    /// Keys of this member, which `serf init` compares with its own.
+    /// Encryption keys of this member. `serf init` on a new host compares their checksum with that of its own keys.
     pub keyring: Option<SharedKeyring>,
     joins: BTreeMap<JoinId, Join>,
     next_join: u64,
     user_events: UserEvents,
-    /// Addresses of the members in the snapshot. A join to one of them is a return to the same cluster.
+    /// Addresses of the members in the snapshot. Joining one of these addresses means that this agent is returning to
+    /// its previous cluster.
     pub former_addrs: BTreeSet<SocketAddr>,
     sessions: BTreeMap<DeltaSessionId, DeltaSession>,
     next_session_id: u64,
@@ -220,7 +223,8 @@ impl StreamProtocol {
         let is_present = |row: &&PeerRow| matches!(row.state, PeerState::Alive | PeerState::Suspect);
         let supports_delta_sync =
             remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_delta_sync());
-        // With `native_only`, the first message of a join has no clocks even if its sender supports them.
+        // Also check the versions in the rows. With `native_only`, the first message of a join carries no cluster
+        // clocks, even if its sender supports them.
         let supports_stamps = remote_state.event_history.cluster.is_some()
             || remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_stamps());
         let sync =
@@ -298,7 +302,7 @@ impl StreamProtocol {
     fn log_reconnect(&self, display_name: &dyn std::fmt::Display, addr: SocketAddr) {
         let level = match self.reconnect.latest_cause() {
             ReconnectCause::Interval => log::Level::Info,
-            // A search is repeated every second.
+            // The search for the other host of a two-host election repeats every second, so log it only at debug level.
             ReconnectCause::Search => log::Level::Debug,
         };
         log::log!(target: "serf", level, "attempting reconnect to {display_name} {addr}");
@@ -341,8 +345,8 @@ impl StreamProtocol {
             PendingSync::OpenPushPull { to, purpose } => {
                 let is_join = matches!(purpose, StreamPurpose::Join(_) | StreamPurpose::JoinAddress(_));
                 if is_join && to.dialect == Dialect::NativeWithoutStamps {
-                    // Omit the events, because this dialect would strip their stamps. The receiver may support stamps
-                    // after all, and then gets the events with their stamps in a later sync.
+                    // Omit the events, because this dialect would strip their timestamps. If the receiver turns out to
+                    // support timestamps, it gets the complete events in a later sync.
                     event_history.events.clear();
                 }
                 let state = match purpose {
@@ -355,9 +359,9 @@ impl StreamProtocol {
         });
     }
 
-    /// Starts a delta sync after a push/pull with a partial state, unless both members already have the complete state.
-    /// `num_rows` is the number of rows in the received state, and `was_alone` states whether this agent had
-    /// no other active members before.
+    /// Starts a delta sync after a push/pull that may have transferred only part of the table. Does nothing if both
+    /// members already have the complete state. `num_rows` is the number of rows received, and `was_alone` is true if
+    /// this agent had no other active members before the push/pull.
     fn continue_with_delta_sync(
         &self,
         peer: SocketAddr,
@@ -379,7 +383,8 @@ impl StreamProtocol {
         let sync = if row.versions.supports_delta_sync() {
             PendingSync::DeltaSync { node, to, is_newcomer: was_alone }
         } else if was_alone {
-            // Members without delta sync always send their complete state, and this agent had only its own row to send.
+            // No further sync is needed. A member without delta sync always sends its complete state, and this agent
+            // had only its own row to send.
             return;
         } else {
             PendingSync::OpenPushPull { to, purpose: StreamPurpose::PushPull(node) }
@@ -436,8 +441,9 @@ impl StreamProtocol {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
-                // Classify the join only if this agent was alone. A seed behind NAT is contacted repeatedly although it
-                // is a member, and would count as a stranger each time.
+                // Check whether the peer belongs to an unknown cluster only if this agent was alone. A seed behind NAT
+                // is contacted repeatedly although it is already a member, and its address would look unknown each
+                // time.
                 let sync_reason = if was_alone {
                     self.classify_join(peer, &remote_state.rows, ctx)
                 } else {
@@ -448,8 +454,8 @@ impl StreamProtocol {
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
                 self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
             }
-            // An ack without a digest means that this agent is not in the member's table. The member therefore belongs
-            // to another cluster now.
+            // An ack without a digest means that the member does not have this agent in its table. The member has
+            // therefore moved to another cluster, so stop trying to reconnect to it.
             (
                 StreamPurpose::Reconnect { node, has_left: true, .. },
                 StreamMessage::Ack(Ack { digest: None, .. }),
@@ -492,7 +498,8 @@ impl StreamProtocol {
     }
 }
 
-/// Starts a push/pull with a failed or left member, after the process at its address has confirmed the name.
+/// Starts a push/pull with a failed or left member, after a ping has confirmed that the process at its address still
+/// has the member's name.
 fn start_reconnect_sync(node: &NodeName, to: Target, has_left: bool, ctx: &mut StreamContext) {
     if has_left && let Some(since) = ctx.table.members.row(node).map(|row| row.state_since) {
         // A member that was listed as left is running. The member's report of its own state has precedence over the

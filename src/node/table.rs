@@ -83,7 +83,7 @@ pub trait YieldingTable: DerefMut<Target = Table> {
     fn yield_lock(&mut self);
 }
 
-/// Table without a lock.
+/// Implementation for a table that is not behind a lock, so there is nothing to release.
 impl YieldingTable for &mut Table {
     fn yield_lock(&mut self) {}
 }

@@ -12,8 +12,9 @@ use crate::telemetry::counters;
 use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind};
 use std::time::Duration;
 
-/// Minimum time for which connections to the caller have to fail before it gets only the end of an output. A firewall
-/// can reject them for a moment while it reloads its rules.
+/// Minimum time for which TCP connections to the caller of `serf run` must fail before a truncated response, with only
+/// the end of the job's output, is sent over UDP instead. A firewall can reject connections briefly while it reloads
+/// its rules.
 const SUBSTITUTE_DELAY: Duration = Duration::from_secs(3);
 
 /// Maximum number of concurrent `serf run` commands that this agent executes.
@@ -67,7 +68,8 @@ impl EventProtocol {
             .map(|(request_id, _)| *request_id)
     }
 
-    /// Applies a step to the run of an RPC request, unless the run has ended, and sends its queries and reports.
+    /// Calls `step` on the `serf run` that belongs to `request_id`, then sends the resulting queries and progress
+    /// reports. Does nothing if the run has ended.
     pub(super) fn advance_run(
         &mut self,
         request_id: RequestId,
@@ -102,8 +104,9 @@ impl EventProtocol {
         }
     }
 
-    /// Handles the query `_serf_run`. It bypasses the usual checks for outdated and duplicate queries, because its
-    /// ticket already ensures that a job runs at most once.
+    /// Handles the query `_serf_run`. The query bypasses the usual checks for outdated and duplicate queries, because
+    /// the run protocol has its own replay protection (a ticket issued by the target), which ensures that a job runs at
+    /// most once.
     pub(super) fn handle_job_request(&mut self, query: &Query, ctx: &mut EventContext) {
         if !Self::is_direct_query_of_member(query, ctx) {
             return;

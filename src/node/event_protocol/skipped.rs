@@ -1,5 +1,5 @@
-//! Log lines about the user events that this member does not run. A sync delivers its events in several parts, so they
-//! are collected for a moment and logged together.
+//! Logs the user events that this member skips instead of delivering. A sync delivers its events in several chunks, so
+//! skipped events are collected briefly and logged together.
 
 use crate::messaging::events::event_rule::SkipReason;
 use crate::model::{Moment, Text, UserEvent};

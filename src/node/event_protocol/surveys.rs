@@ -9,10 +9,11 @@ use crate::node::inputs::RequestId;
 use crate::runs::{MAX_HISTORY_BYTES, Survey, SurveyParams};
 use crate::wire::message::{Message, Query, QueryResponse};
 
-/// Maximum number of concurrent surveys for clients. Read-only clients are counted separately, so that they cannot
-/// lock out the other clients.
+/// Maximum number of concurrent `serf jobs` and `serf version -all` requests. Read-only clients are counted separately,
+/// so that they cannot lock out the other clients.
 const MAX_SURVEYS: usize = 8;
-/// Maximum size of a response, in bytes. It leaves room for entries that have grown since the limits were applied.
+/// Maximum size of a member's response with its job history, in bytes. It is twice the size limit of a history, because
+/// entries can grow after that limit was last enforced.
 const MAX_RESPONSE_BYTES: usize = 2 * MAX_HISTORY_BYTES;
 
 impl EventProtocol {
@@ -36,7 +37,8 @@ impl EventProtocol {
         self.tick_surveys(ctx);
     }
 
-    /// Sends the queries that are due, and ends the surveys that are complete.
+    /// Sends the due queries of all `serf jobs` and `serf version -all` requests, and ends the requests that are
+    /// complete.
     pub(super) fn tick_surveys(&mut self, ctx: &mut EventContext) {
         let mut queries = Vec::new();
         self.runs.surveys.retain_mut(|ClientSurvey { request_id, survey }| {
@@ -55,12 +57,12 @@ impl EventProtocol {
         }
     }
 
-    /// Returns the id of the RPC request whose survey sent this query.
+    /// Returns the id of the RPC request (`serf jobs` or `serf version -all`) that sent this query.
     pub(super) fn request_id_for_survey(&self, key: QueryKey) -> Option<RequestId> {
         self.runs.surveys.iter().find(|it| it.survey.key() == key).map(|it| it.request_id)
     }
 
-    /// Passes the history of a member to the client, which decodes it.
+    /// Forwards a member's job history to the RPC client without decoding it.
     pub(super) fn handle_survey_response(&mut self, response: QueryResponse, ctx: &mut EventContext) {
         let key = response.key();
         let QueryResponse { from, payload, .. } = response;

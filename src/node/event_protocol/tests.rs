@@ -298,7 +298,8 @@ fn decline_is_sent_once_and_a_late_response_is_still_sent() {
     }
 }
 
-/// The agent stores user events while it handles a datagram, but queries only later.
+/// Ordering needs a test because the two take different paths: user events are stored while the datagram is handled,
+/// and queries only later.
 #[test]
 fn events_and_queries_of_a_datagram_are_delivered_in_their_order() {
     let mut agent = TestEventProtocol::with(&["a"], None);
@@ -385,7 +386,7 @@ fn key_change_is_acknowledged_after_its_execution() {
     assert_eq!(describe(&refused), ["no keys: illegal base64 data at input byte 0"]);
 }
 
-/// Members with different keys could no longer communicate.
+/// A key change on only some members is rejected, because members with different keys could no longer communicate.
 #[test]
 fn key_changes_for_some_members_are_rejected() {
     let ring = Keyring::from_keys([Key::new(&[1; 16]).unwrap()]).unwrap();

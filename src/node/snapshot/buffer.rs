@@ -19,12 +19,13 @@ pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 const MAX_WAITING_BYTES: usize = 64 * 1024;
 /// Interval after which the line with the cluster clocks is written again, if other lines are being written anyway.
 const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum interval between two date lines. After a power failure, the ages of failed and left members continue from
-/// the last stored date.
+/// Maximum interval between two lines that record the current date. After a power failure, the agent computes the ages
+/// of failed and left members from the last stored date.
 const DATE_INTERVAL: Duration = Duration::from_secs(3600);
-/// Minimum interval between two writes of changed tags. A tag can change far more often than flash memory tolerates.
+/// Minimum interval between two writes of changed tags. Tags can change so often that writing every change would wear
+/// out flash storage.
 const TAGS_INTERVAL: Duration = Duration::from_secs(60);
-/// Minimum interval between two warnings about waiting events that do not fit into the snapshot.
+/// Minimum interval between two warnings that the snapshot has no room for a user event that is queued for a handler.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Condition under which the line with the cluster record is written next.
@@ -54,7 +55,8 @@ pub struct SnapshotBuffer {
     /// Lamport times that were last written to the file. The clocks can advance hundreds of times per second, so only
     /// their latest values are written.
     written_clocks: Clocks,
-    /// Unwritten events. They are encoded only when they are written, so that a burst cannot overflow `lines`.
+    /// Handled user events that have not been written yet. They are encoded only when they are written, so that a burst
+    /// of events cannot overflow `lines`.
     unwritten_events: HandledEvents,
     written_floor: LamportTime,
     unwritten_waiting: UnwrittenChanges,
@@ -84,8 +86,8 @@ impl SnapshotBuffer {
             retagged: BTreeSet::new(),
             tags_due: Moment::ZERO,
             unwritten_events: HandledEvents::default(),
-            // Start at zero, so that the floor of the handled events is written again. The loaded floor may only have
-            // been derived from the event clock of an older release.
+            // Start at zero to force a new `handled-before` line. The loaded value may not be in the file, because it
+            // can be derived from the `event-clock` line of an older release.
             written_floor: LamportTime::ZERO,
             unwritten_waiting: UnwrittenChanges::default(),
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
@@ -148,9 +150,9 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Records the progress of a user event in the queues of the event handlers. The first report marks the event as
-    /// handled, because from then on the snapshot lists the handlers that still have to run. Call
-    /// [`SnapshotBuffer::take_lines`] soon.
+    /// Records that a user event was added to or removed from the queues of the event handlers. The event is marked as
+    /// handled as soon as it is queued, because from then on the snapshot lists the handlers that still have to run.
+    /// Call [`SnapshotBuffer::take_lines`] soon afterwards.
     pub fn record_progress(&mut self, progress: EventProgress, now: Moment) {
         match progress {
             EventProgress::Queued(waiting) => {
@@ -202,8 +204,9 @@ impl SnapshotBuffer {
 
     /// Removes and returns the lines for all changes since the last call.
     ///
-    /// A crash can truncate the written text anywhere. Even then, the order of the lines ensures that `event-clock` is
-    /// never ahead of the record of handled events, and that a waiting event is stored before it counts as handled.
+    /// A crash can truncate the written text anywhere. The lines are ordered so that two things hold even then:
+    /// `event-clock` is never ahead of the record of handled events, and an event that is queued for a handler is
+    /// stored before it is marked as handled.
     pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
         self.append_tags_if_due(now);
         self.append_date_if_due(now);
@@ -213,15 +216,15 @@ impl SnapshotBuffer {
         let waiting = self.unwritten_waiting.take_lines(&self.state.waiting);
         let has_lines =
             clocks != written || !waiting.is_empty() || !events.is_empty() || !self.lines.is_empty();
-        // Write the event clock again with a changed cluster record, because a compaction may have written a different
-        // value for the previous record.
+        // Whenever the cluster record changes, write the event clock again too. The event clock is derived from that
+        // record, and a compaction may have written a value that was based on the previous record.
         let repeats_event_clock = self.cluster_write == ClusterWrite::Required;
         let cluster = self.take_cluster_line(has_lines, now);
 
         let mut text = Vec::new();
         let mut written_query = written.query;
-        // Earlier releases refuse a file that has only comments and `clock` or `leave` lines. After a leave, the file may
-        // have been emptied.
+        // Start with a `query-clock` line, because earlier releases reject a file that has only comments and `clock` or
+        // `leave` lines. Repeat the line after a leave, because the file may have been emptied.
         if (has_lines || cluster.is_some()) && (!self.is_recognizable || self.state.has_left()) {
             text.extend(Line::Clock(ClockKind::Query, clocks.query).to_bytes());
             written_query = clocks.query;
@@ -262,7 +265,7 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Adds the date to the unwritten lines if members have changed, or if it is due anyway.
+    /// Appends a date line to the unwritten lines if they contain member changes, or if the periodic date line is due.
     fn append_date_if_due(&mut self, now: Moment) {
         if self.lines.is_empty() && now < self.date_due {
             return;
@@ -279,7 +282,8 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Returns the `HandledBefore` line if the floor of the handled events has risen, and a `Handled` line for each
+    /// Returns the lines for newly handled user events. A `HandledBefore` line comes first if the floor has risen,
+    /// which is the Lamport time below which events are not listed individually. A `Handled` line follows for each
     /// unwritten event at or above the floor.
     fn take_event_lines(&mut self) -> Vec<Line> {
         let floor = self.state.handled().floor();
@@ -292,7 +296,8 @@ impl SnapshotBuffer {
         lines
     }
 
-    /// Returns the cluster line if it has to be written now. `has_lines` is whether other lines are written.
+    /// Returns the line with the cluster record if it is due. `has_lines` tells whether this write contains other lines
+    /// anyway.
     fn take_cluster_line(&mut self, has_lines: bool, now: Moment) -> Option<Line> {
         let has_clocks =
             matches!(&self.reported_cluster, Some((ClusterRecord { belonging: Belonging::Dated(_), .. }, _)));

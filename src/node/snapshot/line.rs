@@ -32,7 +32,7 @@ pub const MAX_LINE_BYTES: usize = 1024;
 pub struct Description {
     pub meta: Meta,
     pub versions: Versions,
-    /// Lamport time of the last intent about the member.
+    /// Lamport time of the member's last join or leave intent.
     pub ltime: LamportTime,
 }
 
@@ -45,18 +45,18 @@ pub enum Line {
     NotAlive(NodeName),
     /// The member is alive, and has this address and description.
     Active(NodeName, SocketAddr, Description),
-    /// The member is listed as failed or left, or was removed.
+    /// The member has failed or left, or was pruned or reaped from the member list.
     Departed(Box<DatedDeparture>),
     /// The member is no longer in the member list, but its address may still be used to rejoin.
     Unlisted(NodeName),
-    /// The agent was running at this date.
+    /// Date at which the agent was known to be running.
     Date(Duration),
     Completeness(Completeness),
-    /// The clock has reached this time.
+    /// Latest value of one of the Lamport clocks.
     Clock(ClockKind, LamportTime),
     /// This agent has left the cluster.
     Leave,
-    /// This agent belongs to this cluster.
+    /// Identity and clocks of the cluster to which this agent belongs.
     Cluster(ClusterRecord),
     /// The user event must not be delivered again.
     Handled(EventKey),
@@ -75,8 +75,8 @@ impl Line {
         }
     }
 
-    /// Parses a line without its line feed. Returns `Ok(None)` for unknown comments and other lines that are ignored on
-    /// purpose. The comments of `member_lines` have a parser of their own.
+    /// Parses a line without its line feed. Returns `Ok(None)` for unknown comments and other lines that are
+    /// deliberately ignored. Comment lines about members (see `member_lines`) are parsed by `MemberParser` instead.
     pub fn parse(line: &[u8]) -> Result<Option<Line>, InvalidLine> {
         if let Some(value) = line.strip_prefix(CLUSTER.as_bytes()) {
             return Ok(Some(Line::Cluster(comment::parse_cluster(parse_utf8(value)?)?)));

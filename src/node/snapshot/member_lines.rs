@@ -1,5 +1,5 @@
-//! Lines of a snapshot file from which a restarted agent restores its list of members. Older programs take them for
-//! comments.
+//! Lines of a snapshot file from which a restarted agent restores its member list. They start with `#`, so HashiCorp's
+//! Serf and earlier releases ignore them as comments.
 //!
 //! ```text
 //! alive: web-1 10.0.0.7:7946
@@ -71,9 +71,10 @@ pub(super) fn encode_completeness(completeness: Completeness) -> String {
     match completeness {
         Completeness::Unknown => format!("{FORGOT}{UNDATED}\n"),
         Completeness::KeptSince(date) => format!("{FORGOT}{}\n", to_millis(date)),
-        // Write a `forgot` line before the `complete` line. Release 1.3.0 treats a file without `forgot` as complete,
-        // and that rule would apply if the `complete` line were lost. Release 1.3.0 itself also has to treat the list
-        // as incomplete, because it drops members whose dates seem too old.
+        // Write a `forgot` line, which marks the member list as incomplete, and then override it with `complete`. A
+        // file with neither line is read as complete, as in release 1.3.0, so losing the `complete` line must leave
+        // `forgot` behind. Release 1.3.0 sees only `forgot`, which is correct for it, because it drops members whose
+        // dates seem too old.
         Completeness::Complete => format!("{FORGOT}{UNDATED}\n{COMPLETE}yes\n"),
     }
 }

@@ -27,8 +27,8 @@ pub struct MemberParser {
 }
 
 impl MemberParser {
-    /// Parses a line like [`Line::parse`], and also the comments about members. Call this for every line of the file.
-    /// A departure whose details are missing after a crash is ignored.
+    /// Parses a line like [`Line::parse`], but also understands the comment lines about members. Call this for every
+    /// line of the file. A `failed` or `left` line is ignored if its `details` line was lost in a crash.
     pub fn parse(&mut self, line: &[u8]) -> Result<Option<Line>, InvalidLine> {
         let subject = self.subject.take();
         let Some(prefix) = PREFIXES.into_iter().find(|prefix| line.starts_with(prefix.as_bytes())) else {

@@ -19,8 +19,8 @@ pub struct SnapshotState {
     date: Option<Duration>,
     /// Whether the member list is complete. `None` until a line about this has been read or recorded.
     completeness: Option<Completeness>,
-    /// Whether a member line was read after the last date line. If the file ends that way, an older release has written
-    /// to it last.
+    /// Whether a member line was read after the last date line. This release always follows member lines with a date
+    /// line, so if the flag is still set at the end of the file, an older release was the last writer.
     has_undated_members: bool,
     clocks: Clocks,
     /// `None` until a cluster line has been read or recorded.
@@ -125,7 +125,8 @@ impl SnapshotState {
     /// Completes the state after the last line of the file.
     ///
     /// An older release advances `event-clock` without listing the handled events, and drops that list when it compacts
-    /// the file. If such a release wrote last, only `event-clock` shows which events have run.
+    /// the file. If such a release was the last writer, `event-clock` is the only record of which events were
+    /// delivered.
     pub(super) fn finish_replay(&mut self) {
         if std::mem::take(&mut self.has_undated_members) {
             self.completeness = Some(Completeness::Unknown);
@@ -158,8 +159,9 @@ impl SnapshotState {
                 self.completeness.replace(*completeness) != Some(*completeness)
             }
             _ if self.left || self.members.lacks_room_for(line) => false,
-            // Raise the floor of the handled events instead of setting the clock. An event clock that is ahead of the
-            // handled events would be read as if an older release had written it.
+            // Do not set the event clock directly. Instead, mark all events up to this time as handled, and let the
+            // clock be derived from that. A file whose event clock is ahead of its handled events would be mistaken for
+            // the file of an older release.
             Line::Clock(ClockKind::Event, time) => {
                 *time > self.clocks.event && self.handled.raise_floor(time.next())
             }
@@ -191,8 +193,9 @@ impl SnapshotState {
         self.left
     }
 
-    /// Returns whether this agent has left the cluster and is not configured to rejoin. In this case, an empty snapshot
-    /// file has the same effect as a complete one, except for the waiting events and the completeness of the list.
+    /// Returns whether this agent has left the cluster and is not configured to rejoin. The snapshot file can then be
+    /// emptied: only the events that are queued for handlers, and the record of whether the member list is complete,
+    /// would be lost.
     pub fn has_left_permanently(&self) -> bool {
         self.left && !self.rejoin
     }
@@ -224,8 +227,9 @@ impl SnapshotState {
         self.handled.keys().next_back().map_or(self.handled.floor(), |key| key.ltime.next())
     }
 
-    /// Returns a reduced state for a full disk. It keeps the clocks, the cluster record and the leave. One Lamport time
-    /// replaces the list of handled events. Member addresses fill the rest of the `room` bytes.
+    /// Returns a minimal version of the state, to be written when the disk is full. It keeps the clocks, the cluster
+    /// record and whether this agent has left. A single Lamport time replaces the list of handled events. Member
+    /// addresses fill the rest of the `room` bytes.
     pub fn reduce_to_fit(&self, room: usize) -> SnapshotState {
         let SnapshotState { clocks, rejoin, left, .. } = *self;
         let cluster = self.cluster.clone();
@@ -311,7 +315,8 @@ mod tests {
         reader.push(text);
         let snapshot = reader.finish();
         assert_eq!(snapshot.skipped, 0);
-        // Without a cluster line, the text looks like that of an older program.
+        // Ignore `completeness` in the comparison, because text without a cluster line is read as if an older release
+        // had written it.
         SnapshotState { completeness: None, ..snapshot.state }
     }
 

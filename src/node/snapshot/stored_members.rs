@@ -15,7 +15,8 @@ pub(super) struct StoredMembers {
     /// Members that are recorded as alive. The entries are boxed to save memory, because names often arrive in sorted
     /// order, which leaves the nodes of the B-tree half empty.
     alive: BTreeMap<NodeName, Box<AliveMember>>,
-    /// Departures of members. A member that has not responded since a restart is also in `alive`, without a description.
+    /// Members that have failed, left or been removed. A member that has not responded since this agent restarted also
+    /// stays in `alive`, without a description.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
 }
 
@@ -45,8 +46,8 @@ impl StoredMembers {
             Some((name.clone(), ActiveMember { member, ltime }))
         });
         let active = active.collect_map();
-        // An event about a departure removes the member from `alive`. So a departed member that is still in `alive`
-        // has had no such event.
+        // Find the members whose failure was only assumed and never reported. A failed or leave event removes a member
+        // from `alive`, so a member that is in both maps has not had such an event.
         let assumed_failed = self.alive.keys().filter_map(|name| {
             let Departure { ltime, fate, .. } = &self.departed.get(name)?.departure;
             let member = fate.last_known().filter(|_| fate.is_assumed_failure())?.clone();
@@ -66,8 +67,8 @@ impl StoredMembers {
             Line::Alive(name, _) | Line::Active(name, ..) => {
                 self.alive.len() >= MAX_ACTIVE && !self.alive.contains_key(name)
             }
-            // Allow twice the limit, because a new departure can be written before the `unlisted` line of the departure
-            // that it has evicted.
+            // Allow twice the limit. When a new departure evicts an old one from the table, the line for the new
+            // departure can be written before the `unlisted` line for the old one.
             Line::Departed(dated) => {
                 self.departed.len() >= 2 * MAX_DEPARTURES
                     && !self.departed.contains_key(&dated.departure.node)

@@ -14,7 +14,7 @@ use crate::model::{
 use proptest::prelude::*;
 use std::time::Duration;
 
-/// Process of an agent, with its file.
+/// Simulated agent process with its snapshot file.
 struct Process {
     buffer: SnapshotBuffer,
     file: Vec<u8>,
@@ -375,7 +375,7 @@ fn large_event_has_short_lines_and_is_never_lost_by_a_torn_write() {
         let before = next.buffer.state().clone();
         let is_handled = before.event_memory().handled.contains(&large(1).event.key());
         assert!(!is_handled || before.waiting_events() == [large(1)]);
-        // The remains of the first event must not damage the second.
+        // The truncated lines of the first event must not corrupt the second event.
         next.queue(large(2));
         next.write();
         assert_eq!(read(&next.file, false).state.waiting_events().last(), Some(&large(2)));
@@ -460,7 +460,7 @@ proptest! {
     ) {
         let mut process = Process::start(b"", false);
         let mut expected: Vec<WaitingEvent> = Vec::new();
-        // The Lamport times fall, because the order of the queue counts.
+        // Use decreasing Lamport times, to verify that events are restored in queue order rather than in Lamport order.
         for (step, ltime) in steps.into_iter().chain([Step::Write]).zip((1..100).rev()) {
             match step {
                 Step::Queue => {

@@ -3,7 +3,8 @@
 use crate::model::{EventKey, Footprint, HandlerKey, Protection, WaitingEvent};
 use std::collections::VecDeque;
 
-/// Maximum number of stored events. It suffices for four full queues of handlers that share no event.
+/// Maximum number of stored events. This is enough for four event handlers with full queues, even if no event is in
+/// more than one queue.
 pub(super) const MAX_STORED_EVENTS: usize = 4096;
 /// Maximum total memory size of the stored events, in bytes.
 pub const MAX_STORED_BYTES: usize = 4 * 1024 * 1024;
@@ -19,8 +20,8 @@ pub(super) enum Refusal {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
-    /// Key of the copy of the event that was delivered. Keys are compared including their stamp, because the member
-    /// delivers only one copy of each event.
+    /// Key of the delivered copy of the event. Keys are compared exactly, including their timestamp, which is safe
+    /// because the member delivers only one copy of each event.
     key: EventKey,
     waiting: WaitingEvent,
 }

@@ -5,8 +5,8 @@ use super::waiting_lines::{encode_dequeued, encode_event};
 use crate::model::{EventKey, HandlerKey, WaitingEvent};
 use std::collections::BTreeSet;
 
-/// Changes to [`WaitingEvents`] that the file lacks. Events are encoded only when they are written, because most of
-/// them no longer wait by then.
+/// Changes to [`WaitingEvents`] that have not been written to the file yet. Events are encoded only at write time,
+/// because by then most of them have already left the handler queues and need no line.
 #[derive(Debug, Default)]
 pub(super) struct UnwrittenChanges {
     /// Events that have to be appended.
@@ -47,8 +47,8 @@ impl UnwrittenChanges {
         }
     }
 
-    /// Records that all events are about to be written to a new file. They are still appended afterwards, because the
-    /// compaction can fail.
+    /// Records that a compaction is about to write all queued events to a new file. The unwritten events are still
+    /// appended afterwards, because the compaction can fail.
     pub(super) fn record_compaction(&mut self) {
         self.absent.clear();
     }
@@ -61,7 +61,7 @@ impl UnwrittenChanges {
         for (key, handler) in dequeued {
             encode_dequeued(key, handler, &mut text);
         }
-        // The unwritten events are the latest ones.
+        // Unwritten events were queued most recently, so only the end of the list needs to be searched.
         let first_unwritten = events.iter().len().saturating_sub(queued.len());
         for (key, waiting) in events.iter().skip(first_unwritten).filter(|(key, _)| queued.contains(key)) {
             encode_event(key, waiting, &mut text);

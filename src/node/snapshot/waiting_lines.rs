@@ -1,4 +1,5 @@
-//! Lines of a snapshot file for the user events that wait for event handlers. Older programs take them for comments.
+//! Lines of a snapshot file for the user events that are queued for event handlers. They start with `#`, so HashiCorp's
+//! Serf and earlier releases ignore them as comments.
 //!
 //! ```text
 //! # waiting: 42 5be0c1d2a7f3e964 51 ZGVwbG95:djI=:ZOnzp9LBAAAAAAAAAA==:0c1d2a7f3e9645be
@@ -7,10 +8,13 @@
 //! # dequeued: 42 5be0c1d2a7f3e964 0c1d2a7f3e9645be
 //! ```
 //!
-//! `waiting` has the Lamport time and the hash of an event, the length of its body, and the body. The body consists of
-//! the name, the payload and the stamp in base64, and the keys of the handlers. The field of a missing stamp is empty.
-//! A long body continues in `more` lines, because earlier releases warn about long lines. `protected` records that the
-//! agent was protected when the event arrived, and `dequeued` that the event no longer waits for a handler.
+//! A `waiting` line has the Lamport time and the hash of an event, the length of its body, and the body. The body
+//! consists of the name, the payload and the timestamp in base64, followed by the keys of the handlers. The timestamp
+//! field is empty if the event has none. A long body continues in `more` lines, because earlier releases warn about
+//! long lines.
+//!
+//! A `protected` line records that only hosts of the cluster could send events to the agent when the event arrived. A
+//! `dequeued` line records that the event has left the queue of one handler.
 
 use super::comment::{parse_hash, parse_key};
 use super::field::{InvalidLine, parse_utf8};
@@ -24,7 +28,7 @@ const PROTECTED: &str = "# protected: ";
 const DEQUEUED: &str = "# dequeued: ";
 pub(super) const PREFIXES: [&str; 4] = [WAITING, MORE, PROTECTED, DEQUEUED];
 
-/// Maximum length of the part of a body in one line, in bytes.
+/// Maximum number of bytes of an encoded event body on one line. The rest continues on `more` lines.
 const MAX_PART_BYTES: usize = 900;
 /// Maximum length of an encoded event body, in bytes. The factor 3 covers the handler keys, which grow most in the
 /// encoding: from 8 to 17 bytes.
@@ -75,7 +79,7 @@ pub(super) struct WaitingParser {
 }
 
 impl WaitingParser {
-    /// Applies a comment to `events`. Comments of other kinds are ignored.
+    /// Applies a comment line about queued user events to `events`. Other comment lines are ignored.
     pub(super) fn replay_comment(
         &mut self,
         line: &[u8],
@@ -135,7 +139,7 @@ fn parse_body(complete: &PartialEvent) -> Result<WaitingEvent, InvalidLine> {
     }
     // The flag for coalescing is not stored, because handlers do not receive it.
     let event = UserEvent { ltime: complete.key.ltime, name, payload, coalesce: false, stamp };
-    // The hash keeps a handler from running with a damaged payload.
+    // Verify the hash in the event's key, so that a handler never runs with a corrupt payload.
     let is_intact = event.key() == complete.key && complete.body.len() == complete.length;
     let waiting = WaitingEvent { event, handlers, protection: Protection::Unprotected };
     if is_intact && !waiting.handlers.is_empty() { Ok(waiting) } else { Err(InvalidLine) }

@@ -1,8 +1,8 @@
 //! Helps `serf init -join` on another host to check the network before that host becomes a member.
 //!
-//! This agent checks that the name is free, and pings the source of the request over both UDP and TCP, as a firewall
-//! would see it later. The table does not change. `wire/call_back.rs` has the messages, and `newcomer.rs` is the side
-//! that asks.
+//! This agent checks that the new host's name is unused. It then pings the host over both UDP and TCP, to test that
+//! firewalls let cluster traffic through. The membership table does not change. `wire/call_back.rs` defines the
+//! messages, and `newcomer.rs` implements the requesting side.
 
 use super::effects::StreamContext;
 use crate::membership::{Row, StreamRequest, Target, Transmit};
@@ -22,11 +22,12 @@ pub(super) fn handle_request(
 ) -> CallBackReply {
     let members = &ctx.table.members;
     let Source { node, addr } = source;
-    // This check also keeps the pings from reaching a host that has not asked for them.
+    // Reject a request whose claimed address differs from its real source. This also keeps the pings from being
+    // directed at a third host.
     if addr.ip() != peer.ip() {
         return CallBackReply::WrongSource { seen: peer.ip() };
     }
-    // A member that is down may only be rebooting.
+    // The name is taken even if its member is down, because that member may only be rebooting.
     if let Some(row) = members.row(node).filter(|row| row.addr != *addr) {
         return CallBackReply::NameTaken { at: row.addr, is_active: row.is_active() };
     }
@@ -36,7 +37,8 @@ pub(super) fn handle_request(
     ctx.output.outgoing.transmits.push(Transmit { allow_piggyback: true, ..datagram });
     ctx.output.outgoing.streams.push(StreamRequest::Ping { to, ping: call });
     let mut others = members.random_rows(MAX_SEEDS, ctx.rng, |row: &Row| row.is_alive() && row.addr != *addr);
-    // A member that is down cannot learn of the new host, so the new host must be able to contact it later.
+    // Fill the remaining slots with members that are down. They cannot learn of the new host now, so the new host must
+    // be able to contact them later.
     let is_down = |row: &Row| !row.is_alive() && row.addr != *addr;
     others.extend(members.random_rows(MAX_SEEDS - others.len(), ctx.rng, is_down));
     let seeds = [members.local_row()].into_iter().chain(others).map(|row| row.addr).collect();

@@ -372,7 +372,7 @@ fn is_valid_bucket_count(sums: usize) -> bool {
     sums == 0 || sums.is_power_of_two() && sums <= MAX_BUCKETS
 }
 
-/// Returns the digest of the events. It covers their stamps if the sync carries stamps.
+/// Returns the digest of the events. It includes their timestamps only if the sync transmits timestamps.
 fn hash_events(history: &EventHistory) -> u64 {
     let mut digest = 0;
     let mut current_time = LamportTime::ZERO;
@@ -388,7 +388,7 @@ fn hash_events(history: &EventHistory) -> u64 {
             current_time = *ltime;
             hashes_at_current_time.clear();
         }
-        // Count equal hashes only once, because an earlier release stores events that differ only in their stamps as
+        // Count equal hashes only once, because earlier releases store events that differ only in their timestamps as
         // one event.
         if !hashes_at_current_time.contains(&hash) {
             hashes_at_current_time.push(hash);
@@ -404,7 +404,7 @@ mod tests {
     use crate::model::{ClusterAttachment, ClusterId, ClusterTime, ClusterView, Stamp};
     use std::sync::Arc;
 
-    /// Returns the digest of events that differ only in the times of their stamps.
+    /// Returns the digest of a list of events that are identical except for their timestamps.
     fn digest(times: &[Option<u64>], cluster: Option<ClusterView>) -> u64 {
         let stamp =
             |micros| Stamp { cluster: ClusterId::new(1).unwrap(), time: ClusterTime::from_micros(micros) };

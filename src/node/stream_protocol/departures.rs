@@ -1,9 +1,9 @@
 //! Requests for the failures, leaves and prunes (*departures*) that this agent has not observed itself
 //! (`wire/departures.rs`, `membership/departures.rs`).
 //!
-//! A request is sent after the first sync, and after each join or reconnect. After a stall of this process, each sync
-//! causes one until a member has replied. While the agent lists a failed or left member, a request is also sent with
-//! each delta sync, because an agent cannot tell whether it has missed a prune.
+//! A request is sent after the first sync, and after each join or reconnect. After this process was paused, every sync
+//! triggers a request until a member has replied. As long as the agent lists a failed or left member, a request is also
+//! sent with each delta sync, because an agent cannot tell whether it has missed a prune.
 
 use super::StreamProtocol;
 use super::effects::{DepartureFetch, StreamContext, StreamEffect, StreamId, StreamPurpose};
@@ -16,15 +16,16 @@ use crate::wire::departures::{AgedDeparture, DeparturePage, DepartureRequest};
 use crate::wire::stream::StreamMessage;
 use std::time::Duration;
 
-/// Maximum number of consecutive pages requested from one member. It is enough for the maximum number of departures
-/// with the longest names and tags.
+/// Maximum number of consecutive pages of failed and left members that are requested from one member. This is enough
+/// for the largest possible list, even with the longest names and tags.
 const MAX_PAGES: u32 = 256;
-/// Minimum time between two departure requests that this agent sends in reaction to requests from other members.
+/// Minimum interval between two counter-requests. When a member asks this agent for its failed and left members, this
+/// agent may request that member's list in return.
 const INVITATION_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Reason why this agent sends a departure request.
+/// Reason why this agent asks another member for its failed and left members.
 enum RequestCause {
-    /// This agent has started the comparison. The other member may then send a request of its own.
+    /// This agent starts the exchange as part of a sync. The other member may respond with a request of its own.
     Sync,
     Invitation,
     /// The previous page was full, and ended with this name.
@@ -38,8 +39,8 @@ impl DepartureFetch {
 }
 
 impl StreamProtocol {
-    /// Sends a departure request if one is due. The request goes to `peer`, with which this agent is syncing, or to a
-    /// random member if `peer` does not support it.
+    /// Requests the list of failed and left members, if such a request is due. The request goes to `peer`, with which
+    /// this agent is syncing, or to a random member if `peer` does not support it.
     pub(super) fn request_due_departures(&mut self, peer: Option<&NodeName>, ctx: &mut StreamContext) {
         let members = &mut ctx.table.members;
         if !std::mem::take(&mut self.is_departure_request_due) && !members.has_missed_departures() {
@@ -55,15 +56,16 @@ impl StreamProtocol {
         }
     }
 
-    /// Sends a departure request along with a delta sync, if the departures of `peer` could change this agent's member
+    /// Requests the failed and left members of `peer` during a delta sync, if they could change this agent's member
     /// list.
     pub(super) fn compare_departures(&mut self, peer: &NodeName, ctx: &mut StreamContext) {
         let members = &ctx.table.members;
         let lists_departures = members.num_active() < members.len();
-        // Only a key rotation needs a complete member list, so an agent without keys does not ask for one.
+        // Only a key rotation needs to know all failed and left members, so an agent without encryption keys does not
+        // try to complete its list.
         let needs_copy = self.keyring.is_some() && members.completeness(ctx.now) != Completeness::Complete;
-        // Skip members of release 1.3.0. That release drops old prunes, so its checksums would differ in every
-        // comparison.
+        // Skip members that run release 1.3.0. That release forgets old pruned members, so its checksums would never
+        // match this agent's.
         self.is_departure_request_due |=
             (lists_departures || needs_copy) && supports_complete_lists(peer, ctx);
         self.request_due_departures(Some(peer), ctx);
@@ -76,22 +78,22 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         let is_valid = request.sums.len().is_power_of_two() && request.sums.len() <= MAX_BUCKETS;
-        // Refuse requests before the first sync. A host that has moved still lists its previous cluster until the
-        // response to its join arrives, and a request can arrive before that response.
+        // Refuse requests before the first sync. A host that has moved to another cluster still lists the members of
+        // its previous cluster until its join is answered, and must not spread them to the new cluster.
         if !is_valid || !self.has_synced {
             return ctx.effects.push(StreamEffect::Close(stream));
         }
         let comparison = ctx.table.members.compare_departures(&request, ctx.now);
         ctx.effects.push(StreamEffect::Response(stream, StreamMessage::DeparturePage(comparison.page)));
-        // Ask the other member for its departures too, because it may be the only member whose snapshot has some of
-        // them.
+        // Request the other member's failed and left members in return. Some of them may be recorded only in that
+        // member's snapshot.
         if comparison.may_lack_departures && request.invites_request && ctx.now >= self.next_invitation {
             self.next_invitation = ctx.now + INVITATION_INTERVAL;
             send_request(DepartureFetch::begin(request.node, ctx.now), RequestCause::Invitation, ctx);
         }
     }
 
-    /// Merges a page of departures, and requests the next one if there are more.
+    /// Merges a page of failed and left members, and requests the next page if there is one.
     pub(super) fn handle_departure_page(
         &mut self,
         mut fetch: DepartureFetch,
@@ -111,8 +113,8 @@ impl StreamProtocol {
             });
         });
         if has_learned {
-            // Other members may lack the same departures. Schedule another request, whose receiver can then fetch them
-            // from this agent.
+            // Other members may also lack the entries that this agent has just merged. Schedule another request,
+            // because its receiver can then fetch the entries from this agent in return.
             self.schedule_departure_request(ctx);
         }
         fetch.pages += 1;

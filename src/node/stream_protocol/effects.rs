@@ -71,7 +71,7 @@ pub enum StreamPurpose {
     },
     /// Delta sync with a known member.
     DeltaSync(OutboundSessionId),
-    /// Request for a page of departures.
+    /// Request for one page of another member's list of failed and left members.
     Departures(DepartureFetch),
     /// TCP ping for the prober, with its sequence number.
     Ping(u32),
@@ -115,12 +115,14 @@ impl PendingSync {
         }
     }
 
-    /// Returns whether the other member can read, or at least ignore, the clocks of the cluster and the stamps of events.
+    /// Returns whether the sync may include cluster clocks and event timestamps, which requires that the other member
+    /// can decode them or at least ignore them.
     pub(super) fn can_carry_stamps(&self) -> bool {
         match self {
             PendingSync::Respond { supports_stamps, .. } => *supports_stamps,
             PendingSync::RespondToHello { hello, .. } => hello.cluster.is_some(),
-            // A delta sync is always in the native dialect.
+            // A delta sync is always encoded in the native dialect, so it can include timestamps only if the member
+            // supports that dialect in full.
             PendingSync::DeltaSync { to, .. } => to.dialect == Dialect::Native,
             PendingSync::OpenPushPull { to, .. } => to.dialect != Dialect::NativeWithoutStamps,
         }
@@ -175,7 +177,8 @@ pub enum StreamFailure {
     /// The host has refused the connection, so no process listens at the address.
     #[error("connection refused")]
     ConnectionRefused,
-    /// The attempt to connect has failed in another way, as behind a firewall, or has timed out.
+    /// The connection attempt timed out, or failed with an error other than a refusal, for example because of a
+    /// firewall.
     #[error("{0}")]
     NotConnected(Cow<'static, str>),
     /// This agent could not attempt to connect, or the stream was interrupted or has timed out.
@@ -207,7 +210,7 @@ impl StreamFailure {
     }
 }
 
-/// Progress of fetching the departures of one member, page by page.
+/// Progress of fetching another member's list of failed and left members, page by page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DepartureFetch {
     pub(super) peer: NodeName,

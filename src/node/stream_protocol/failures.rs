@@ -39,8 +39,8 @@ impl StreamProtocol {
                     log::warn!(target: "serf", "Cannot reconnect to {display_name} ({peer}): {error}{permit}");
                 }
             }
-            // Another process is running at the address: native agents respond with their name, and HashiCorp agents
-            // close the stream.
+            // These errors mean that a process with a different name is running at the address. A native agent responds
+            // with an error that contains its name, and a HashiCorp agent closes the stream.
             StreamPurpose::Reconnect { node, has_left: false, .. }
                 if error.is_rejection() || matches!(error, StreamFailure::Closed) =>
             {
@@ -61,11 +61,11 @@ impl StreamProtocol {
             StreamPurpose::Reconnect { node, .. } => {
                 log::debug!(target: "serf", "{node} ({peer}) is unreachable: {error}");
             }
-            // The member may have stopped, or may never have existed.
+            // Log only at debug level, because the member may have stopped, or may never have existed.
             StreamPurpose::VerifyState { node, .. } => {
                 log::debug!(target: "memberlist", "{node} ({peer}) does not respond: {error}")
             }
-            // Failed members and seeds are often unreachable.
+            // Log only at debug level, because failed members and seeds are often unreachable.
             StreamPurpose::JoinAddress(display_name) => {
                 log::debug!(target: "serf", "{display_name} ({peer}) is unreachable: {error}")
             }

@@ -15,8 +15,8 @@ pub struct JoinId(pub u64);
 pub enum JoinOrigin {
     /// The agent has the addresses from its configuration, its snapshot or mDNS.
     Agent,
-    /// A client has sent the addresses. Their errors are not kept, because these quote whatever an operator has typed,
-    /// and users who may only read would see it.
+    /// An RPC client has supplied the addresses. Errors from such a join are not stored for `serf status`, because they
+    /// quote whatever the operator typed, and read-only users could see that text.
     Client,
 }
 
@@ -105,7 +105,8 @@ impl Join {
         (self.joined > 0 && !self.errors.is_empty()).then(|| self.errors.join("; "))
     }
 
-    /// Returns the first different errors, because a cluster can have many seeds, most of which fail in the same way.
+    /// Returns a summary with up to three errors that have distinct causes. A cluster can have many seeds, most of
+    /// which fail in the same way.
     pub(super) fn summarise_errors(&self) -> Option<String> {
         const MAX_CAUSES: usize = 3;
         let mut shown: Vec<&str> = Vec::new();

@@ -10,13 +10,14 @@ use std::net::{IpAddr, SocketAddr};
 pub struct OwnPorts {
     /// Port on which this agent listens. It is tried first, as in HashiCorp's Serf.
     pub bound: u16,
-    /// Port that this agent advertises. It is tried second, and is right if all hosts publish their agents on the same
-    /// port.
+    /// Port that this agent advertises. It is tried second, and is the correct port if all hosts map their agents to
+    /// the same external port.
     pub advertised: u16,
 }
 
 impl OwnPorts {
-    /// Returns the target for `addr`, which is a result of resolving `text` with the bound port as the default.
+    /// Returns the join target for `addr`, which was resolved from `text` with the bound port as the default. If `text`
+    /// has no port and the advertised port differs, the target has a fallback address with the advertised port.
     pub fn target(self, text: &str, addr: SocketAddr) -> JoinTarget {
         let has_two_guesses =
             SeedAddress::parse(text, self.bound) != SeedAddress::parse(text, self.advertised);
@@ -26,7 +27,7 @@ impl OwnPorts {
     }
 }
 
-/// Addresses at which one member is expected.
+/// Address at which to contact a member for a join, with an optional fallback address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinTarget {
     pub addr: SocketAddr,
@@ -50,16 +51,16 @@ impl JoinTarget {
         is_this_host && self.may_be_other_address_of(bound) || [bound, advertised].contains(&self.addr)
     }
 
-    /// Returns whether the target refers to the agent at `bound`, provided that both are on the same host. This is the
-    /// case if the ports are equal, and `bound` is a wildcard address or has the other IP version. The latter counts
-    /// because a host name usually resolves to addresses of both versions.
+    /// Returns whether the target refers to the agent that listens at `bound`, assuming that both are on the same host.
+    /// The ports must be equal, and `bound` must be a wildcard address or use the other IP version. The other IP
+    /// version is accepted because a host name usually resolves to both an IPv4 and an IPv6 address.
     pub fn may_be_other_address_of(self, bound: SocketAddr) -> bool {
         self.addr.port() == bound.port()
             && (bound.ip().is_unspecified() || self.addr.is_ipv6() != bound.is_ipv6())
     }
 
-    /// Returns the addresses to record for a seed. If an active member has one of them, only that address is returned,
-    /// because the other address would make the seed count as missing forever.
+    /// Returns the addresses to record for a seed: the primary address and the fallback. If an active member has one of
+    /// the two, only that address is returned, because the unused address would make the seed look missing forever.
     pub fn seed_addrs(self, members: &Members) -> Vec<SocketAddr> {
         let guesses: Vec<SocketAddr> = [self.addr].into_iter().chain(self.fallback).collect();
         match guesses.iter().find(|addr| members.active_row_at(**addr).is_some()) {

@@ -24,7 +24,8 @@ impl StreamProtocol {
         origin: JoinOrigin,
         ctx: &mut StreamContext,
     ) {
-        // The process ends after its leave. If a join undid the leave, the other members would report a failure.
+        // Refuse to join while this agent is leaving. The join would undo the leave, and the other members would then
+        // report a failure when the process exits.
         if ctx.table.members.is_leaving_for_good() {
             return ctx.effects.push(StreamEffect::Joined(id, Err(JoinError::Cancelled)));
         }
@@ -78,7 +79,8 @@ impl StreamProtocol {
             if join.origin == JoinOrigin::Agent {
                 ctx.table.members.join_error = join.summarise_errors().filter(|_| is_alone);
             }
-            // The result counts this agent's own address as a success, and then contains no errors.
+            // Log the errors here, because the result hides them. A join that reached only this agent's own address is
+            // reported as a success.
             if let Some(errors) = join.errors_despite_success().filter(|_| is_alone) {
                 log::warn!(target: "serf", "This agent is still alone after its join: {errors}");
             }

@@ -65,7 +65,8 @@ impl LargeResponses {
         }
     }
 
-    /// Returns the datagram to send after a failed attempt to connect, if the response has a substitute that is due.
+    /// Returns a datagram with the shortened fallback version of a response, to be sent after a TCP connection has
+    /// failed. Returns `None` if the response has no fallback, or if it is too early to use it.
     pub(super) fn due_fallback_datagram(&self, id: LargeResponseId, now: Moment) -> Option<Transmit> {
         let LargeResponse { to, response, substitute, .. } = &self.waiting.get(&id)?.large;
         let payload = substitute.as_ref().filter(|it| now >= it.not_before)?.payload.clone();

@@ -33,8 +33,9 @@ impl StreamProtocol {
                 && self.user_events.cluster_attachment() == ClusterAttachment::Alone;
             let completeness = ctx.table.members.completeness(ctx.now);
             self.handle_peer_clocks(sender.map(|row| &row.node), &event_history, sync_reason, ctx);
-            // If two lone agents meet, they found a new cluster, which has no stopped members that this agent could
-            // lack. So restore the completeness that `meet` may have reset.
+            // When two lone agents sync, they form a new cluster, which cannot have any failed or left members that
+            // this agent has missed. So restore the completeness of the member list, which `handle_peer_clocks` may
+            // have reset.
             if founds_cluster {
                 change_table(ctx, |members, _, effects| members.set_completeness(completeness, effects));
             }
@@ -50,8 +51,8 @@ impl StreamProtocol {
             change_table(ctx, |members, now, effects| members.merge_intents(intents, now, effects));
         });
         if !is_from_myself {
-            // Request the departures now only if no delta sync follows. After a partial state, the delta sync sends the
-            // request, and avoids a seed that many joins have overloaded.
+            // Request the failed and left members now only if no delta sync follows. After a partial state, the delta
+            // sync sends that request instead, and can pick another member if the seed is overloaded by joins.
             if sender.is_none() || rows.len() <= PARTIAL_PUSH_PULL_ROWS {
                 self.request_due_departures(sender.map(|row| &row.node), ctx);
             }

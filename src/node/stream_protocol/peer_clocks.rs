@@ -1,4 +1,5 @@
-//! Passes the clocks and the events in a sync on to the rules for events and queries.
+//! Handles the cluster clocks that another member sends in a sync, and classifies the sync for the rules that decide
+//! which user events are delivered.
 
 use super::StreamProtocol;
 use super::effects::StreamContext;
@@ -12,8 +13,9 @@ use crate::wire::message::{EventHistory, PeerRow, PeerState};
 use std::net::SocketAddr;
 
 impl StreamProtocol {
-    /// Merges the cluster clocks of `sender` into those of this agent. The clocks can show that this host has entered
-    /// another cluster, or for how long it was stopped. The members from the snapshot are then dropped or aged.
+    /// Merges the cluster clocks of `sender` into those of this agent. If the clocks show that this host has moved to
+    /// another cluster, the members restored from the snapshot are dropped. If they show how long this agent was
+    /// stopped, that time is added to the ages of the restored members.
     ///
     /// Call this before the rows of the sync are merged, and before the response is built.
     pub(super) fn handle_peer_clocks(
@@ -23,12 +25,14 @@ impl StreamProtocol {
         sync_reason: SyncReason,
         ctx: &mut StreamContext,
     ) {
-        // If a cluster reconnects to an agent that has restarted alone, the agent counts as a member since its own start.
-        // It then runs the events that were sent in the meantime.
+        // Normally, use the time for which this agent has known the sender. But if the cluster is reconnecting to this
+        // agent after it restarted alone, treat the agent as a member since its own start, so that it delivers the
+        // events that were sent in the meantime.
         let known =
             if sync_reason == SyncReason::Reconnect { Some(ctx.table.members.local_name()) } else { sender };
         let row = known.and_then(|name| ctx.table.members.row(name)).filter(|row| row.is_active());
-        // Other members can start a sync before the response to the join has arrived.
+        // Apply the replay flag of a pending join to every sync, because other members can start a sync before the
+        // response to the join has arrived.
         let wants_replay = self.joins.values().any(|join| join.replay);
         let peer_clocks = PeerClocks {
             cluster: theirs.cluster.as_ref(),
@@ -44,7 +48,8 @@ impl StreamProtocol {
             if is_first && has_entered_cluster(attachment, &peer_clocks, comparison) {
                 return members.forget_previous_cluster(now, effects);
             }
-            // A later sync can reveal the absence too, because the first peer may also have been switched off.
+            // Check in every sync, not only the first, whether the cluster kept running while this agent was stopped.
+            // The first peer may have been switched off as well, and then could not reveal the downtime.
             if !comparison.lag.is_zero() {
                 members.age_restored_members(comparison.lag, now, effects);
                 self.is_departure_request_due = true;
@@ -60,7 +65,8 @@ impl StreamProtocol {
         });
     }
 
-    /// Returns the reason for a push/pull that another member has started with these rows.
+    /// Classifies an incoming push/pull by its rows. It is a reconnect if this agent is alone and the sender lists this
+    /// agent as suspect or failed.
     pub(super) fn classify_request(&self, rows: &[PeerRow], ctx: &StreamContext) -> SyncReason {
         let own = rows.iter().find(|row| row.node == *ctx.table.members.local_name() && !row.leaving);
         let is_missed = own.is_some_and(|row| matches!(row.state, PeerState::Suspect | PeerState::Dead));
@@ -71,8 +77,8 @@ impl StreamProtocol {
         }
     }
 
-    /// Returns whether a join has reached a known member or a stranger. `peer` is the address that has responded, and
-    /// `rows` are the rows in its response.
+    /// Classifies a join by whether it has reached a known member or an unknown cluster. `peer` is the address that has
+    /// responded, and `rows` are the rows in its response.
     pub(super) fn classify_join(
         &self,
         peer: SocketAddr,
@@ -81,8 +87,9 @@ impl StreamProtocol {
     ) -> SyncReason {
         let members = &ctx.table.members;
         let was_former = |addr: &SocketAddr| self.former_addrs.contains(addr);
-        // Also look for former members in the rows, because a seed can advertise another address than the one that was
-        // contacted. Do so only while this agent is alone, because a response repeats the rows of the request.
+        // Also look for members of the snapshot in the response, because a seed can advertise a different address from
+        // the one that was contacted. Do so only while this agent is alone. Once it has members, the response may
+        // merely echo the rows that this agent sent.
         let lists_former = || members.has_witnessed_nobody() && rows.iter().any(|row| was_former(&row.addr));
         if members.lists_address(peer) || was_former(&peer) || lists_former() {
             SyncReason::Other

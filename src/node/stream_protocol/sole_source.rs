@@ -1,15 +1,18 @@
-//! Keeps an agent that returns after a long absence from copying the member list of a host that was off too.
+//! Keeps an agent that returns after a long downtime from copying stale failed and left members from a host that was
+//! also offline.
 
 use crate::model::{Moment, NodeName};
 use std::time::Duration;
 
-/// Time for which a [`SoleSource`] applies. The syncs that were in progress have ended by then.
+/// Time for which failed and left members are accepted only from the [`SoleSource`] member. By then, all syncs that
+/// were already in progress have ended.
 const SOLE_SOURCE_TIME: Duration = Duration::from_secs(5);
 
-/// Member that has just revealed a long absence of this agent, and is therefore the only source of departures.
+/// Member whose sync has just revealed that this agent was offline for a long time. For a few seconds, this agent
+/// accepts lists of failed and left members only from this member.
 ///
-/// Other members may have been off too, and still list members that the cluster has reaped. Their next sync with this
-/// agent corrects them, but a sync that was already in progress does not.
+/// Other members may have been offline too, and still list members that the cluster has reaped. Their next sync with
+/// this agent corrects their lists, but a sync that was already in progress does not.
 #[derive(Debug)]
 pub(super) struct SoleSource {
     name: NodeName,
@@ -21,7 +24,7 @@ impl SoleSource {
         SoleSource { name, until: now + SOLE_SOURCE_TIME }
     }
 
-    /// Returns whether the departures of `peer` have to be ignored.
+    /// Returns whether the list of failed and left members from `peer` must be ignored.
     pub(super) fn excludes(&self, peer: &NodeName, now: Moment) -> bool {
         *peer != self.name && now < self.until
     }

@@ -86,7 +86,7 @@ fn push_pull_response_contains_the_merged_state() {
     assert!(ours.rows.iter().any(|row| row.node == name("x")), "the response contains the merged row");
 }
 
-/// Table for which other threads wait. Records the number of its rows each time the lock is released.
+/// Table that simulates lock contention. It records its number of rows each time the lock is released.
 struct ContendedTable<'a>(&'a mut Table, Vec<usize>);
 
 impl Deref for ContendedTable<'_> {
@@ -178,7 +178,8 @@ fn join_is_a_return_if_the_table_or_the_snapshot_lists_the_cluster() {
         (Some("a"), "x", SyncReason::Other),
         (None, "a", SyncReason::Other),
         (None, "b", SyncReason::Other),
-        // The response only repeats the row of this member.
+        // The response only echoes the row for `b` that this agent has sent, so it does not prove a return to the same
+        // cluster.
         (Some("b"), "b", SyncReason::JoinOfStranger),
     ] {
         let mut peer = Peer::with(in_table.as_slice());
@@ -360,7 +361,7 @@ fn left_member_is_rejoined_only_if_it_knows_this_agent() {
         let effects =
             Peer::with(&["b"]).run(|e, ctx| e.handle_response(purpose, peer_addr(), response.clone(), ctx));
         match &effects[..] {
-            // The state of the member itself, followed by a complete sync.
+            // Expect two push/pulls: one that verifies the member's own state, then one that rejoins the member.
             [
                 StreamEffect::StartSync(PendingSync::OpenPushPull {
                     purpose: StreamPurpose::VerifyState { .. },

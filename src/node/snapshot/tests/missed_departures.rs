@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Lamport time at which the members in the snapshot have joined.
 const JOINED: u64 = 5;
 
-/// Returns a snapshot that has these members as active, each with the name of its address.
+/// Returns a snapshot in which `members` are active. Each entry is a member name and the label of its test address.
 fn snapshot(members: &[(&str, &str)]) -> SnapshotState {
     let mut state = SnapshotState::new(true);
     let description =
@@ -33,7 +33,7 @@ fn restart(snapshot: &SnapshotState) -> TestMember {
     me
 }
 
-/// Returns a departure of `a`, as a member records it that has last seen `a` at another address.
+/// Returns a record that `a` has failed or left, as reported by a member that last saw `a` at a different address.
 fn departure(fate: fn(LastKnown) -> Fate, ltime: u64, incarnation: u32) -> Departure {
     let incarnation = Incarnation(incarnation);
     let member =
@@ -62,7 +62,8 @@ impl TestMember {
     }
 }
 
-/// The news arrives while the agent still waits for `a`, after it has assumed the failure, or after a further restart.
+/// Each case is tested at three points in time: while the restarted agent is still waiting for `a` to appear, after it
+/// has assumed that `a` failed, and after another restart.
 #[test]
 fn missed_departure_is_reported_once_and_only_with_evidence() {
     type News = fn(&mut TestMember);
@@ -75,7 +76,8 @@ fn missed_departure_is_reported_once_and_only_with_evidence() {
         (|me| me.prune("a", JOINED + 1), "leave a@old"),
         (|me| me.sync_row(PeerState::Dead, JOINED), "failed a@old"),
         (|me| me.sync_row(PeerState::Left, JOINED + 1), "leave a@old"),
-        // Another member's assumption, and departures from before the last join.
+        // No event is expected for a failure that another member has merely assumed, or for a departure that predates
+        // the last join of `a`.
         (|me| me.learn(Fate::Failed, JOINED + 1, 0), ""),
         (|me| me.learn(Fate::Left, JOINED - 1, 3), ""),
         (|me| me.sync_row(PeerState::Dead, JOINED - 1), ""),

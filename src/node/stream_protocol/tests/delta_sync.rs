@@ -58,7 +58,7 @@ impl Side {
         self.execute(effects)
     }
 
-    /// Executes all actions that concern only this member, and returns the others that belong to the sync.
+    /// Executes the effects that are local to this member, and returns the remaining effects of the sync.
     fn execute(&mut self, mut effects: Vec<StreamEffect>) -> Vec<StreamEffect> {
         let mut remaining = Vec::new();
         loop {
@@ -82,8 +82,8 @@ impl Side {
         }
     }
 
-    /// Checks small tables after each step. Large ones are only checked at the end of a sync, because the check takes
-    /// time.
+    /// Checks the invariants of the table if it is small. Large tables are only checked at the end of a sync, because
+    /// the check is slow.
     fn check_if_small(&self) {
         if self.table.members.num_active() <= 100 {
             self.table.members.check_invariants();
@@ -363,8 +363,8 @@ fn events_are_sent_to_the_member_that_lacks_them() {
     assert_eq!((times(&a), times(&b)), (vec![1, 2], vec![2, 1]));
 }
 
-/// The responder stores that the initiator has left its former address, and does not accept its new address yet.
-/// Without a limit, the two would correct each other again and again.
+/// The responder lists the initiator as left at an old address, and does not accept the new address yet. Without a
+/// limit on corrections, the two members would keep correcting each other's row forever.
 #[test]
 fn rejected_address_change_does_not_cause_endless_corrections() {
     let mut a = Side::new(INITIATOR, 1);
