@@ -109,7 +109,7 @@ pub const SERF_CTL: Program = Program {
     metrics: Vec::new,
 };
 
-/// Commands that need the code of the agent.
+/// Commands that depend on the agent's code, and are therefore not part of `serf-ctl`.
 const HOST_COMMANDS: &[CliCommand] = &[
     CliCommand { spec: &options::AGENT, action: Action::Agent(agent::run) },
     client_command(&as_root::COMMAND, as_root::run),
@@ -206,7 +206,7 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
     let is_command = |word: &OsString| word == "help" || program.commands().any(|it| word == it.spec.name);
     let flags_before = match arguments.iter().take_while(|a| a.as_encoded_bytes().starts_with(b"-")).count() {
         0 => 0,
-        // The word after the flags can be the value of the last one.
+        // Search for a known command name, because the first word after the flags may be the value of the last flag.
         count => arguments.iter().position(is_command).unwrap_or(count),
     };
     let mut rest = arguments.split_off(flags_before).into_iter();
@@ -234,7 +234,7 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
             return ExitCode::from(NO_SUCH_COMMAND);
         }
         (None, name) => {
-            // After flags, the name may be the value of the last one, and that may be secret.
+            // Do not print the unknown word if it follows flags. The word may be a flag's value, such as an auth key.
             let error = match name.filter(|_| flags_before == 0 || wants_help) {
                 Some(name) => program.unknown_command_error(&name.to_string_lossy()),
                 None => "The command has to come first, and flags after it.".into(),

@@ -1,8 +1,8 @@
 //! `serf as-root`: runs a program that root has put into `/etc/serf/root`.
 //!
-//! A call consists of two processes with a Unix socket between them. The *caller* is the command itself. The *runner* is
-//! `serf as-root -serve`: it belongs to root, checks the request, and supervises the program. systemd or `-listen`
-//! starts a runner for each connection, and a caller that is root starts its own.
+//! Each call involves two processes, connected by a Unix socket. The *caller* is the command itself. The *runner* is
+//! `serf as-root -serve`, which runs as root, checks the request, and supervises the program. Either systemd or
+//! `serf as-root -listen` starts a runner for each connection. A caller that is already root starts its own runner.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -16,8 +16,9 @@
 //! | `program` | decides which files may run |
 //! | `supervision` | ends the program together with its caller |
 //!
-//! Architecture invariant: the runner receives only bytes from the caller. It creates the pipes of the program itself,
-//! because a program that opens `/dev/stdout` would open any file of the caller again with the rights of root.
+//! Architecture invariant: the runner accepts only bytes from the caller, never file descriptors, and creates the
+//! program's pipes itself. If the caller could pass a file as standard output, a program that opens `/dev/stdout` would
+//! reopen that file with root privileges.
 
 mod caller;
 mod input;

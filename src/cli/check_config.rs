@@ -21,7 +21,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
     let service_flags = Flags::for_config_path(CONFIG_FOLDER);
     let mut flags = flags;
-    // The defaults are always valid, and confirming them would invite a restart of the service with a broken file.
+    // If `-check-config` is the only flag, check the service's files. Checking only the defaults would always report
+    // "valid", and the user might then restart the service with a broken file.
     if flags.num_given() == 1 {
         if Path::new(CONFIG_FOLDER).exists() {
             console.print_error_line(format!("Checking the files of the service in {CONFIG_FOLDER}."));
@@ -33,7 +34,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let failure = |why: Problem| Failure::Message(format!("{}{why}", message_start(Level::Error)));
     let LoadedConfig { config, warnings, sources } =
         AgentConfig::load_with_sources(flags, false).map_err(|error| {
-            // A skipped file can be the cause, for example if it has the check of an election.
+            // List the skipped files, because they may explain the error. For example, a skipped file may define the
+            // health check that an election refers to.
             print_skipped_files(&error.skipped_files, console);
             failure(error.problem)
         })?;
@@ -54,7 +56,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let findings = examine(&config, &sources, Entrance::CheckConfig, &ports);
     findings.check_is_accepted().map_err(failure)?;
     let mut found = findings.warnings();
-    // The sandbox of the service can hide a file, or make it read-only.
+    // Repeat the check inside the service's sandbox, where a file may be hidden or read-only.
     if is_for_service(&sources) && !findings.prevent_start() {
         let mut more = check_restart().unwrap_or_else(|why| {
             vec![format!("Warning: an agent could not start in the sandbox of the service: {why}")]
@@ -69,7 +71,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 }
 
 fn print_skipped_files(paths: &[PathBuf], console: &mut Console<'_>) {
-    // Every installation has the folder of `serf as-root`.
+    // Do not report the `root` directory, which holds the programs for `serf as-root` and exists in every installation.
     for path in paths.iter().filter(|path| **path != Path::new(CONFIG_FOLDER).join("root")) {
         console.print_error_line(format!(
             "Skipped '{}': only files that end in .json are read",

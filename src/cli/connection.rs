@@ -34,7 +34,8 @@ pub(super) const RPC_AUTH: Flag<Text> = option(
 /// RPC address of an agent with the default configuration.
 const DEFAULT_ADDR: &str = "127.0.0.1:7373";
 
-/// Maximum time for a starting agent to open its RPC port. If no agent runs, the error is delayed by this time.
+/// Maximum time to wait for a starting agent to open its RPC port. If no agent is running, the error message is delayed
+/// by this time.
 const LISTENER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval at which a command checks whether a starting agent is ready.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -55,15 +56,18 @@ pub(super) fn connect(flags: &Flags) -> Result<Client, Failure> {
     connect_to(&client_config(flags))
 }
 
-/// Connects for a request to other members, such as "query". Warns if the agent has not joined its cluster yet, because
-/// the result of one host would look like that of all.
+/// Connects to the agent for a cluster-wide request. `request` names the request in messages, for example "query".
+///
+/// Warns if the agent has not joined its cluster yet. The request then reaches only this host, and the user could
+/// mistake the result for that of the whole cluster.
 pub(super) fn connect_to_cluster(
     flags: &Flags,
     request: &str,
     console: &mut Console<'_>,
 ) -> Result<Client, Failure> {
     let mut client = connect(flags)?;
-    // The request has to work without `stats`. A server that refuses it may have closed the connection.
+    // If the `stats` request fails, skip the warning. Reconnect, because a server that rejects `stats` may have closed
+    // the connection.
     let Ok(info) = client.agent_info() else { return connect(flags) };
     if let Some(warning) = info.first_join().and_then(|join| join.warning(request)) {
         console.warn(warning.as_bytes());
@@ -71,12 +75,13 @@ pub(super) fn connect_to_cluster(
     Ok(client)
 }
 
-/// Connects for a command that changes only the agent's own member.
+/// Connects to the agent for a command that affects only that agent. Fails if an argument names another member.
 pub(super) fn connect_to_own_member(flags: &Flags) -> Result<Client, Failure> {
     refuse_other_member(connect(flags)?, flags)
 }
 
-/// Fails if an argument names another member. The command ignores its arguments, so it would change the wrong host.
+/// Fails if a command-line argument names a member other than the connected agent. Commands such as `serf leave` ignore
+/// their arguments, so `serf leave web-2` would act on the connected agent instead of `web-2`.
 pub(super) fn refuse_other_member(mut client: Client, flags: &Flags) -> Result<Client, Failure> {
     if !flags.rest.is_empty() {
         let info = client.agent_info().map_err(agent_query_error)?;
@@ -84,7 +89,8 @@ pub(super) fn refuse_other_member(mut client: Client, flags: &Flags) -> Result<C
         let own = info.name.as_ref();
         let is_named =
             |member: &&MemberInfo| flags.rest.iter().any(|word| names_host(&word.to_lossy(), member));
-        // Several members can share an address, or the first part of a name.
+        // An argument can match several members, because they may share an IP address or a short host name. Accept the
+        // arguments if they match this agent, unless one is the exact name of another member.
         let means_own = members.iter().filter(is_named).any(|it| Some(&it.name) == own)
             && !members.iter().any(|it| Some(&it.name) != own && flags.rest.contains(&it.name));
         if let Some(other) = members.iter().filter(is_named).find(|it| !means_own && Some(&it.name) != own) {
@@ -97,12 +103,12 @@ pub(super) fn refuse_other_member(mut client: Client, flags: &Flags) -> Result<C
     Ok(client)
 }
 
-/// Returns the failure of a request that only reads the state of the agent.
+/// Converts the error of a read-only request into a failure with the message "Error querying agent".
 pub(super) fn agent_query_error(error: ClientError) -> Failure {
     Failure::from_request("Error querying agent", error)
 }
 
-/// Returns whether a word is the address of a member, or its name in any case, with or without a domain.
+/// Returns whether `word` is the member's address or name. Names are compared ignoring case and any domain suffix.
 fn names_host(word: &str, member: &MemberInfo) -> bool {
     let host = |name: &str| name.split('.').next().unwrap_or_default().to_lowercase();
     match word.parse::<IpAddr>().or(word.parse::<SocketAddr>().map(|addr| addr.ip())) {
@@ -180,9 +186,10 @@ pub(super) fn next_record(client: &mut Client) -> Result<Record, Failure> {
     }
 }
 
-/// Reads the RPC address and the auth key from the flags or the environment. An empty environment variable counts as
-/// not set. An empty flag counts as set, as in HashiCorp's Serf. Otherwise `-rpc-addr="$UNSET"` would send the command
-/// to the default agent.
+/// Reads the RPC address and the auth key from the flags, falling back to the environment.
+///
+/// An empty environment variable is treated as unset. An empty flag is used as given, as in HashiCorp's Serf, so that
+/// `-rpc-addr="$UNSET"` fails instead of sending the command to the default agent.
 fn client_config_with_env(flags: &Flags, environment: impl Fn(&str) -> Option<Text>) -> ClientConfig {
     let pick = |flag, variable: &str| {
         let given = flags.text_value(flag).cloned();

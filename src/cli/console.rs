@@ -24,7 +24,7 @@ pub(super) enum Failure {
     Output(io::Error),
     /// The command failed, and its output already explains the failure.
     Printed,
-    /// The command has run a program, which has failed with this exit status.
+    /// A program that the command ran has failed with this exit status. The command exits with the same status.
     Status(u8),
     /// The command failed for this reason.
     Message(String),
@@ -81,9 +81,10 @@ pub(super) struct Console<'a> {
     pub(super) has_colour: bool,
     /// Output format selected with `-format`.
     pub(super) format: OutputFormat,
-    /// Warnings that wait for the end of the command, because programs read standard error as one JSON object.
+    /// Warnings that are buffered until the command ends. With `-format=json`, standard error must contain a single
+    /// JSON object.
     json_warnings: Vec<String>,
-    /// Next step after a failure, which waits until the cause has been printed.
+    /// Advice on what to do after a failure. Stored here so that it can be printed after the error message.
     advice: String,
 }
 
@@ -163,7 +164,8 @@ impl<'a> Console<'a> {
         }
     }
 
-    /// Prints a warning to standard error. In the JSON format, it waits for [`Console::report_as_json`].
+    /// Prints a warning to standard error. With JSON output, the warning is buffered until [`Console::report_as_json`]
+    /// is called.
     pub(super) fn warn(&mut self, text: &[u8]) {
         if self.format.is_json() {
             self.json_warnings.push(String::from_utf8_lossy(text).into());
@@ -171,7 +173,8 @@ impl<'a> Console<'a> {
         self.print_error_line([b"Warning: ", text].concat());
     }
 
-    /// Sets the next step, for [`Console::print_advice`]. In the JSON format, it counts as a warning.
+    /// Stores advice on what to do after a failure, which [`Console::print_advice`] prints later. With JSON output, the
+    /// advice is reported as a warning.
     pub(super) fn advise(&mut self, text: &str) {
         if self.format.is_json() {
             self.json_warnings.push(text.into());
@@ -179,7 +182,7 @@ impl<'a> Console<'a> {
         self.advice = text.into();
     }
 
-    /// Prints the next step after a failure to standard error, if the command has named one.
+    /// Prints the stored advice, if any, to standard error.
     pub(super) fn print_advice(&mut self) {
         for line in std::mem::take(&mut self.advice).split_terminator('\n') {
             self.print_error_line(self.error_reader.escape(line));
@@ -200,7 +203,8 @@ impl<'a> Console<'a> {
         self.write_stderr_line((error + hint).as_bytes());
     }
 
-    /// Prints the error and the waiting warnings as one object, unless there are none.
+    /// Prints `error` and the buffered warnings to standard error as one JSON object. Prints nothing if there is
+    /// neither an error nor a warning.
     pub(super) fn report_as_json(&mut self, error: Option<&str>) {
         let warnings = std::mem::take(&mut self.json_warnings).join("; ");
         let fields = [("error", error), ("warning", Some(&*warnings).filter(|text| !text.is_empty()))];
@@ -225,8 +229,8 @@ impl<'a> Console<'a> {
     }
 }
 
-/// Text of the last warning of one kind, or empty if its cause is gone. Commands that run for a long time print each
-/// warning only once.
+/// The most recently printed warning, which long-running commands use to avoid printing the same warning repeatedly.
+/// Empty once the problem is resolved.
 #[derive(Default)]
 pub(super) struct LastWarning(Vec<u8>);
 

@@ -14,7 +14,8 @@ impl Date {
         Date(format_rfc3339(time))
     }
 
-    /// Returns the time that lies `age` in the past. It is right even if the host's date has been corrected since.
+    /// Returns the current time minus `age`. The result is correct even if the system clock has been adjusted since the
+    /// event.
     pub(super) fn from_age(age: Duration) -> Date {
         Date::new(wall_clock::now().checked_sub(age).unwrap_or(UNIX_EPOCH))
     }

@@ -114,8 +114,8 @@ impl OutputReader {
         [self.escape(&member.name), addr.into_bytes(), member.status.clone().into_bytes(), tags]
     }
 
-    /// Joins the names of members in a report about the cluster, of which there can be thousands. Only a person gets
-    /// a shortened list. The names are escaped even in a pipe, so that a member cannot forge a line.
+    /// Formats a comma-separated list of member names for a cluster report. The list can have thousands of names, so it
+    /// is truncated on a terminal. Names are escaped even in a pipe, so that a member cannot forge a line of output.
     pub(super) fn format_report_names(self, names: &[&Text]) -> String {
         if self == OutputReader::Person && names.len() > MAX_LISTED {
             return format!("{} (see -format=json)", String::from_utf8_lossy(&self.format_name_list(names)));

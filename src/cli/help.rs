@@ -12,9 +12,9 @@ use crate::manual::{Topic, TopicKind};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Maximum number of sections that a search lists.
+/// Maximum number of manual sections to list if a search has no single best match.
 const MAX_SECTIONS: usize = 12;
-/// Maximum number of sections that a search lists below its answer.
+/// Maximum number of additional manual sections to list below the best match of a search.
 const MAX_OTHER_SECTIONS: usize = 5;
 
 /// A program with its name, its commands and its manual.
@@ -25,7 +25,8 @@ const MAX_OTHER_SECTIONS: usize = 5;
 pub struct Program {
     pub(super) name: &'static str,
     pub(super) host_commands: &'static [CliCommand],
-    /// Function that takes over if the arguments show that the agent or its service has started this program.
+    /// Function that runs an internal helper mode, such as `--check-service`, if the arguments select one. Returns
+    /// `None` for an ordinary command line.
     pub(super) assistant: fn(&[OsString]) -> Option<ExitCode>,
     pub(super) client_commands: &'static [CliCommand],
     pub(super) topics: &'static [Topic],
@@ -84,8 +85,9 @@ pub(super) fn format_topic_list(program: &str, topics: &[Topic]) -> String {
     )
 }
 
-/// Prints the topic with this name, or else searches the manual for the words. For the name of a command, prints the
-/// command's help, followed by the sections that show the command and have its name in their titles.
+/// Prints the manual topic that `words` names, or searches the manual if there is no such topic. If `words` names a
+/// command, prints the command's help, followed by the manual sections that demonstrate the command and mention it in
+/// their title.
 pub(super) fn print_help(
     program: Program,
     words: &[String],
@@ -123,7 +125,8 @@ pub(super) fn print_help(
     )))
 }
 
-/// Formats the section that answers a search, if there is one, and a list of the other sections.
+/// Formats the results of a manual search: the full text of the best match, if any, and a list of the other matching
+/// sections.
 fn format_matches(found: &[Match]) -> Vec<String> {
     let (answer, others) = split_answer(found);
     let mut parts = Vec::from_iter(answer.map(|answer| answer.section.plain_text()));

@@ -1,8 +1,8 @@
-//! `serf init`: sets up this host as the first member of an encrypted cluster, or as a further one.
+//! `serf init`: sets up this host to create a new encrypted cluster, or to join an existing one.
 //!
-//! All checks come first. Then the command creates the keyring, writes its own configuration file with the settings
-//! that the user's files lack, and restarts the service. If the agent does not work, the old files are restored. An
-//! agent that already runs with these settings and keys is left alone.
+//! The command runs all checks before it changes anything. It then creates the keyring, writes any missing settings to
+//! its own configuration file, and restarts the service. If the restarted agent does not work, the old files are
+//! restored. An agent that is already running with these settings and keys is not restarted.
 //!
 //! | file | step |
 //! | --- | --- |
@@ -128,7 +128,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console<'_>) -> Result<(), Failure> {
     let LoadedConfig { config, warnings, sources } =
         load_config_with_sources().map_err(add_nothing_changed_note)?;
-    // A folder without files is no mistake here, because this command writes the first one.
+    // Suppress the warnings if there are no configuration files yet. That is expected here, because this command writes
+    // the first one.
     if !sources.files().is_empty() {
         warnings.iter().for_each(|line| console.print_error_line(sanitize_message(line)));
     }
@@ -145,15 +146,18 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
         return print_next_steps(&facts.config, agent, console);
     }
     check_agent_can_restart(&facts, &plan).map_err(add_nothing_changed_note)?;
-    // From here on, a signal only interrupts the wait for the agent, so that the command can still restore the files.
+    // From here on, signals do not kill the process. They only cancel the wait for the agent, so that the command can
+    // still restore the files.
     let is_interrupted = catch_signals().map_err(add_nothing_changed_note)?;
     let change = FileChange::begin(&facts, &plan).map_err(add_nothing_changed_note)?;
     let config = change
         .write_settings()
-        // Only the complete files can be checked in the sandbox of the service.
+        // Check the configuration inside the service's sandbox. This is possible only after all files have been
+        // written.
         .and_then(|config| check_sandbox().map(|()| config))
         .map_err(|why| problem!("{why}\n{}", describe_restoration(&change, change.undo())))?;
-    // Back up the snapshot only for a join, because only a join adds members of another cluster to it.
+    // Back up the snapshot only when joining. A join writes the new cluster's members to the snapshot, and that must be
+    // undone if the join fails.
     let snapshot =
         config.snapshot_path.as_deref().filter(|_| plan.action == Action::Join).map(SnapshotBackup::save);
     let restart = Restart {
@@ -189,7 +193,8 @@ fn make_plan(facts: &InitFacts, bind: Option<&Text>, token: Option<&Token>) -> R
     Plan::new(facts, decision, token)
 }
 
-/// Restores the files after a restart that has failed, and restarts the service with them. Returns a report.
+/// Rolls back after a failed restart: restores the old files, and restarts the service again. Returns a message that
+/// describes the outcome.
 fn roll_back(change: &FileChange<'_>, snapshot: Option<SnapshotBackup<'_>>) -> String {
     let snapshot_result = snapshot.map_or(Ok(()), SnapshotBackup::stop_agent_and_restore);
     let restoration = describe_restoration(change, change.undo().and(snapshot_result));
@@ -258,7 +263,8 @@ fn warn_of_lost_tags(
 ) {
     let Some(before) = facts.agent.as_ref().and_then(RunningAgent::own_member) else { return };
     let Some(after) = agent.own_member() else { return };
-    // Do not warn about the tags of checks and elections. The tag of a check reappears with the check's first result.
+    // Do not warn about tags that the agent manages for health checks and elections. For example, a check's tag
+    // reappears as soon as the check has run.
     let is_kept =
         |name: &Text| after.tags.contains_key(name) || config.check_and_election_tags().any(|it| it == name);
     for name in before.tags.keys().filter(|name| !is_kept(name)) {
@@ -302,7 +308,8 @@ fn create_token() -> Result<Token, Problem> {
     Ok(Token { keys, label: config.label, seeds })
 }
 
-/// Reads lines until one contains a token. Others can come from `ssh` or `sudo`.
+/// Reads the join token from standard input. Lines without a token are skipped, because `ssh` or `sudo` may add their
+/// own output.
 fn read_token(console: &mut Console<'_>) -> Result<Token, TokenError> {
     let is_pasted = io::stdin().is_terminal();
     if is_pasted {
@@ -312,7 +319,8 @@ fn read_token(console: &mut Console<'_>) -> Result<Token, TokenError> {
     for line in io::stdin().lock().take(MAX_INPUT_BYTES).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         match Token::decode(&line) {
-            // At a terminal, the user should see at once that the pasted text is wrong.
+            // Keep reading piped input. On a terminal, skip only empty lines, so that a wrong paste is reported at
+            // once.
             Err(TokenError::Missing) if !is_pasted || line.trim().is_empty() => {}
             result => return result,
         }

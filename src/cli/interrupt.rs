@@ -16,10 +16,11 @@ pub(super) fn exit_on_interrupt(code: i32, message: Option<&'static str>) -> std
     })
 }
 
-/// Makes Ctrl-Z print a warning before it stops the process. No other thread may have been started yet.
+/// Makes Ctrl-Z print a warning before it suspends the process. Call this function before starting any other thread.
 ///
-/// The signal is blocked instead of handled, so that it keeps its default effect. A handler could only raise SIGSTOP,
-/// which also stops a process that no shell can continue, as under `ssh -t`.
+/// SIGTSTP is blocked and re-raised rather than caught, so that it keeps its default action. A signal handler would
+/// have to raise SIGSTOP instead. Unlike SIGTSTP, that suspends the process even if there is no shell to resume it, as
+/// under `ssh -t`.
 pub(super) fn warn_before_suspension(warning: &'static str) -> std::io::Result<()> {
     let signals = SigSet::from(Signal::SIGTSTP);
     signals.thread_block()?;

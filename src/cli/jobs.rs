@@ -1,4 +1,4 @@
-//! `serf jobs`: asks the members for their histories, and lists the recent runs of `serf run`.
+//! `serf jobs`: collects the job history of each member, and lists the recent runs of `serf run`.
 
 mod listing;
 
@@ -31,7 +31,8 @@ const LAST: Flag<i64> =
     option(SettingKind::Number, "--last", "List this many runs instead of the last 20.").into_flag();
 
 const DEFAULT_LAST: usize = 20;
-/// Maximum size of the names in the field `Skip`, in bytes. The requests of a user who may only read have at most 4 KiB.
+/// Maximum total size of the member names in a request's `Skip` field, in bytes. This keeps the request below the 4 KiB
+/// limit for read-only users.
 const MAX_SKIP_BYTES: usize = 3 * 1024;
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
@@ -50,8 +51,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut gaps = Vec::new();
     add_gaps(&mut gaps, &first);
 
-    // If the command names a run id, the first responses already contain the entries of that run. Otherwise they
-    // contain only outlines, from which the runs to request are chosen.
+    // If the user gave a run id, the first responses already contain that run's details. Without an id, they contain
+    // only an outline of each history. The loop then requests the details of the runs to be listed.
     let mut runs = if call.id.is_some() { summarize_runs(&first.histories, filter) } else { Vec::new() };
     for ids in choose_runs(&first.histories, filter, last) {
         let call = JobsCall {
@@ -72,7 +73,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let drained = first.histories.iter().filter(|it| !it.history.drained_for.is_empty());
     let drained = drained.map(|it| it.member.clone()).filter(|name| selected.contains(name)).collect();
     let listing = Listing { runs, drained, gaps, selected, detail };
-    // A closed pipe, as in `serf jobs | head`, must not hide missing members from the exit status.
+    // Ignore a closed pipe, as in `serf jobs | head`, so that the exit status still shows whether members are missing.
     match listing.print(console) {
         Ok(()) | Err(Failure::ReaderGone) => {}
         Err(failure) => return Err(failure),
@@ -109,7 +110,7 @@ fn parse_jobs_call(flags: &Flags) -> Result<JobsCall, Failure> {
 /// Returns the members that have not responded, so that the next request can skip them instead of waiting again. The
 /// list is limited to [`MAX_SKIP_BYTES`].
 fn silent_members(gaps: &[Gap]) -> Vec<Text> {
-    /// Maximum size of the header of a name in a request, in bytes.
+    /// Maximum encoding overhead for each name in a request, in bytes.
     const HEADER_BYTES: usize = 3;
     let mut names = Vec::new();
     let mut size = 0;
@@ -122,7 +123,8 @@ fn silent_members(gaps: &[Gap]) -> Vec<Text> {
     names
 }
 
-/// Adds the members whose histories are missing or incomplete, unless an earlier request has shown the same.
+/// Adds an entry to `gaps` for each member whose history is missing or incomplete. Skips duplicates from earlier
+/// requests.
 fn add_gaps(gaps: &mut Vec<Gap>, Responses { reply, histories, unreadable }: &Responses) {
     let mut add = |name: &Text, reason| {
         if !gaps.iter().any(|gap| gap.reason == reason && gap.name == *name) {

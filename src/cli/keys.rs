@@ -17,7 +17,7 @@ use std::io::{self, BufRead, IsTerminal, Read};
 
 /// Maximum size of a key on standard input, in bytes.
 const MAX_LINE_BYTES: u64 = 1024;
-/// End of the warning about members that a change has not reached.
+/// Text that follows the member names in the warning about members that may have missed a key change.
 const MISSED_CHANGE: &str = " may have missed this change, and can be locked out. Repeat it when 'serf members' lists \
                              all members as alive; see 'serf help security'";
 
@@ -110,7 +110,8 @@ const CHANGES: [(&Flag<Text>, KeyAction, &str, &str); 3] = [
 ];
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    // Otherwise, the removal of two keys would succeed and leave the first one valid.
+    // Reject a flag that is repeated with different keys. Only the last value would be used, so `-remove A -remove B`
+    // would report success while key A stays valid.
     if CHANGES.iter().any(|change| flags.has_conflicting_values(change.0)) {
         return Err(Failure::Message(
             "Only one key can be changed at a time. Run the command for each key.".into(),
@@ -161,11 +162,11 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Returns a warning about the members that a key change may not have reached. As with HashiCorp's command, a missing
-/// response is an error only for a member that is listed as alive.
+/// Returns a warning that names the members that may have missed a key change. Members that are not alive cause only
+/// this warning and no error, as with HashiCorp's command.
 ///
-/// The function needs the lists of members from before and after the change, because either list alone can show a
-/// restarting member as alive.
+/// `before` and `after` are the member lists from before and after the change. Both are needed, because a member that
+/// restarted during the change may appear alive in one of them.
 fn describe_missed_members(
     before: &[MemberInfo],
     after: &[MemberInfo],
@@ -190,14 +191,16 @@ fn describe_missed_members(
     Some([&names, MISSED_CHANGE.as_bytes()].concat())
 }
 
-/// Returns a warning if the agent may belong to a cluster whose members it does not list.
+/// Returns a warning if the agent's member list may be incomplete, so that a key change may not have reached the whole
+/// cluster.
 fn describe_incomplete_list(info: &AgentInfo) -> Option<&'static str> {
     if info.awaits_first_join() {
         Some("this agent has not joined its cluster, so only its own keys have changed")
     } else if info.has_lost_list == Some(true) {
         Some(LOST_MEMBERS)
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
-        // The agent's release does not report whether it has seeds, so it may or may not be meant to run alone.
+        // Older agents do not report whether they have seeds, so it is unknown whether this agent is meant to run
+        // alone.
         Some("this agent knows no other member, so only its own keys have changed")
     } else {
         None

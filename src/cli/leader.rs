@@ -92,8 +92,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let started = Instant::now();
     let mut client = connect(flags)?;
     loop {
-        // With `-wait`, only a leader that was confirmed after this command started counts. Measure the elapsed time
-        // before the request, so that a slow reply cannot make an older confirmation pass this test.
+        // With `-wait`, accept a leader only if the voters confirmed it after this command started. Measure the elapsed
+        // time before sending the request, so that a slow reply cannot make an older confirmation look recent enough.
         let waited = started.elapsed();
         let info = client.agent_info().map_err(agent_query_error)?;
         let state = info.election(election);
@@ -105,7 +105,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
                 // This agent's release does not report when the leader was last confirmed, so rely on the tags alone.
                 Some(Confirmation::Unreported) | None => true,
             };
-        // An agent that is starting has the tag of its election shortly before it has a state in the election.
+        // A starting agent sets its election tag shortly before it reports any election state. Do not mistake such an
+        // agent for one that is not in the election.
         let is_starting = matches!(info.role_in_tag(election), Some(Role::Changing | Role::Starting));
         if is_self && !takes_part && !is_starting {
             return Err(Failure::Message(format!("This host takes no part in the election '{election}'")));
@@ -150,7 +151,8 @@ fn describe_unknown(election: &Text) -> String {
     format!("There is no election '{election}'; 'serf leader' lists the elections")
 }
 
-/// Prints the history if the agent is a voter, and otherwise names the voters.
+/// Prints the election's history of leader changes. Only voters keep a history, so if the agent is not a voter, returns
+/// an error that lists the voters.
 fn show_history(client: &mut Client, election: &Text, console: &mut Console<'_>) -> Result<(), Failure> {
     if client.agent_info().map_err(agent_query_error)?.election(election).is_some() {
         return history::print_history(client, election, console);
@@ -170,8 +172,8 @@ pub(super) fn members_with_tag(client: &mut Client, election: &Text) -> Result<V
     client.members_filtered(&MembersFilteredCall { tags, ..MembersFilteredCall::default() })
 }
 
-/// Returns the leader that the votes confirm, if the agent takes part in the election. Otherwise, and for agents of
-/// earlier releases, returns the live member whose tag is `active`.
+/// Returns the leader of an election. If the agent is a voter, this is the leader that the agent reports. If the agent
+/// is not a voter, or is too old to report a leader, this is the live member whose election tag is `active`.
 pub(super) fn find_leader<'a>(
     election: &Text,
     info: &'a AgentInfo,

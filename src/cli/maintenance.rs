@@ -1,6 +1,7 @@
-//! `serf maintenance`: takes all checks and elections of this host out of service, or returns them.
+//! `serf maintenance`: takes this host out of service in all its health checks and elections, or puts it back into
+//! service.
 //!
-//! The agent has no state for this. The command sets and deletes the same tags as `serf tags` would.
+//! The agent has no separate maintenance mode. The command only sets and deletes tags, as `serf tags` would.
 
 mod host;
 
@@ -93,8 +94,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Takes the host out of service, and returns its state after the handovers. If one of them fails, the host returns to
-/// service, so that the election does not stay without a leader.
+/// Takes the host out of service, and waits for other members to take over its elections. Returns the resulting state.
+/// If a handover fails, the host is put back into service, so that the election is not left without a leader.
 fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
     let is_needed = |election: &Election| !election.is_in_maintenance() && election.others < Others::Ready;
     if let Some((name, _)) = before.elections.iter().find(|(_, election)| is_needed(election)) {
@@ -103,9 +104,11 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
              To go on anyway, add -force."
         )));
     }
-    // The drained checks follow after the handovers, because undoing their maintenance would also end their drains.
+    // Leave out the checks that a rollout has drained (taken out of service) until the handovers have succeeded. A
+    // failed handover deletes the tags set here, which would put those checks back into service.
     let added = set_tags(client, before, before.undrained_names())?;
-    // A successor can drop out meanwhile, because its `start` fails, or because it gets this command too.
+    // Also stop waiting if no successor is left. A successor can drop out because its `start` script fails, or because
+    // it is put into maintenance too.
     let has_ended = |election: &Election| election.is_handed_over() || election.others == Others::Unable;
     let after = wait_for(client, timeout, |host| host.elections.values().all(has_ended))?;
     let Some((name, election)) = after.elections.iter().find(|(_, election)| !election.is_handed_over())
@@ -126,7 +129,8 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
     Err(Failure::Message(format!("{cause}. {outcome}. See: serf status")))
 }
 
-/// Takes the host out of service, and waits only for the handovers that are possible.
+/// Takes the host out of service even if no other member can take over its elections. Waits for a handover only where a
+/// successor exists.
 fn begin_by_force(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
     set_tags(client, before, before.undrained_names().chain(before.drained_checks()))?;
     let has_ended =
@@ -141,7 +145,7 @@ fn begin_by_force(client: &mut Client, before: &Host, timeout: Duration) -> Resu
     }
 }
 
-/// Sets these tags to `maintenance`. Returns the names of the tags that had another value.
+/// Sets the tags in `names` to `maintenance`. Returns the names of the tags that were not already set to `maintenance`.
 fn set_tags<'a>(
     client: &mut Client,
     before: &Host,
@@ -159,7 +163,8 @@ fn set_tags<'a>(
         .collect())
 }
 
-/// Returns an error if a rollout has drained a check that is in maintenance. The tag hides such a drain.
+/// Fails if a check in maintenance has also been drained (taken out of service) by a rollout. Ending the maintenance
+/// would end the drain too, and the user may be unaware of the drain, because the tag shows only `maintenance`.
 fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
     match host.names_in_maintenance().find(|name| host.is_drained(name)) {
         Some(name) => Err(Failure::Message(format!(
@@ -174,10 +179,12 @@ fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
 fn end(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
     let checks =
         before.checks.iter().filter(|(_, tag)| **tag == Some(ResultTag::Maintenance)).map(|(name, _)| name);
-    // All elections are included, because the tag of a leader hides its maintenance until `stop` has ended.
+    // Delete the tags of all elections, not only those that show `maintenance`. A leader's tag does not show the
+    // maintenance until its `stop` script has finished.
     let delete_tags = checks.chain(before.elections.keys()).cloned().collect();
     change_tags(client, &TagsCall { delete_tags, ..TagsCall::default() })?;
-    // A hidden drain shows in the tag for a moment before it ends.
+    // Wait until no tag shows `maintenance`. A check that a rollout had also taken out of service briefly shows
+    // `drained` next, so wait for that to clear as well.
     let after = wait_for(client, timeout, |host| {
         let is_drained = |name| host.checks.get(name) == Some(&Some(ResultTag::Drained));
         host.names_in_maintenance().next().is_none() && !before.names_in_maintenance().any(is_drained)

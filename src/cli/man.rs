@@ -62,7 +62,7 @@ pub(super) fn print_man_page(
 /// Renders a manual page as roff. The page is assembled in Markdown, like the topics, and then converted.
 fn render_page(page: &Page, program: Program) -> String {
     let Page { name, section, about, topics } = page;
-    // `serf` prints the page of `serf-ctl` too, which has fewer commands.
+    // `serf` also generates the man page of `serf-ctl`. For that page, leave out the commands that `serf-ctl` lacks.
     let program = if *name == "serf-ctl" { Program { host_commands: &[], ..program } } else { program };
     let (agent, client_commands): (Vec<&CommandSpec>, Vec<&CommandSpec>) =
         program.command_specs().partition(|command| command.name == "agent");

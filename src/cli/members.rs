@@ -72,10 +72,10 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Warns about a word in the expression that matches no status, because the shorter list would look like a result.
+/// Warns if a word in the `-status` expression matches no member status. A typo would silently shorten the list.
 ///
-/// Only alternatives of plain words, with `.*` around them, are checked. The engine for complete expressions would make
-/// `serf-ctl` an eighth larger.
+/// Only simple expressions are checked: plain words separated by `|`, optionally surrounded by `.*`. Linking a full
+/// regex engine would increase the size of `serf-ctl` by an eighth.
 fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     let expression = expression.trim_start_matches('^').trim_end_matches('$');
     let group = expression.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
@@ -99,7 +99,8 @@ fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     }
 }
 
-/// Returns the list format that `-line` or `-format` selects, or `None` for the table, and for JSON without `-output`.
+/// Returns the list format that `-line` or `-format` selects. Returns `None` for the standard outputs: the text table,
+/// and JSON that is not written to an `-output` file.
 fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<ListFormat>, Problem> {
     match (flags.text_value(&LINE), format) {
         (Some(line), OutputFormat::Text) => {

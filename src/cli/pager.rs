@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Shows the page in a pager if standard output is a terminal that is too small for it. Prints the page otherwise, and
-/// if the pager is missing or fails.
+/// Shows the page in a pager if standard output is a terminal and the page does not fit on the screen. In all other
+/// cases, or if the pager is missing or fails, prints the page directly.
 pub(super) fn print_page(page: &str, console: &mut Console<'_>) -> Result<(), Failure> {
     let fits = || tcgetwinsize(io::stdout()).is_ok_and(|size| page.lines().count() < size.ws_row.into());
     let needs_pager = console.reader == OutputReader::Person && !fits();
@@ -22,22 +22,23 @@ pub(super) fn print_page(page: &str, console: &mut Console<'_>) -> Result<(), Fa
     console.print_line(page)
 }
 
-/// Passes the page to the pager, and waits for its exit. Returns `None` if the reader may not have seen the page:
-/// `PAGER` is empty, or the pager has not started or has failed.
+/// Pipes the page to the pager, and waits for the pager to exit. Returns `None` if the user may not have seen the page,
+/// because `PAGER` is empty, or the pager could not start or failed.
 fn run_pager(page: &str) -> Option<()> {
     let mut command = match env::var_os("PAGER") {
         Some(pager) if pager.is_empty() => return None,
         Some(pager) => shell_command(&pager.into_encoded_bytes().into()),
-        // A shell would print an error on hosts without `less`.
+        // Run `less` directly. Going through a shell would print an error on hosts where `less` is not installed.
         None => Command::new("less"),
     };
     command.env("LESS", env::var_os("LESS").unwrap_or("FRX".into())).stdin(Stdio::piped());
-    // `less` survives Ctrl-C. If this process did not, the user's shell and the pager would share the keyboard.
+    // Catch SIGINT, because `less` keeps running after Ctrl-C. If this process exited, the shell and the pager would
+    // both read from the terminal.
     let is_interrupted = Arc::default();
     signal_hook::flag::register(SIGINT, Arc::clone(&is_interrupted)).ok()?;
     let mut pager = command.spawn().ok()?;
-    // The write fails if the reader quits early, which is no error.
+    // Ignore write errors, which occur if the user quits the pager early.
     let _ = writeln!(pager.stdin.take()?, "{page}");
-    // Some pagers exit with an error when the reader quits with Ctrl-C.
+    // Treat Ctrl-C as success, because some pagers exit with an error status when the user quits that way.
     (pager.wait().ok()?.success() || is_interrupted.load(Ordering::Relaxed)).then_some(())
 }

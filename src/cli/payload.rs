@@ -18,7 +18,8 @@ pub(super) fn describe_flag_like_operand(flags: &Flags) -> Option<String> {
     ))
 }
 
-/// Prints a warning if the payload looks like a flag. HashiCorp's Serf accepts such payloads, so they are no error.
+/// Prints a warning if the payload looks like a flag. This is not an error, because HashiCorp's Serf accepts such
+/// payloads.
 pub(super) fn warn_of_flag_like_payload(flags: &Flags, console: &mut Console<'_>) {
     if let Some(warning) = describe_flag_like_operand(flags) {
         console.warn(sanitize_message(&warning).as_bytes());

@@ -92,8 +92,7 @@ const RELAY_FACTOR: Flag<i64> = option(
 .default(DefaultValue::Number(0))
 .into_flag();
 
-/// Time that the command waits for data from the agent in addition to the query timeout. After that, the connection
-/// counts as broken.
+/// Extra time to wait for data from the agent after the query timeout, before the connection is considered broken.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
 /// Upper bound that is assumed for the agent's default query timeout, which grows with the size of the cluster.
 const MAX_DEFAULT_QUERY_TIMEOUT: Duration = Duration::from_secs(300);

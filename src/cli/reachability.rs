@@ -33,8 +33,8 @@ const VERBOSE: Flag<bool> = option(
 
 /// Name of the query that every member acknowledges without a response.
 const PING: &str = "_serf_ping";
-/// Time without an acknowledgement after which the connection to the agent counts as broken. The query itself takes
-/// only seconds.
+/// Maximum time to wait for the next acknowledgement before the connection to the agent is considered broken. The query
+/// itself takes only seconds.
 const MAX_SILENCE: Duration = Duration::from_secs(300);
 
 const DUPLICATES: &str =

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 /// Interval at which `-wait` polls the agent. A shorter interval would flood the log, because the agent logs each
 /// connection.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time that the agent gets for its reply even if `-wait` is almost over.
+/// Minimum timeout for a request to the agent, even if the `-wait` time has almost expired.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -63,7 +63,8 @@ fn check_is_ready(agent: &ClientConfig) -> Result<ReadyReply, Failure> {
     match connect_to(agent)?.call(&ReadyCall) {
         Ok(reply) if reply.is_ready => Ok(reply),
         Ok(reply) => Err(Failure::Message(reply.reason)),
-        // HashiCorp's agent checks the auth key before it looks up the command.
+        // `AuthRequired` also means that the command is unsupported: HashiCorp's agent checks the auth key before it
+        // looks up the command.
         Err(error)
             if matches!(error.refusal(), Some(Refusal::UnsupportedCommand | Refusal::AuthRequired)) =>
         {

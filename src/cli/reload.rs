@@ -21,7 +21,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
-/// Advice for an agent that lacks the command, or refuses the auth key.
+/// Advice that is printed if the agent does not support the `reload` request, or rejects the auth key.
 const SIGNAL_ADVICE: &str = "To reload an agent that does not take this command, send SIGHUP to its process, for \
                              example with 'sudo systemctl reload serf', and read the result in its log.";
 

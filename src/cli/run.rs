@@ -31,8 +31,8 @@ const REFRESH: Duration = Duration::from_millis(100);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a batch if `-timeout` is missing.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time that the command waits for data from the agent in addition to the longest possible batch. After that, the
-/// connection counts as broken.
+/// Extra time to wait for data from the agent beyond the maximum duration of a batch, before the connection is
+/// considered broken.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(150);
 /// Maximum time to wait for the agent's remaining records after an interrupt.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,7 +62,8 @@ fn execute(
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
     let starting = |error| Failure::from_request("Error starting the run", error);
-    // Only a run in batches gives this host a batch of its own, which the command can follow across a restart.
+    // The local agent's name is needed to resume the run if the script restarts that agent. Resuming is possible only
+    // in a batched run, where this host runs alone in its batch.
     let has_batches = !call.batch.is_empty() || call.drain > 0;
     let local_name = if has_batches { client.agent_info().map_err(starting)?.name } else { None };
     let interrupted = Arc::new(AtomicBool::new(false));
@@ -121,8 +122,9 @@ fn execute(
     }
 }
 
-/// Waits until the local agent, which its own script has restarted, has joined again and continues the rollout.
-/// Returns the last refusal if it never does, and `None` if it has not returned.
+/// Reconnects and resumes the rollout after the script has restarted the local agent. Retries until the agent accepts
+/// the request, `timeout` expires, or the user interrupts. Returns the result of the last attempt, or `None` if the
+/// agent could not be reached.
 fn resume_run(
     flags: &Flags,
     call: &RunCall,
@@ -138,10 +140,13 @@ fn resume_run(
     reply
 }
 
-/// Makes SIGINT, SIGTERM and SIGHUP set the flag, and returns these signals. Once the flag is set,
-/// SIGINT and SIGTERM end the process. SIGHUP does not, because a terminal that closes sends it twice.
+/// Installs handlers that set `interrupted` on SIGINT, SIGTERM and SIGHUP. Returns the signals that are handled.
+///
+/// If the flag is already set, SIGINT or SIGTERM terminates the process. SIGHUP never does, because closing a terminal
+/// sends it twice.
 fn catch_interrupts(interrupted: &Arc<AtomicBool>) -> std::io::Result<Vec<c_int>> {
-    // `nohup` asks for the run to go on without its terminal.
+    // If SIGHUP is already ignored, as under `nohup`, leave it ignored, so that the run continues after the terminal
+    // closes.
     let signals =
         [SIGINT, SIGTERM].into_iter().chain(Some(SIGHUP).filter(|signal| !children::is_ignored(*signal)));
     let signals: Vec<_> = signals.collect();

@@ -1,7 +1,7 @@
-//! `-run`: runs a shell command after a change, and repeats it until it has succeeded.
+//! The `-run` flag: runs a shell command after a change, and retries it until it succeeds.
 //!
-//! If the change is that of a file, a marker file beside it records that the command is pending. If this process is
-//! interrupted, the next `serf members` process with the same file therefore runs the command.
+//! When the command follows a file update, a marker file next to the output file records that the command is pending.
+//! If this process is interrupted, the next `serf members` for the same file finds the marker and runs the command.
 
 use super::console::{Console, Failure, LastWarning};
 use super::interrupt;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-/// Maximum time that the command may run, unless a flag sets another one.
+/// Default timeout for the `-run` command.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a failed command runs again. It doubles with each failure, up to [`MAX_RETRY`].
 const RETRY: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub(super) struct RunCommand<'a> {
     text: &'a Text,
     /// Maximum time that the command may run; zero for no limit.
     timeout: Duration,
-    /// Marker file that exists while the command still has to run. `None` if the change is not that of a file.
+    /// Marker file that exists while the command is pending. `None` if there is no output file.
     marker_file: Option<PathBuf>,
     /// Earliest time at which the command runs. `None` if the command is not pending.
     next_attempt: Option<Instant>,
@@ -46,8 +46,9 @@ pub(super) struct RunCommand<'a> {
 }
 
 impl<'a> RunCommand<'a> {
-    /// Prepares the command and this process, which must have no other thread yet. The command is pending from the
-    /// start if an earlier process has left a marker beside `file`.
+    /// Creates the command, and resets the file descriptors and signal settings that this process inherited. Call this
+    /// function before starting any thread. If an earlier process left a marker file next to `file`, the command starts
+    /// out as pending.
     pub(super) fn new(text: &'a Text, timeout: Duration, file: Option<&Path>) -> RunCommand<'a> {
         children::reset_inherited_files_and_signals(|_| false);
         let marker_file = file.map(|file| {
@@ -175,7 +176,8 @@ impl SharedProcess {
     }
 }
 
-/// Returns a standard input with this content. A thread writes it, because the command may never read it.
+/// Returns a standard input for the command that yields `input`. A separate thread writes the data, because the write
+/// would block if the command never reads it.
 fn feed_input(input: &[u8]) -> io::Result<Stdio> {
     if input.is_empty() {
         return Ok(Stdio::null());

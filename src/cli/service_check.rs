@@ -1,17 +1,18 @@
-//! The check before the service is started or restarted. It is not a command for users: the scripts of the services and
-//! the installers run it, and so do some commands (`system/restart_check.rs`).
+//! Checks the configuration before the service is started or restarted. This is an internal mode, used by service
+//! scripts, by installers and by some commands (`system/restart_check.rs`).
 //!
 //! ```text
 //! serf --check-service
 //! serf --check-service start|supervised-start PID USER[:GROUP] CAPABILITIES agent FLAG…
 //! ```
 //!
-//! The first form takes the flags, the user and the working folder from the running agent. The second one is for a script
-//! that starts the agent itself: `PID` is the agent that it would stop, and an empty `USER` is the caller. The process
-//! becomes the agent's user, because root can read more files than that user, but follows fewer links.
+//! The first form copies the flags, the user and the working directory from the running agent. The second form is for
+//! scripts that start the agent themselves. There, `PID` is the agent that the script would stop, and an empty `USER`
+//! means the calling user. The check switches to the agent's user, because root can read more files than that user, but
+//! follows fewer symbolic links.
 //!
-//! The exit status is [`REFUSAL_STATUS`] if the agent would not start, and the last line of standard error is then the
-//! cause. Callers go on after any other status, so that a check that cannot run prevents nothing.
+//! If the agent would not start, the exit status is [`REFUSAL_STATUS`], and the last line of standard error gives the
+//! cause. Callers proceed on any other status, so that a broken check never blocks the service.
 
 use super::console::Console;
 use crate::agent::find_snapshot_holder;
@@ -32,7 +33,7 @@ use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;
 
-/// Start of an agent that is to be checked.
+/// Conditions under which the agent would be started, as input for the check.
 struct PlannedStart {
     entrance: Entrance<'static>,
     flags: Vec<OsString>,
@@ -41,7 +42,7 @@ struct PlannedStart {
 
 enum CheckError {
     Refused(Problem),
-    /// Whether the agent would start is unknown.
+    /// The check could not be performed, so it is unknown whether the agent would start.
     Unchecked(Problem),
 }
 
@@ -89,7 +90,7 @@ fn check(start: PlannedStart, console: &mut Console<'_>) -> Result<(), CheckErro
     };
     findings.warnings().iter().for_each(|line| console.print_error_line(line));
     findings.check_is_accepted().map_err(|why| {
-        // At boot, the output of the service is not kept.
+        // Also log the error to syslog, because the output of a service script is discarded during boot.
         if matches!(entrance, Entrance::Start | Entrance::SupervisedStart) {
             copy_to_syslog(syslog, &why.to_string());
         }
@@ -97,7 +98,7 @@ fn check(start: PlannedStart, console: &mut Console<'_>) -> Result<(), CheckErro
     })
 }
 
-/// Takes on the surroundings in which a script will start the agent.
+/// Parses the arguments from a service script, and switches to the user as which the script will start the agent.
 fn imitate_script(arguments: &[OsString]) -> Result<PlannedStart, Problem> {
     let [kind, id, user, capabilities, _command, flags @ ..] = arguments else {
         return Err("the script of the service passes too few arguments".into());
@@ -106,7 +107,8 @@ fn imitate_script(arguments: &[OsString]) -> Result<PlannedStart, Problem> {
     let held =
         if id.is_empty() { Some(Vec::new()) } else { starting_agent.and_then(Process::listen_addresses) };
     let entrance = match held.as_deref() {
-        // An agent without listeners still waits for its address, so its end is no loss.
+        // No agent is listening: either none is running, or it is still waiting for its address. Treat this as a first
+        // start rather than a restart, because no working agent would be stopped.
         Some([]) if kind == "start" => Entrance::Start,
         Some([]) => Entrance::SupervisedStart,
         _ => Entrance::Restart,
@@ -133,8 +135,9 @@ fn become_named_user(names: &str) -> Result<(), Problem> {
     become_user(uid, gid, &accounts.supplementary_groups(uid)).context(format_args!("cannot act as '{user}'"))
 }
 
-/// Takes on the surroundings of the service's agent. Unlike the files of the service, the process shows the result of
-/// variables, wrapper scripts and sandboxes.
+/// Makes this process imitate the running agent: its user, groups, working directory and sandbox. These are read from
+/// the agent's process rather than from the service files, so that the effects of variables, wrapper scripts and
+/// sandboxing are included.
 fn imitate_running_agent() -> Result<PlannedStart, Problem> {
     let (agent, running_flags) = find_agent().ok_or("the process of the agent was not found")?;
     let property = |name| service::read_property(name).unwrap_or_default();
@@ -149,7 +152,8 @@ fn imitate_running_agent() -> Result<PlannedStart, Problem> {
     if accounts.ids(property("User").trim()).is_some_and(|(uid, _)| uid != rights.uid) {
         return Err("the agent does not run as the user of the service".into());
     }
-    // The new agent also gets the groups that have been added since the start.
+    // Look up the user's current groups, because a restarted agent also gets any groups that were added after the
+    // running agent started.
     let mut groups = accounts.supplementary_groups(rights.uid);
     groups.extend(
         property("SupplementaryGroups").split_whitespace().filter_map(|name| accounts.group_id(name)),
@@ -160,7 +164,8 @@ fn imitate_running_agent() -> Result<PlannedStart, Problem> {
     let has_all_ports =
         rights.has(&Capability::NET_BIND_SERVICE) || Capability::NET_BIND_SERVICE.is_in(&granted);
     let mut entered = agent.enter_surroundings();
-    // In a container, root may not look into the processes of other users.
+    // In a container, even root may be denied access to other users' processes. Fall back to the unit's working
+    // directory.
     let is_hidden = entered.as_ref().is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
     if is_hidden {
         entered = std::env::set_current_dir(property("WorkingDirectory").trim());
@@ -195,7 +200,8 @@ fn find_agent() -> Option<(Process, Vec<OsString>)> {
     })
 }
 
-/// Returns the flags in the property `ExecStart`, if they visibly differ from those of the running agent.
+/// Returns the agent flags from systemd's `ExecStart` property if they differ from `running`. Returns `None` if they
+/// are the same or cannot be compared, for example because they contain variables.
 fn find_changed_flags(property: &str, running: &[OsString]) -> Result<Option<Vec<OsString>>, Problem> {
     let command = property.split(" ; ").find_map(|field| field.strip_prefix("argv[]=")).unwrap_or_default();
     let words: Vec<OsString> = command.split(' ').map(OsString::from).collect();
@@ -204,7 +210,8 @@ fn find_changed_flags(property: &str, running: &[OsString]) -> Result<Option<Vec
     if name != AGENT.name || command.contains('$') || flags.join(&space) == running.join(&space) {
         return Ok(None);
     }
-    // systemd prints no quotes, so a value with a space falls apart.
+    // systemd prints the command without quotes, so a value that contains a space has been split into several words
+    // above. Use the flags only if they still parse cleanly.
     match parse_arguments(&AGENT, flags.to_vec()) {
         Ok(Parsed::Run(parsed)) if parsed.rest.is_empty() => Ok(Some(flags.to_vec())),
         _ => Err("the flags of the service have changed since the agent started".into()),

@@ -36,11 +36,13 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if let Some(flag) = [&FOR.spec, &LEADERS.spec, &RUN.spec].into_iter().find(|flag| flags.is_given(flag)) {
         return Err(Failure::Misuse(format!("-{} needs -watch.", flag.name())));
     }
-    // The output of a query handler goes to the sender of the query.
+    // Inside an event handler, hide script output from the report. The handler's output may be sent to another host as
+    // a query response.
     let purpose = if is_in_handler() { Purpose::Alert } else { Purpose::Inquiry };
     let report = Report::fetch(&mut connect(flags)?, &expectation, purpose).map_err(agent_query_error)?;
     match report.print(console) {
-        // A reader such as `head` must not turn the result into a success.
+        // Exit with an error if anything needs attention, even if the pipe was closed early, as in
+        // `serf status | head`.
         Ok(()) | Err(Failure::ReaderGone) if !report.attention.is_empty() => Err(Failure::Printed),
         printed => printed,
     }

@@ -8,7 +8,7 @@ use crate::runs::ReceivedHistory;
 use crate::runs::history::payload::decode_response;
 use std::time::Duration;
 
-/// Maximum time without a record from the agent. After that, the connection counts as broken.
+/// Maximum time to wait for the next record from the agent before the connection is considered broken.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 /// Length of the id of a run, in hexadecimal digits.
 const ID_DIGITS: usize = 8;
@@ -61,7 +61,8 @@ pub(super) fn ask_members(
     }
 }
 
-/// Returns the failure for an error of [`ask_members`]. `command` names what an older agent does not support.
+/// Converts an error of [`ask_members`] into a `Failure`. If the agent is too old for the request, the message names
+/// `command` as unsupported.
 pub(super) fn describe_error(context: &str, command: &str, error: ClientError) -> Failure {
     match error.refusal() {
         Some(Refusal::UnsupportedCommand) => {

@@ -367,7 +367,7 @@ fn commands_fail_if_no_agent_listens() {
     }
 }
 
-/// Standard error contains exactly one JSON object.
+/// With `-format=json`, a failing command writes exactly one JSON object to standard error.
 #[test]
 fn errors_are_json_with_format_json() {
     let error_message = |ran: &CommandOutput| {

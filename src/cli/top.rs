@@ -61,7 +61,7 @@ const TICK: Duration = Duration::from_secs(1);
 const UPDATE_WINDOW: Duration = Duration::from_millis(150);
 /// Maximum time to wait for the rest of a key press that sends several bytes, such as an arrow key.
 const KEY_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
-/// Time that the main loop gets to stop after a signal. After that, the signal thread ends the process.
+/// Time that the main loop gets to exit after a signal, before the signal thread terminates the process.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Input of the main loop.
@@ -123,8 +123,8 @@ fn forward_signals(mut signals: Signals, to_loop: &Sender<Input>) {
         // anyway. A blocking send could wait forever if the main loop is stuck.
         let _ = to_loop.try_send(input);
         if ends {
-            // The process normally ends during this pause, unless the loop is blocked by a terminal that accepts no
-            // output.
+            // Give the main loop time to exit. If the loop is stuck writing to a blocked terminal, try to restore the
+            // terminal, and exit from this thread.
             std::thread::sleep(EXIT_TIMEOUT);
             std::thread::spawn(terminal::restore_terminal);
             std::thread::sleep(EXIT_TIMEOUT);

@@ -12,7 +12,7 @@ const TEXT_COLUMN: usize = 30;
 /// Names of the commands that the list of commands shows first, in this order.
 const EVERYDAY_COMMANDS: [&str; 8] = ["status", "members", "run", "jobs", "leader", "tags", "top", "init"];
 
-/// Line with which a program without the manual refers to it.
+/// Line that tells users of `serf-ctl`, which has no built-in manual, where to find the manual.
 pub(super) const MANUAL_ELSEWHERE: &str =
     "Manual: 'serf help' on a host with the agent, or src/manual in the source code";
 
@@ -24,13 +24,14 @@ fn usage_line(program: &str, command: Option<&CommandSpec>) -> String {
     }
 }
 
-/// Returns the lines that follow the error about a wrong call.
+/// Returns the usage hint that is printed after an error about invalid arguments.
 pub(super) fn short_usage(program: &str, command: Option<&CommandSpec>) -> String {
     let name = command.map(|command| format!(" {}", command.name)).unwrap_or_default();
     format!("\n{}\nFor help, run '{program}{name} -h'.", usage_line(program, command))
 }
 
-/// Returns the description of a command. Each program has its own completion, and a host may have only `serf-ctl`.
+/// Returns the description of a command, with `serf completion` replaced by the actual program name. Each program has
+/// its own completion script, and a host may have only `serf-ctl`.
 pub(super) fn describe_command(program: &str, command: &CommandSpec) -> String {
     command.about.replace("serf completion", &format!("{program} completion"))
 }
@@ -54,7 +55,8 @@ pub(super) fn command_help(program: &str, command: &CommandSpec) -> String {
     out
 }
 
-/// Returns the program's usage line and the list of its commands. An empty line follows the everyday commands.
+/// Returns the program's usage line and the list of its commands. The most common commands come first, separated from
+/// the rest by an empty line.
 pub(super) fn format_command_list<'a>(
     program: &str,
     has_manual: bool,

@@ -26,14 +26,15 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-/// Maximum time to wait for a socket that is missing or busy. It is shorter than the default timeout of election
-/// scripts, so that the error is logged before the script is killed.
+/// Maximum time to wait for the socket of `serf as-root` if it is missing or busy. Shorter than the default timeout of
+/// election scripts, so that the error is logged before the calling script is killed.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Number that a shell adds to a signal to get an exit status.
+/// Offset of the exit status of a process that was killed by a signal. Shells report 128 plus the signal number.
 const SIGNAL_STATUS_BASE: u8 = 128;
 
-/// Exit status if the program cannot be started, as in a shell. `serf status` reports a handler that ends with it.
+/// Exit status if the program cannot be started, as in a shell. `serf status` reports event handlers that exit with
+/// this status.
 const NOT_STARTED_STATUS: u8 = 126;
 
 /// Runs the program with this name as root. The name is validated only by the runner process, so that an invalid name
@@ -58,8 +59,9 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
         Ending::Exited { status: 0 } => output_error.map_or(Ok(()), |error| Err(error.into())),
         Ending::Exited { status } => Err(Failure::Status(status)),
         Ending::Killed { signal } => {
-            // Terminate with the same signal, so that the agent reports it as for any script. Other signals are
-            // converted to an exit status, because they could cause a core dump.
+            // The program was killed by a signal. For these three signals, raise the same signal in this process, so
+            // that the agent reports it as it would for any script. Other signals could cause a core dump, so they are
+            // converted to an exit status.
             if [SIGINT, SIGKILL, SIGTERM].contains(&signal.into()) {
                 let _ = emulate_default_handler(signal.into());
             }
@@ -74,12 +76,13 @@ struct StartedCall {
 }
 
 enum StartError {
-    /// No runner has read the request, so another attempt cannot run the program twice.
+    /// The request was never read, so the program has not started and it is safe to retry.
     Unread(Problem),
     Final(Problem),
 }
 
-/// Starts the program. Waits for a socket that is missing or busy, because the agent does not repeat a failed script.
+/// Starts the program, retrying for a short time if the socket is missing or busy. The retry happens here because the
+/// agent does not rerun a failed script.
 fn start_call(name: &Text, signals: &StopSignals) -> Result<StartedCall, Problem> {
     let deadline = Instant::now() + SOCKET_TIMEOUT;
     loop {
@@ -95,8 +98,8 @@ fn start_call(name: &Text, signals: &StopSignals) -> Result<StartedCall, Problem
     }
 }
 
-/// Starts a runner as a child process. Even root needs a separate runner, which terminates the program if the caller is
-/// killed.
+/// Starts the runner (`serf as-root -serve`) as a child process, for a caller that is already root. A separate process
+/// is needed to terminate the program if the caller is killed.
 fn start_own_runner() -> Result<UnixStream, Problem> {
     let own_program = std::env::current_exe().context("Error finding this program in /proc")?;
     let start = || {
@@ -159,10 +162,12 @@ fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Resu
     }
 }
 
-/// Returns the variables of the event for the request.
+/// Returns the environment variables to send with the request: those that the agent sets for its scripts.
 ///
-/// A wrapper such as `env -i` removes them, so the runner would take a handler of an unprotected agent for a call by
-/// hand. In that case, this function adds `SERF_EVENT` from the nearest ancestor that has it, and the runner refuses.
+/// The runner refuses calls from the event handlers of an unprotected agent, such as one without encryption. It
+/// recognises a handler by `SERF_EVENT`. A wrapper such as `env -i` removes that variable, so the call would look like
+/// a manual one and be allowed. To prevent this, the function restores `SERF_EVENT` from the nearest ancestor process
+/// that has it, if that ancestor is such a handler.
 fn collect_variables() -> Vec<(Text, Text)> {
     let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
     let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));
@@ -178,8 +183,8 @@ fn collect_variables() -> Vec<(Text, Text)> {
     variables
 }
 
-/// Returns whether the peer has closed the connection without reading all data. A peer that has read everything causes
-/// an unexpected end of file instead.
+/// Returns whether the error means that the peer closed the connection before reading all data. If the peer had read
+/// everything, the error would be `UnexpectedEof` instead.
 fn is_closed_unread(error: &io::Error) -> bool {
     [io::ErrorKind::BrokenPipe, io::ErrorKind::ConnectionReset].contains(&error.kind())
 }
@@ -196,9 +201,9 @@ fn compare_outputs() -> Outputs {
 /// Result of a program that has started.
 struct Outcome {
     ending: Ending,
-    /// Error that has kept a part of the input from reaching the program.
+    /// Error from reading standard input. If set, the program received incomplete input.
     input_error: Option<Problem>,
-    /// Error that has kept a part of the output from reaching its stream.
+    /// Error from copying the program's output. If set, some of the output was lost.
     output_error: Option<io::Error>,
 }
 
@@ -227,10 +232,10 @@ fn copy_streams_until_exit(
     }
 }
 
-/// Copy of a pipe from the program to a standard stream.
+/// State for forwarding one of the program's output pipes to standard output or standard error.
 struct OutputCopy {
-    /// Pipe from the program. It is closed (`None`) at the end of the output or after an error, so that further writes
-    /// of the program fail.
+    /// Pipe from the program. Closed (`None`) at end of file or after an error, so that any further write by the
+    /// program fails.
     pipe: Option<File>,
     target: File,
     error: Option<io::Error>,
@@ -258,8 +263,8 @@ impl OutputCopy {
     }
 }
 
-/// Copies the program's output until the runner has replied. It does not wait for the pipes to close, because a daemon
-/// that the program has started may keep them open.
+/// Copies the program's output until the runner reports the result on `socket`. Does not wait for the pipes to close,
+/// because the program may have started a daemon that keeps them open.
 fn copy_outputs(socket: &UnixStream, outputs: &mut [OutputCopy]) -> io::Result<()> {
     loop {
         let pipes = outputs.iter().filter_map(|output| output.pipe.as_ref());
@@ -280,7 +285,7 @@ fn copy_outputs(socket: &UnixStream, outputs: &mut [OutputCopy]) -> io::Result<(
     }
 }
 
-/// Copies the bytes of one read, and returns their number.
+/// Reads once from `source`, and writes the data to `target`. Returns the number of bytes copied.
 fn copy_chunk(mut source: &File, mut target: &File) -> io::Result<usize> {
     let mut chunk = [0; CHUNK_BYTES];
     let length = source.read(&mut chunk)?;

@@ -15,17 +15,18 @@ use std::time::Duration;
 
 /// Size of the buffer for copying a stream, in bytes.
 pub(super) const CHUNK_BYTES: usize = 8 * 1024;
-/// Interval at which a job in the background of a terminal checks whether it has been moved to the foreground.
+/// Interval at which this process, when it runs as a background job, checks whether it has been moved to the
+/// foreground.
 const FOREGROUND_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Fails for an input that can never be read, such as a directory, so that the program does not even start.
+/// Fails if standard input can never be read, for example because it is a directory. Called before the program starts.
 pub(super) fn check_input() -> io::Result<()> {
     if io::stdin().is_terminal() {
         return Ok(());
     }
     match rustix::io::read(io::stdin(), &mut [0_u8; 0]) {
         Err(why @ (rustix::io::Errno::BADF | rustix::io::Errno::ISDIR)) => Err(why.into()),
-        // Other errors prove nothing, because some devices refuse an empty buffer.
+        // Ignore other errors. Some devices are readable, but reject a zero-length read.
         Ok(_) | Err(_) => Ok(()),
     }
 }
@@ -46,8 +47,9 @@ pub(super) fn start_input_copy(
             let _ = shared_error.set(why);
             let _ = socket.shutdown(Shutdown::Write);
         }
-        // After an error or a signal, keep the pipe open until this process exits. The input may be incomplete, because
-        // Ctrl-C also ends the process that writes it, and closing the pipe would make it look complete.
+        // After a read error or a signal, keep the pipe open until this process exits, so that the program does not
+        // mistake truncated input for complete input. A signal can truncate the input because Ctrl-C also kills the
+        // process that produces it.
         let _open = (shared_error.get().is_some() || signals.have_arrived()).then_some(pipe);
         // Keep the thread alive, because it is the only one that receives signals.
         loop {
@@ -61,7 +63,7 @@ fn copy_input(mut pipe: &File) -> io::Result<()> {
     let input = io::stdin();
     let mut chunk = [0_u8; CHUNK_BYTES];
     loop {
-        // The input may be non-blocking.
+        // Poll before reading, because standard input may be in non-blocking mode.
         retry_on_intr(|| poll(&mut [PollFd::new(&input, PollFlags::IN)], None))?;
         // Wait while this process is in the background. Reading from the terminal would stop it (SIGTTIN), even if the
         // program needs no input.
@@ -73,7 +75,7 @@ fn copy_input(mut pipe: &File) -> io::Result<()> {
             Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => continue,
             result => result?,
         };
-        // A program may close its input without reading it.
+        // A failed write is not an error, because the program may close its input without reading it.
         if length == 0 || pipe.write_all(&chunk[..length]).is_err() {
             return Ok(());
         }

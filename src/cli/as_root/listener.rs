@@ -1,8 +1,8 @@
-//! `serf as-root -listen`: accepts calls on hosts without systemd, where no socket unit can do that. The listener
-//! starts a runner for each connection, and reads nothing from the callers.
+//! `serf as-root -listen`: accepts calls on hosts without systemd, where socket activation is not available. The
+//! listener starts a runner (`serf as-root -serve`) for each connection, and never reads from the connection itself.
 //!
-//! The listener exits when [`SOCKET`] no longer refers to its socket. Each start of the service therefore replaces any
-//! earlier listener, and deleting the socket file stops the listener. No service has to track its process id.
+//! The listener exits when the socket file at [`SOCKET`] is deleted or replaced. A new listener therefore replaces the
+//! previous one, and the service scripts can stop the listener without tracking its process id.
 
 use super::processes::list_ids;
 use super::protocol::SOCKET;
@@ -25,16 +25,18 @@ use std::{fs, io};
 /// Maximum number of calls that run at the same time. `serf-root.socket` has the same limit.
 pub(super) const MAX_PARALLEL_CALLS: usize = 64;
 
-/// Interval at which an idle listener checks that [`SOCKET`] still refers to its socket.
+/// Interval at which an idle listener checks that its socket file ([`SOCKET`]) has not been deleted or replaced.
 const PATH_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 
-/// Time for which the listener keeps accepting calls after SIGTERM. A shutdown or `killall serf` also sends SIGTERM to
-/// the agent, whose `stop` scripts still need the listener. The service files give the agent the same time to stop.
+/// Time for which the listener keeps accepting calls after SIGTERM. On a system shutdown or `killall serf`, the agent
+/// receives SIGTERM at the same time, and its `stop` scripts may still call `serf as-root`. The value matches the
+/// agent's stop timeout in the service files.
 const LINGER_TIME: Duration = Duration::from_secs(15);
 /// Delay before `accept` is retried after an error, for example when no file descriptor is free.
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts a runner for each call of `user`, until the socket is deleted or replaced. Running calls outlive this process.
+/// Accepts calls from `user`, and starts a runner process for each. Returns when the socket file is deleted or
+/// replaced. Calls that are in progress continue after this process exits.
 pub(super) fn listen(user: &str) -> Result<(), Problem> {
     close_inherited_files();
     let Some((uid, _)) = Accounts::read().ids(user) else {
@@ -42,8 +44,8 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
             "The user '{user}' is not in /etc/passwd. Set -user to the user that runs the agent."
         ));
     };
-    // Look up the path only once. After an upgrade, the same path refers to the new program, whereas a new lookup would
-    // return the deleted file.
+    // Look up the path of this executable once, at startup. After an upgrade, that path refers to the new binary,
+    // whereas `current_exe` would return the deleted old one.
     let own_program = std::env::current_exe().context("Error finding this program in /proc")?;
     if Path::new("/run/systemd/system").exists() && UnixStream::connect(SOCKET).is_ok() {
         return Err(problem!("{SOCKET} is in use. Under systemd, serf-root.socket accepts the calls."));
@@ -85,19 +87,20 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
         };
         match started {
             Ok(runner) => runners.push(runner),
-            // As under systemd, the connection is closed unread, and the caller tries again.
+            // The connection has been closed unread, which makes the caller retry. systemd behaves the same way.
             Err(why) => log_call(&format!("Put off a call: {why}")),
         }
     }
     Ok(())
 }
 
-/// Closes all files except the standard streams, because the script that has started the service may have passed on a
-/// lock. Call this before anything is opened.
+/// Closes all file descriptors except the standard streams, because this process may have inherited a lock from the
+/// script that started the service. Call this function before opening any file.
 fn close_inherited_files() {
     for file in list_ids("/proc/self/fd").unwrap_or_default() {
         if let Ok(file @ 3..) = RawFd::try_from(file) {
-            // The listing includes the descriptor of the listed directory, which is already closed. So ignore errors.
+            // Ignore errors: the list includes the descriptor that was used to read the directory, which is already
+            // closed.
             let _ = nix::unistd::close(file);
         }
     }
@@ -112,7 +115,7 @@ impl BoundSocket {
     /// Creates a socket that only `owner` and root can open, and atomically moves it to [`SOCKET`].
     fn replace(owner: u32) -> io::Result<BoundSocket> {
         let temporary = format!("{SOCKET}.{}", std::process::id());
-        // A killed process with the same id may have left the file.
+        // Remove a stale socket file, which a killed process with the same pid may have left behind.
         let _ = fs::remove_file(&temporary);
         rustix::process::umask(Mode::XUSR | Mode::RWXG | Mode::RWXO);
         let listener = UnixListener::bind(&temporary)?;

@@ -1,4 +1,4 @@
-//! Decides which files may run: those that nobody but root can change or replace.
+//! Decides which files `serf as-root` may execute. A file is allowed if only root can modify or replace it.
 
 use crate::model::{Problem, Text, problem};
 use crate::system::links::{MAX_LINKS, walk};
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 const FOLDER: &str = "/etc/serf/root";
 /// Maximum length of a name, in bytes.
 const MAX_NAME_LEN: usize = 64;
-/// Maximum length of a chain of scripts that name each other after `#!`. Linux refuses a longer one.
+/// Maximum nesting depth of `#!` interpreters, where an interpreter is itself a script. Linux has the same limit.
 const MAX_INTERPRETERS: usize = 5;
-/// Maximum length of the line `#!` in bytes, as in Linux.
+/// Maximum length of a shebang (`#!`) line in bytes, as in Linux.
 const MAX_FIRST_LINE_LEN: usize = 256;
 
-/// Name of a file in [`FOLDER`]. It cannot lead out of the folder, and is safe to log.
+/// Validated name of a file in [`FOLDER`]. The name allows no path traversal, and is safe to log.
 pub(super) struct ProgramName(Text);
 
 impl ProgramName {
@@ -62,22 +62,22 @@ pub(super) fn find_trusted_program(name: &ProgramName) -> Result<PathBuf, Proble
     Ok(file)
 }
 
-/// Returns the program that the line `#!` of a script names.
+/// Returns the interpreter from the file's shebang (`#!`) line, or `None` if there is no such line.
 fn read_interpreter(file: &Path) -> io::Result<Option<PathBuf>> {
     let mut start = [0; MAX_FIRST_LINE_LEN];
     let length = File::open(file)?.read(&mut start)?;
     let Some(rest) = start[..length].strip_prefix(b"#!") else { return Ok(None) };
     let line = rest.split(|byte| b"\n\0".contains(byte)).next().unwrap_or_default();
     let word = line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty());
-    // A relative path is resolved in the working directory of the program.
+    // Resolve a relative interpreter path against `/`, which will be the program's working directory.
     Ok(word.map(|word| Path::new("/").join(OsStr::from_bytes(word))))
 }
 
-/// Returns the path of an executable file with all links resolved. Fails unless only root can change the file, or make
-/// the path refer to another file.
+/// Returns the path of an executable file with all symbolic links resolved. Fails if any user other than root could
+/// modify the file or redirect the path.
 ///
-/// The check starts at `/`, and enters a folder only after that folder has passed. So only root can change a component
-/// that has been checked, and the result still holds when the program starts.
+/// The path is checked component by component, starting at `/`. Only root can change a component that has passed the
+/// check, so no other user can swap the file between the check and the start of the program.
 fn find_trusted_file(start: &Path) -> Result<PathBuf, Problem> {
     let mut links = 0;
     let checked = walk(start, |path| {
@@ -114,8 +114,8 @@ fn check_ownership(path: &Path, metadata: &Metadata) -> Result<(), Problem> {
     if metadata.uid() != 0 {
         return Err(refuse("does not belong to root", "chown -h root"));
     }
-    // The mode of a symbolic link has no effect. The group bits also reflect the permissions that an access control
-    // list grants.
+    // Skip symbolic links, whose mode has no effect. Access control lists need no separate check, because the
+    // permissions that they grant show up in the group bits.
     if !metadata.is_symlink() && metadata.mode() & 0o022 != 0 {
         return Err(refuse("can be written by others than root", "chmod go-w"));
     }

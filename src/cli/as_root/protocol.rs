@@ -1,10 +1,11 @@
-//! The messages between the caller and the runner.
+//! The messages between the two processes of `serf as-root`: the caller, and the runner, which runs as root.
 //!
-//! The caller sends one request. The runner replies with a refusal, or with the pipes of the started program and later
-//! with its end. The caller closes its sending side to ask for the end of the program.
+//! The caller sends one request. The runner either refuses it, or starts the program and replies with the program's
+//! pipes. A second reply reports the exit status. To have the program terminated, the caller shuts down the write half
+//! of the socket.
 //!
-//! Each message is its length in two bytes, a tag, and its content. A caller can meet the runner of another release
-//! during an upgrade, so the meaning of a tag never changes.
+//! Each message consists of a two-byte length, a tag and the content. The meaning of a tag must never change, because
+//! the caller and the runner can be from different releases during an upgrade.
 
 use crate::daemon::is_script_variable;
 use crate::model::{Problem, Text};
@@ -19,8 +20,8 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-/// Socket for callers other than root. Its owner is the agent's user. It is not in `/run/serf`, because that user can
-/// replace the files there.
+/// Path of the socket for callers other than root. The socket is owned by the agent's user. It is outside `/run/serf`,
+/// because that user could replace any file in that directory.
 pub(super) const SOCKET: &str = "/run/serf-root.sock";
 
 /// Maximum time to receive a whole request, so that idle connections cannot use up the limit of parallel calls.
@@ -35,7 +36,7 @@ const STARTED: u8 = 4;
 const EXITED: u8 = 5;
 const KILLED: u8 = 6;
 
-/// Relation between standard output and standard error.
+/// Whether the caller's standard output and standard error are the same file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outputs {
     Separate,
@@ -109,7 +110,8 @@ pub(super) enum Ending {
 pub(super) enum Reply {
     /// The program has not run.
     Refused(Problem),
-    /// The program runs. The reply carries the pipe for its input, and then those for its output.
+    /// The program has started. The reply carries file descriptors: first the program's input pipe, then its output
+    /// pipes.
     Started,
     Ended(Ending),
 }
@@ -127,12 +129,12 @@ impl Reply {
         if !pipes.is_empty() {
             control.push(SendAncillaryMessage::ScmRights(pipes));
         }
-        // All replies of a call fit into the buffer of the socket, so the runner never waits for the caller.
+        // This send never blocks, because all replies to one call fit into the socket buffer.
         retry_on_intr(|| sendmsg(socket, &[IoSlice::new(&message)], &mut control, SendFlags::empty()))?;
         Ok(())
     }
 
-    /// Waits for a reply, and adds its pipes to `pipes`.
+    /// Waits for a reply, and appends the file descriptors that are attached to it to `pipes`.
     pub(super) fn receive(mut socket: &UnixStream, pipes: &mut Vec<OwnedFd>) -> io::Result<Reply> {
         let mut length = [0; 2];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_PIPES))];

@@ -25,7 +25,7 @@ const ROOT: u32 = 0;
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Priority of the lines for syslog: the facility `authpriv`, as for sudo, and the level `notice`.
 const SYSLOG_PRIORITY: u8 = 10 * 8 + 5;
-/// Maximum time to wait for a syslog daemon that does not read.
+/// Maximum time that a write to syslog may block, in case the daemon has stopped reading.
 const SYSLOG_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Starts a runner for a connection.
@@ -35,7 +35,8 @@ pub(super) fn spawn_runner(own_program: &Path, connection: UnixStream, log: Stdi
     command.stdin(OwnedFd::from(connection)).stdout(Stdio::null()).stderr(log).spawn()
 }
 
-/// Handles one call, whose connection is standard input. Returns `Ok` even if the call is refused.
+/// Handles one call of `serf as-root`. Standard input is the socket to the caller. Returns `Ok` even if the call is
+/// refused.
 pub(super) fn serve() -> Result<(), Problem> {
     // Start a new session, so that signals for the parent's process group do not reach the runner, and the program has
     // no terminal. `setsid` fails under systemd, which has already created a session.
@@ -100,7 +101,8 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
         remove_untrusted_tags(&mut request.variables);
     }
     let file = find_trusted_program(&name).map_err(not_run)?;
-    // If the runner has started late, the calling script may have been stopped and another script started meanwhile.
+    // Do not start the program if the caller has given up. If this process was slow to start, the calling script may
+    // have been stopped, and another script may already be running in its place.
     if read_caller_state(socket) != CallerState::Waiting {
         return Err(not_run("The caller has stopped waiting.".into()));
     }
@@ -108,9 +110,10 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
     let path = name.path();
     log_call(&format!("Running {} for {caller}", path.display()));
     let mut pipes = Vec::new();
-    // Programs such as busybox and systemctl act on the name by which they are called.
+    // Pass the unresolved path as `argv[0]`, because programs such as busybox and systemctl change their behaviour
+    // depending on that name.
     let started = match spawn_program(Command::new(&file).arg0(&path), &request, &mut pipes) {
-        // Like a shell, treat a file without the line `#!` as a shell script.
+        // Run a file without a shebang line as a shell script, as shells do.
         Err(why) if Errno::from_io_error(&why) == Some(Errno::NOEXEC) => {
             spawn_program(Command::new(SHELL).arg(&file), &request, &mut pipes)
         }
@@ -126,9 +129,13 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
     Ok(Call { name, program, deputy, pipes })
 }
 
-/// Checks that a caller other than root is the agent's user, and that its event has arrived at a protected agent. The
-/// agent's user is the owner of the socket, which only root can change. That user can send any variables, so the second
-/// check only guards against configuration mistakes.
+/// Checks that a caller other than root may run programs.
+///
+/// The caller must be the agent's user. That user is identified as the owner of the socket, which only root can change.
+///
+/// If the caller is an event handler, its agent must be protected, meaning that it requires encryption and does not
+/// expose RPC to everyone. This check relies on variables that the caller sends, so it only catches configuration
+/// mistakes.
 fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
     if !std::fs::symlink_metadata(SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
         return Err(other_user_error());

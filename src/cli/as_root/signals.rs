@@ -1,9 +1,9 @@
-//! Signal handling of the caller: a signal terminates the program first, and the caller exits only after the program
-//! has ended.
+//! Signal handling in the calling process of `serf as-root`. On a signal, the caller has the program terminated, and
+//! exits only after the program has ended.
 //!
-//! The agent treats the exit of the caller as the end of the script, and may then start another script that must not
-//! overlap with the program. An early exit would also close the program's input, which would look like the regular end
-//! of the input.
+//! The caller must not exit first, for two reasons. The agent would consider the script finished, and could start the
+//! next script while the program is still running. And the program's input would be closed, so truncated input would
+//! look complete.
 
 use super::supervision::STOP_SIGNALS;
 use crate::cli::interrupt::call_on_signal;
@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[derive(Clone, Default)]
 pub(super) struct StopSignals {
-    /// Connection to the runner, which is asked to end the program.
+    /// Connection to the runner process. The signal thread shuts down its write half to have the program terminated.
     socket: Arc<Lock<Option<UnixStream>>>,
     /// Number of the signal that has arrived, or 0.
     arrived: Arc<AtomicUsize>,
@@ -38,27 +38,32 @@ impl StopSignals {
             if let Some(socket) = &*socket.lock() {
                 let _ = socket.shutdown(Shutdown::Write);
             }
-            // Normally the main thread exits during this sleep. If its output or the runner is blocked, exit with the
-            // signal instead.
+            // Give the main thread time to exit once the program has ended. If that thread is stuck writing output or
+            // waiting for the runner, terminate this process with the signal.
             std::thread::sleep(TERM_GRACE + REAP_TIMEOUT);
             let _ = emulate_default_handler(signal);
         })?;
         Ok(signals)
     }
 
-    /// Forwards the signals from now on. Fails if one has already arrived.
+    /// Registers the socket on which a future signal requests termination of the program. Fails if a signal has already
+    /// arrived.
     pub(super) fn forward_to(&self, socket: &UnixStream) -> io::Result<()> {
         *self.socket.lock() = Some(socket.try_clone()?);
         if self.have_arrived() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     }
 
-    /// Returns whether a signal has arrived. The result is up to date only on the one thread that has not called
-    /// [`block_signals_in_thread`], because the kernel runs a pending handler on that thread before its next system call returns.
+    /// Returns whether a signal has arrived.
+    ///
+    /// The result is guaranteed to be current only on the thread that receives signals, that is, the one that has not
+    /// called [`block_signals_in_thread`]. On that thread, the kernel runs a pending signal handler before a system
+    /// call returns.
     pub(super) fn have_arrived(&self) -> bool {
         self.arrived.load(Ordering::SeqCst) != 0
     }
 
-    /// Ends this process by the signal that has arrived, if any, so that a loop in the shell ends as well.
+    /// If a signal has arrived, terminates this process with that signal. Unlike a normal exit, this also aborts a
+    /// shell loop that runs the command.
     pub(super) fn die_if_arrived(&self) {
         if self.have_arrived() {
             let _ = emulate_default_handler(self.arrived.load(Ordering::SeqCst) as i32);

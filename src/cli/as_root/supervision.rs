@@ -1,4 +1,4 @@
-//! Ties the life of a program and of its process group to the caller.
+//! Supervises the program of `serf as-root`, so that the program and its process group do not outlive the caller.
 //!
 //! | event | what happens to the process group |
 //! | --- | --- |
@@ -6,8 +6,9 @@
 //! | the program exits | SIGKILL after [`TERM_GRACE`], if a child still has the output of the call |
 //! | the caller is gone, or the runner is killed | SIGKILL |
 //!
-//! A child that has given up the output is a daemon. Some daemons stay in the group, such as the supervisor of OpenRC.
-//! If the runner ends the program, the signals also reach the other [`ProcessGroups`] of the program.
+//! A child that has closed or redirected the call's output is treated as a daemon, and survives a normal exit of the
+//! program. Process group membership cannot identify daemons, because some stay in the group, such as OpenRC's
+//! supervisor. When the runner terminates the program, it also signals the program's other [`ProcessGroups`].
 
 use super::processes::has_writer;
 use super::protocol::Ending;
@@ -29,7 +30,8 @@ use std::time::Instant;
 /// Signals that ask the caller or the runner process to terminate the program.
 pub(super) const STOP_SIGNALS: [c_int; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 
-/// Interval at which an ending process group is checked. No signal reports the exit of a grandchild.
+/// Interval at which a terminating process group is polled. Polling is needed because no signal reports the exit of a
+/// grandchild.
 const GROUP_POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 10_000_000 };
 
 pub(super) type Signals = SignalDelivery<UnixStream, SignalOnly>;
@@ -61,14 +63,16 @@ pub(super) fn read_caller_state(socket: &UnixStream) -> CallerState {
     }
 }
 
-/// Process that kills the group of the program if the runner dies. It is a shell, so that `killall serf` spares it.
+/// Watchdog process that kills the program's process group if the runner dies. The watchdog is a shell, so that
+/// `killall serf` does not kill it too.
 pub(super) struct Deputy(Child);
 
 impl Deputy {
     /// Starts the watchdog shell. It inherits the connection to the caller, so that the caller does not exit before the
     /// program has been killed.
     pub(super) fn start(socket: &UnixStream) -> io::Result<Deputy> {
-        // The second `read` returns when the pipe from the runner is closed.
+        // The script reads the process group id, and then blocks in the second `read` until the runner dies and its
+        // pipe closes.
         const SCRIPT: &str = "read group || exit; read end; kill -KILL -$group";
         let mut command = Command::new(SHELL);
         command.args(["-c", SCRIPT]).env_clear().process_group(0).stdin(Stdio::piped());
@@ -77,13 +81,14 @@ impl Deputy {
 
     pub(super) fn watch(&self, program: &Child) {
         if let Some(mut pipe) = self.0.stdin.as_ref() {
-            // Writing fails only if the deputy has been killed. The runner still supervises the program.
+            // The write fails only if the watchdog has been killed. Ignore that, because the runner still supervises
+            // the program.
             let _ = pipe.write_all(format!("{}\n", program.id()).as_bytes());
         }
     }
 
-    /// Kills the watchdog shell before its pipe is closed. Otherwise it would kill the process group, whose id may have
-    /// been reused by then.
+    /// Stops the watchdog shell. The shell must be killed before its pipe is closed, or it would send SIGKILL to a
+    /// process group id that may have been reused.
     pub(super) fn dismiss(mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -105,7 +110,7 @@ pub(super) fn supervise(
     loop {
         let is_signalled = signals.pending().filter(|signal| *signal != SIGCHLD).count() > 0;
         let has_exited = !matches!(program.try_wait(), Ok(None));
-        // The id of the group cannot be reused while one of its processes exists.
+        // Stop once all processes are gone. Until then, signalling the group is safe, because its id cannot be reused.
         if has_exited && groups.have_ended() {
             break;
         }
@@ -134,7 +139,8 @@ pub(super) fn supervise(
             Some(_) => poll(&mut polled[..1], Some(&GROUP_POLL_INTERVAL)),
         };
     }
-    // The program may have moved to another process group. The call does nothing if the program has been reaped.
+    // Kill the program directly as well, in case it has moved to another process group. This is a no-op if the program
+    // has already been reaped.
     let _ = program.kill();
     let status = program.wait()?;
     match (status.code(), status.signal()) {

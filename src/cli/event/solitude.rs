@@ -1,23 +1,24 @@
-//! Finds out whether an agent is alone, so that no other member would receive its event.
+//! Detects whether the agent has no other live members, in which case a user event reaches only this host.
 
 use crate::cli::connection::POLL_INTERVAL;
 use crate::rpc::record::AgentInfo;
 use crate::rpc::{Client, ClientError};
 use std::time::{Duration, Instant};
 
-/// Maximum time for which an event waits for a join.
+/// Maximum time that `serf event` waits for the agent to join its cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after the start of an agent during which its first join is probably in progress. An agent that is alone for
-/// longer retries only occasionally, so waiting for a join would only delay each event.
+/// Time after an agent's start during which its first join is assumed to be in progress. Later, the agent retries the
+/// join only rarely, so waiting for it would just delay every event.
 const STARTUP_PERIOD: Duration = Duration::from_secs(10);
 
 /// Reason why an agent has no other members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
 pub(super) enum Solitude {
-    /// The agent has never been in a cluster. Its future cluster will not run the events that it sends now.
+    /// The agent has never joined a cluster. Events that it sends now are not delivered to a cluster that it joins
+    /// later.
     NeverJoined,
-    /// The agent belongs to a cluster, and passes its events on when it reaches another member again.
+    /// The agent belongs to a cluster, but reaches no other member. It delivers its events once it reconnects.
     CutOff,
 }
 
@@ -26,7 +27,8 @@ impl Solitude {
     /// report whether it has seeds.
     fn detect(info: &AgentInfo) -> Option<Solitude> {
         info.has_seeds?;
-        // During a join, the agent can list other members a moment before it has the clocks of their cluster.
+        // Check `has_cluster` before the member count. During a join, the agent can briefly list other members before
+        // it has received the cluster's Lamport clocks.
         if info.has_cluster == Some(false) {
             return Some(Solitude::NeverJoined);
         }
@@ -69,7 +71,8 @@ mod tests {
     use super::Solitude::{CutOff, NeverJoined};
     use super::*;
 
-    /// Returns the state of an agent from entries of the group `serf`. By default, the agent lists only itself.
+    /// Builds an `AgentInfo` from `key=value` entries of the `serf` statistics group. By default, the agent is the only
+    /// member.
     fn info(entries: &str) -> AgentInfo {
         let entries = format!("members=1 failed=0 left=0 {entries}");
         AgentInfo::from_entries(&format!("serf.{}", entries.trim().replace(' ', " serf.")))
@@ -85,11 +88,11 @@ mod tests {
             ("has_seeds=true has_joined=true has_cluster=true members=3 failed=1", None),
             ("has_seeds=false has_joined=false has_cluster=false", Some(NeverJoined)),
             ("has_seeds=false has_joined=true has_cluster=true members=2 failed=1", Some(CutOff)),
-            // Release 1.2.0.
+            // Statistics as release 1.2.0 reports them, without `has_cluster`.
             ("has_seeds=true has_joined=false", Some(CutOff)),
             ("has_seeds=true has_joined=true members=2 failed=1", Some(CutOff)),
             ("has_seeds=true has_joined=true members=2", None),
-            // Earlier releases and HashiCorp's agent.
+            // Earlier releases and HashiCorp's agent report none of these statistics.
             ("", None),
         ] {
             assert_eq!(Solitude::detect(&info(entries)), expected, "{entries}");

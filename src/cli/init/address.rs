@@ -1,4 +1,4 @@
-//! Chooses the address of the agent among those of this host. This module does no I/O.
+//! Chooses which of this host's IP addresses the agent binds to. This module does no I/O.
 
 use crate::agent::InterfaceAddr;
 use crate::config::AgentConfig;
@@ -6,7 +6,7 @@ use crate::model::{Network, Problem};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-/// Number of bits that a temporary IPv6 address shares with the address from which the kernel derives it.
+/// Length of the network prefix, in bits, that a temporary IPv6 address shares with its permanent address.
 const TEMPORARY_PREFIX_LEN: u8 = 64;
 
 /// Network route from this host to the seeds of the join token.
@@ -21,8 +21,9 @@ pub(super) enum Route {
 }
 
 pub(super) struct HostNetwork {
-    /// Addresses of this host that other hosts can reach. The kernel replaces the temporary ones regularly, so they
-    /// must not be written to the configuration. An error is reported only if the list is needed to choose an address.
+    /// Addresses of this host that other hosts can reach, or the error from reading them. The error is reported only if
+    /// an address must be chosen from the list. Temporary IPv6 addresses are included, but must not be written to the
+    /// configuration, because the kernel rotates them.
     pub(super) addresses: Result<Vec<InterfaceAddr>, Problem>,
     pub(super) route: Route,
 }
@@ -68,7 +69,8 @@ impl HostNetwork {
         self.addresses.iter().flatten().any(|address| address.ip == ip)
     }
 
-    /// Returns the address to bind: the one from the flag, else the configured one, else one of this host.
+    /// Returns the address to bind to. In order of precedence: the `-bind` flag (`given`), the configured address, or
+    /// an address chosen from this host's interfaces.
     pub(super) fn choose_bind(
         &self,
         config: &AgentConfig,
@@ -82,12 +84,12 @@ impl HostNetwork {
             None if config.bind.ip().is_unspecified() && config.advertise.is_some() => return Ok(config.bind),
             None => SocketAddr::new(self.choose_ip(config.interface.as_deref())?, config.bind.port()),
         };
-        // With port 0, the agent would have another address after each start.
+        // Reject port 0, because the agent would get a different port on every start.
         if bind.port() == 0 { Err(AddressError::Unreachable(bind)) } else { Ok(bind) }
     }
 
-    /// Returns the address from which this host would reach a seed. Without seeds, or with a configured interface,
-    /// there must be only one address to choose from.
+    /// Chooses the local IP address that routes to the seeds. If there are no seeds, or if `interface` is set, chooses
+    /// the only suitable address instead, and fails if there are several.
     fn choose_ip(&self, interface: Option<&str>) -> Result<IpAddr, AddressError> {
         let command = match self.route {
             Route::From(ip) if interface.is_none() => return self.replace_if_temporary(ip),
@@ -143,7 +145,8 @@ pub(super) fn announced_address(config: &AgentConfig) -> SocketAddr {
     advertised_address(config).unwrap_or(config.bind)
 }
 
-/// Returns whether a member at `addr` can be on another host than the agent at `own_addr`.
+/// Returns whether `addr` may belong to a different host, that is, whether it is neither `own_addr` nor a loopback
+/// address.
 pub(super) fn is_other_host(addr: SocketAddr, own_addr: SocketAddr) -> bool {
     addr != own_addr && !addr.ip().is_loopback()
 }

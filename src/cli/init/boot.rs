@@ -1,6 +1,8 @@
-//! Disables the service at boot after a reset, and enables it again after the next successful `serf init`.
+//! Disables the service's start at boot after `serf init -reset`, and enables it again after the next successful
+//! `serf init`.
 //!
-//! A marker file distinguishes this from a service that the administrator has disabled, which has to stay disabled.
+//! A marker file records that the reset disabled the service. Without the marker, the service is assumed to have been
+//! disabled by the administrator, and stays disabled.
 
 use super::files::remove_if_present;
 use crate::model::{Context, Problem, problem};
@@ -16,7 +18,8 @@ fn marker() -> PathBuf {
 pub(super) fn disable() -> std::io::Result<String> {
     let switch = BootSwitch::detect();
     switch.disable()?;
-    // Use `create_new`, which follows no symbolic link, because the agent's user owns the folder.
+    // Use `create_new`, which does not follow symbolic links. The agent's user owns the directory, and could have
+    // planted a link there.
     let is_marked = File::create_new(marker()).is_ok() || marker().exists();
     let alternative = if is_marked { " 'serf init' also does that." } else { "" };
     Ok(format!("To enable it again, run '{}'.{alternative}", switch.enable))

@@ -29,12 +29,12 @@ pub(super) struct Request<'a> {
 pub(super) enum Action {
     /// The host gets a new key, and becomes the first member of a cluster.
     Create,
-    /// The host joins the cluster of the token, with the keys of the token unless it has them already.
+    /// The host joins the cluster that the join token describes. It stores the token's keys unless it already has keys.
     Join,
-    /// The host keeps its keys and its cluster, and only gets the settings that it lacks. With a token, this requires
-    /// that the agent is already running in a cluster, at the right address.
+    /// The host is already set up. It keeps its keys and its cluster, and only missing settings are added. If a token
+    /// is given, this action applies only if the agent is already a cluster member at the requested address.
     Repeat,
-    /// The host has been set up before, and gets another address in its cluster.
+    /// The host is already set up, and changes its address while staying in the same cluster.
     Move,
 }
 
@@ -42,10 +42,10 @@ pub(super) enum Action {
 pub(super) struct Decision {
     pub(super) action: Action,
     pub(super) bind: SocketAddr,
-    /// New content of [`OWN_FILE`]. The member addresses that the seeds of the token report are added later.
+    /// New content of [`OWN_FILE`]. Member addresses obtained from the token's seeds are added in a later step.
     pub(super) settings: OwnSettings,
-    /// Whether the restarted agent has to find another member, which also confirms a new address. With a token,
-    /// the agent always has to find a member of that cluster.
+    /// Whether the restart succeeds only if the agent finds another member. Finding one also proves that a new address
+    /// works. Ignored if a token is given, because the agent must then always find a member of the token's cluster.
     pub(super) expects_members: bool,
 }
 
@@ -148,8 +148,8 @@ pub(super) fn find_up_to_date_agent<'a>(
 ) -> Option<&'a RunningAgent> {
     let StoredKeys::Present(keys) = &facts.keys else { return None };
     let config = &facts.config;
-    // Also compare the effective configuration, because another file can override the settings that `serf init` writes.
-    // The command then takes its normal path, which reports the conflict.
+    // Also check the merged configuration, because another file may override the settings that `serf init` writes. In
+    // that case, return `None`, so that the command continues and reports the conflict.
     let is_configured = *settings == facts.own_settings && config.bind == bind && config.rejoin_after_leave;
     facts.agent.as_ref().filter(|agent| {
         is_configured
@@ -159,7 +159,8 @@ pub(super) fn find_up_to_date_agent<'a>(
     })
 }
 
-/// Returns whether `bind` replaces an address that this command or the user has set up for an encrypted cluster.
+/// Returns whether `bind` changes the address of a host that is already set up for an encrypted cluster, whether by
+/// `serf init` or by hand.
 fn is_move(facts: &InitFacts, bind: SocketAddr) -> bool {
     let is_set_up_by_hand = facts.config.keys != KeySource::None && !is_unset(facts.config.bind);
     bind != facts.config.bind && (facts.own_file.is_some() || is_set_up_by_hand)
@@ -173,7 +174,7 @@ fn is_agent_encrypted(facts: &InitFacts) -> bool {
     facts.agent.as_ref().is_some_and(|agent| agent.info.is_encrypted == Some(true))
 }
 
-/// Checks that the service will find the key, and will insist on encryption.
+/// Checks that the service will be able to find the key, and that the agent will not allow unencrypted traffic.
 fn check_key_is_enforced(facts: &InitFacts) -> Result<(), InitRefusal> {
     let config = &facts.config;
     if facts.has_key_variable {
@@ -223,7 +224,8 @@ fn check_maintenance_is_kept(facts: &InitFacts) -> Result<(), InitRefusal> {
     Ok(())
 }
 
-/// Checks that the restart of the agent would not replace the keys in its memory, which can be the only working ones.
+/// Checks that the stored keys match those in the running agent's memory. If they differ, a restart would discard the
+/// in-memory keys, which may be the only ones that work.
 fn check_agent_keeps_its_keys(facts: &InitFacts) -> Result<(), InitRefusal> {
     let in_memory = facts.agent.as_ref().and_then(|agent| agent.info.keys_checksum);
     match (&facts.keys, in_memory) {
@@ -243,7 +245,8 @@ fn check_key_matches(facts: &InitFacts, token: &Token) -> Result<(), InitRefusal
     Err(InitRefusal::OtherKey)
 }
 
-/// Returns the content of [`OWN_FILE`], with the settings that the configuration lacks.
+/// Returns the new content of [`OWN_FILE`]: its current settings, plus any required settings that no configuration file
+/// has.
 fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     let config = &facts.config;
     let path_value = |path: PathBuf| Value::from(path.to_string_lossy());
@@ -260,8 +263,8 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     if !config.rejoin_after_leave {
         settings.set("rejoin_after_leave", true.into());
     }
-    // Set an empty `rpc_users` list, which is merged with the lists in other files. Without it, deleting the file that
-    // lists the users would open the RPC port to all users.
+    // Always write an `rpc_users` list, even an empty one; it is merged with the lists in other files. If no file had
+    // this setting, the RPC port would be open to all users, so deleting another file could open it by accident.
     if !settings.contains("rpc_users") {
         settings.set("rpc_users", Value::Array(Vec::new()));
     }
@@ -288,8 +291,8 @@ fn adopt_cluster(settings: &mut OwnSettings, facts: &InitFacts, token: &Token) -
     Ok(())
 }
 
-/// Adds the known members as seeds if the restarted agent might not find them otherwise. This is the case if the
-/// address changes, because the other members may know only the old address, and if the agent has no snapshot.
+/// Adds the known members as seeds if the agent might not find its cluster after the restart. That can happen if the
+/// agent has no snapshot, or if its address changes and the other members know only the old one.
 fn keep_peers(settings: &mut OwnSettings, facts: &InitFacts, bind: SocketAddr) {
     if bind == facts.config.bind && facts.config.snapshot_path.is_some() {
         return;

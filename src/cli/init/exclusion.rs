@@ -1,5 +1,5 @@
-//! Checks that an agent is not alone because its cluster refuses it, for example after it has missed a change of the
-//! key. Hosts that join such an agent would form a second cluster.
+//! Detects an agent that is alone because its cluster rejects it, for example after the agent missed a key rotation.
+//! New hosts that joined such an agent would form a second cluster.
 
 use super::address::is_other_host;
 use super::host::{PeerHistory, RunningAgent, load_keys};
@@ -10,10 +10,11 @@ use crate::newcomer::{AskUntil, Newcomer, RefusalReason, SeedsError};
 use crate::wire::message::Source;
 use std::net::SocketAddr;
 
-/// Maximum number of known members that are asked why an agent is alone. Each can take seconds.
+/// Maximum number of known members to contact when checking whether the cluster rejects this agent. Each attempt can
+/// take several seconds.
 const MAX_ASKED_PEERS: usize = 4;
 
-/// Addresses of one seed, or the reason why they are unknown.
+/// Result of resolving one seed to its addresses.
 type SeedLookup = Result<Vec<SocketAddr>, Problem>;
 
 pub(super) fn check_is_not_excluded(config: &AgentConfig, agent: &RunningAgent) -> Result<(), Problem> {
@@ -51,8 +52,8 @@ pub(super) struct Refusal {
     pub(super) reason: RefusalReason,
 }
 
-/// Asks the first of `peers` that responds whether it accepts an agent at `addr` with this configuration and the stored
-/// keys. A peer that does not respond is skipped, because it may be down or not set up yet.
+/// Asks `peers` whether they would accept an agent at `addr` with this configuration and the stored keys. The first
+/// response decides. Peers that do not respond are skipped, because they may be down or not set up yet.
 pub(super) fn find_refusal(
     config: &AgentConfig,
     addr: SocketAddr,
@@ -67,15 +68,16 @@ pub(super) fn find_refusal(
     })
 }
 
-/// Returns the members to ask. Fails with the error of the first seed if no seed has an address, and there is nobody
-/// else to ask.
+/// Chooses the members to ask whether they accept this host. Fails with the first lookup error if no seed can be
+/// resolved and no former peer is available.
 fn choose_peers(
     own_addr: SocketAddr,
     seeds: &[SeedLookup],
     former_peers: &[SocketAddr],
 ) -> Result<Vec<SocketAddr>, Problem> {
     let resolved: Vec<SocketAddr> = seeds.iter().flatten().flatten().copied().collect();
-    // The seeds take precedence, because the snapshot still lists members of the previous cluster after a move.
+    // Prefer the seeds to the snapshot. If the host has switched clusters, the snapshot still lists members of the old
+    // cluster.
     let has_other_seed = resolved.iter().any(|addr| is_other_host(*addr, own_addr));
     let known = if has_other_seed { &resolved } else { former_peers };
     let mut peers = Vec::new();

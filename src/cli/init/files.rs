@@ -25,7 +25,7 @@ use std::sync::atomic::AtomicBool;
 
 const OTHER_CALL: &str = "Another 'serf init' is running on this host. Repeat this command afterwards.";
 
-/// Change of the files that has begun, and that can be undone.
+/// In-progress change to the configuration file and the keyring, which can be rolled back.
 pub(super) struct FileChange<'a> {
     plan: &'a Plan,
     /// Content of [`OWN_FILE`] before the change.
@@ -36,8 +36,8 @@ pub(super) struct FileChange<'a> {
 }
 
 impl<'a> FileChange<'a> {
-    /// Locks the host, and creates the folders and the keyring. If two commands run at once, one of them fails here,
-    /// before it has changed a file.
+    /// Takes the `serf init` lock, and creates the directories and the keyring. If two commands run at once, one of
+    /// them fails here, before it has changed any file.
     pub(super) fn begin(facts: &'a InitFacts, plan: &'a Plan) -> Result<FileChange<'a>, Problem> {
         create_folders().map_err(Problem::new)?;
         let lock = lock_host()?;
@@ -110,7 +110,8 @@ pub(super) fn check_is_writable() -> Result<(), Problem> {
         .map_err(|why| problem!("Cannot write to {CONFIG_FOLDER}: {}", explain_file_error(why.into())))
 }
 
-/// Locks the host against other calls of `serf init`, until the returned file is closed. The state folder has to exist.
+/// Takes a lock that prevents concurrent runs of `serf init` on this host. Closing the returned file releases the lock.
+/// The state directory must exist.
 pub(super) fn lock_host() -> Result<File, Problem> {
     let folder = service::state_folder();
     let lock = File::open(folder).map_err(explain_file_error);
@@ -142,7 +143,8 @@ fn create_folders() -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces [`OWN_FILE`]. A new file is readable for all, whatever the umask is, because it contains no secret.
+/// Replaces [`OWN_FILE`] atomically. A newly created file is made world-readable regardless of the umask, because it
+/// contains no secrets.
 fn write_own_file(content: &[u8]) -> io::Result<()> {
     let path = Path::new(OWN_FILE);
     let is_new = !Path::new(OWN_FILE).exists();
@@ -151,10 +153,11 @@ fn write_own_file(content: &[u8]) -> io::Result<()> {
         .map_err(with_context(&format!("Error writing {OWN_FILE}")))
 }
 
-/// Creates a keyring that belongs to the owner of the state folder, who is the user of the service.
+/// Creates the keyring file, and gives it to the service's user, who is identified as the owner of the state directory.
 fn create_keyring(path: &Path, keys: &Keyring) -> io::Result<()> {
     let folder = fs::metadata(service::state_folder())?;
-    // OpenRC, runit and s6 give the folder to the user `serf` only when the agent starts.
+    // If root still owns the state directory, use the `serf` user. Under OpenRC, runit and s6, the directory's owner is
+    // changed only when the agent starts.
     let user = Accounts::read().ids(service::USER).filter(|_| folder.uid() == 0);
     let (uid, gid) = user.unwrap_or((folder.uid(), folder.gid()));
     let mut file = atomic_file::create_private_file(path)?;

@@ -20,10 +20,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum time for which a starting or exiting agent is expected to have its snapshot locked without accepting RPC
-/// connections.
+/// Maximum time to wait for an agent that has locked its snapshot but does not accept RPC connections. An agent is
+/// briefly in this state while it starts or exits.
 const TRANSITION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time for the agent to exit. Not all service managers wait for that.
+/// Maximum time to wait for the agent to exit after the service is stopped. Some service managers return before the
+/// process has exited.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// State of this host before `serf init` changes it.
@@ -38,7 +39,8 @@ pub(super) struct InitFacts {
     /// Whether `SERF_ENCRYPT_KEY` is set for this command.
     pub(super) has_key_variable: bool,
     pub(super) agent: Option<RunningAgent>,
-    /// Other members that the snapshot has ever listed as alive and that were not pruned, the most recent first.
+    /// Addresses of all other members that the snapshot has ever recorded as alive, most recent first. Pruned members
+    /// are excluded.
     pub(super) former_peers: Vec<SocketAddr>,
     pub(super) network: HostNetwork,
 }
@@ -96,7 +98,8 @@ impl InitFacts {
     }
 }
 
-/// Returns whether `SERF_ENCRYPT_KEY` is set, so that this command would load another configuration than the service.
+/// Returns whether `SERF_ENCRYPT_KEY` is set. If it is, this command sees a different configuration than the service
+/// does.
 pub(super) fn has_key_variable() -> bool {
     std::env::var_os("SERF_ENCRYPT_KEY").is_some()
 }
@@ -129,8 +132,8 @@ pub(super) fn default_snapshot(state_folder: &Path) -> PathBuf {
     state_folder.join("snapshot")
 }
 
-/// Returns the path of the tags file to use if the configuration has no `tags_file`. The name has no `.json`, because
-/// on OpenWrt the agent would read such a file as configuration.
+/// Returns the path of the tags file to use if the configuration has no `tags_file`. The name must not end in `.json`,
+/// because on OpenWrt the agent would load the file as configuration.
 pub(super) fn default_tags_file(state_folder: &Path) -> PathBuf {
     state_folder.join("tags")
 }
@@ -159,7 +162,7 @@ fn read_stored_keys(source: &KeySource, state_folder: &Path) -> Result<StoredKey
 pub(super) struct PeerHistory {
     /// Members that may still belong to the cluster, even if they have failed or left, the most recent first.
     pub(super) former: Vec<SocketAddr>,
-    /// Members that were removed for good. Their hosts may belong to other clusters now.
+    /// Members that were permanently removed (pruned). Their hosts may have joined other clusters since.
     pub(super) pruned: Vec<SocketAddr>,
 }
 
@@ -194,7 +197,8 @@ impl PeerHistory {
                     pruned.extend(peers.iter().filter(|(name, _)| name == node).map(|(_, addr)| *addr));
                     peers.retain(|(name, _)| name != node);
                 }
-                // A compacted snapshot has no other line for a failed or left member.
+                // Take the address from the departure record. After compaction, the snapshot has no `alive` line for a
+                // member that has failed or left.
                 Ok(Some(Line::Departed(dated))) => {
                     let Departure { node, fate, .. } = dated.departure;
                     peers.extend(fate.last_known().map(|member| (node, member.addr)));
@@ -239,8 +243,8 @@ impl RunningAgent {
         self.members.iter().skip(1).map(MemberInfo::gossip_addr).collect()
     }
 
-    /// Returns the seeds that the agent lists as alive peers, or all seeds if it lists none of them. A token can be
-    /// old, and some of its seeds may have moved to other clusters since.
+    /// Filters `seeds` down to the agent's live peers, or returns all seeds if none of them is a live peer. The seeds
+    /// come from a join token, which may be old, so some of them may have moved to other clusters.
     pub(super) fn choose_seeds(&self, seeds: &[SocketAddr]) -> Vec<SocketAddr> {
         let peers = self.peers();
         let listed: Vec<SocketAddr> = seeds.iter().copied().filter(|seed| peers.contains(seed)).collect();
@@ -252,8 +256,9 @@ impl RunningAgent {
         self.members.iter().any(|member| addrs.contains(&member.gossip_addr()))
     }
 
-    /// Returns whether the running agent uses the address from `config`, encryption and `rpc_users`. This needs a check
-    /// because the command-line flags of the service can override the configuration files.
+    /// Returns whether the running agent announces the address from `config`, and has encryption and `rpc_users`
+    /// enabled. The agent can differ from the configuration files, because the service's command-line flags override
+    /// them.
     pub(super) fn matches_config(&self, config: &AgentConfig) -> bool {
         let has_address = self.own_member().is_some_and(|own| own.gossip_addr() == announced_address(config));
         self.info.is_encrypted == Some(true) && self.info.has_rpc_users == Some(true) && has_address

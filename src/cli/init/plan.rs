@@ -1,5 +1,5 @@
-//! Turns a `Decision` into a plan, by doing the steps that need I/O: generating a new key, and asking the cluster of
-//! the token whether it accepts this host.
+//! Turns a `Decision` into a `Plan` by performing the steps that need I/O: generating a new key, and asking the cluster
+//! in the join token whether it accepts this host.
 
 use super::address::advertised_address;
 use super::decision::{Action, Decision, find_up_to_date_agent};
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 pub(super) struct Plan {
     pub(super) action: Action,
     pub(super) bind: SocketAddr,
-    /// New content of the command's own file.
+    /// New content of `/etc/serf/init.json`.
     pub(super) settings: OwnSettings,
     pub(super) new_keyring: Option<NewKeyring>,
     pub(super) expected_members: ExpectedMembers,
@@ -61,7 +61,7 @@ impl ExpectedMembers {
 }
 
 impl Plan {
-    /// Returns the running agent if the plan would change nothing about it.
+    /// Returns the running agent if it already matches the plan, and therefore needs no restart.
     pub(super) fn find_unaffected_agent<'a>(&self, facts: &'a InitFacts) -> Option<&'a RunningAgent> {
         find_up_to_date_agent(facts, &self.settings, self.bind)
             .filter(|_| self.expected_members.are_all_listed(facts))
@@ -84,8 +84,8 @@ impl Plan {
             None => ExpectedMembers::None,
         };
         let mut settings = decision.settings;
-        // Do not add seeds on a host that is already a member and has seeds. The addresses are a random sample, so the
-        // file would change with each call.
+        // Add the reported members as seeds, unless this host is already a member and has seeds. The reported addresses
+        // are a random sample, so adding them every time would change the file on every run.
         if let ExpectedMembers::OneOf(members) = &expected_members
             && !(decision.action == Action::Repeat
                 && facts.config.has_seeds()
@@ -114,7 +114,7 @@ fn ask_cluster(facts: &InitFacts, decision: &Decision, token: &Token) -> Result<
         other => Problem::new(other),
     };
     if decision.action == Action::Repeat {
-        // The running agent occupies the ports, so the firewalls cannot be checked.
+        // Skip the firewall check, because it needs the gossip ports, which the running agent is using.
         let seeds =
             facts.agent.as_ref().map_or(token.seeds.clone(), |agent| agent.choose_seeds(&token.seeds));
         let acceptance = newcomer.ask_seeds(&seeds, AskUntil::LastSeed).map_err(explain)?;

@@ -1,5 +1,6 @@
-//! Checks that a running agent would work again after a restart. `serf init` cannot undo the changes that the user has
-//! made to the files since the agent started, so mistakes in them have to be found while the agent still runs.
+//! Checks that a running agent would come up again after a restart. The user may have edited the configuration since
+//! the agent started, and `serf init` cannot roll those edits back. So any mistake in them must be found before the
+//! agent is stopped.
 
 use super::address::announced_address;
 use super::decision::Action;
@@ -21,7 +22,8 @@ pub(super) fn examine_plan(facts: &InitFacts, sources: &ConfigSources, plan: &Pl
     for path in [&mut config.snapshot_path, &mut config.tags_file].into_iter().flatten() {
         *path = Path::new(WORKING_FOLDER).join(&path);
     }
-    // The command is about to create the keyring and the state folder.
+    // Exclude the keyring and the state directory from the check if they do not exist yet. This command is about to
+    // create them.
     if plan.new_keyring.is_some() {
         config.keys = KeySource::None;
     }
@@ -47,7 +49,7 @@ pub(super) fn check_agent_can_restart(facts: &InitFacts, plan: &Plan) -> Result<
     if plan.action == Action::Repeat { check_members_accept(&facts.config, agent) } else { Ok(()) }
 }
 
-/// Checks that the sandbox of the running service lets an agent use the files that are now in place.
+/// Checks that an agent could start with the current files inside the service's sandbox.
 pub(super) fn check_sandbox() -> Result<(), Problem> {
     check_restart().map(drop).map_err(|why| {
         problem!(
@@ -57,8 +59,9 @@ pub(super) fn check_sandbox() -> Result<(), Problem> {
     })
 }
 
-/// Checks that the paths of the snapshot and the tags file have not changed. Otherwise the restarted agent would lose
-/// its members, its drains and its `maintenance` tags.
+/// Checks that the configured paths of the snapshot and the tags file are those that the running agent uses. With
+/// different paths, the restarted agent would forget its known members, and whether it was taken out of service by a
+/// rollout or by a `maintenance` tag.
 fn check_files_stay(facts: &InitFacts, agent: &RunningAgent) -> Result<(), Problem> {
     let Some(Startup { files: running, flags, .. }) = agent.info.startup() else { return Ok(()) };
     let configured = StoredFiles::from_config(&facts.config);
@@ -80,7 +83,8 @@ fn check_files_stay(facts: &InitFacts, agent: &RunningAgent) -> Result<(), Probl
     Ok(())
 }
 
-/// Checks that the other members accept the name, the label and the keys in the files.
+/// Checks that the other members would accept an agent with the name, label and keys from the current configuration
+/// files.
 fn check_members_accept(config: &AgentConfig, agent: &RunningAgent) -> Result<(), Problem> {
     let own_addr = agent.own_member().map(|own| own.gossip_addr());
     let announced = announced_address(config);
@@ -88,7 +92,8 @@ fn check_members_accept(config: &AgentConfig, agent: &RunningAgent) -> Result<()
     match find_refusal(config, announced, &agent.peers())? {
         // The name is taken by the running agent itself, which releases it when it stops.
         Some(Refusal { reason: RefusalReason::NameTaken { at, .. }, .. }) if Some(at) == own_addr => Ok(()),
-        // Behind address translation, a working agent connects from another address than the one that it announces.
+        // Ignore a mismatch of the source address if the announced address is unchanged. Behind NAT, the two addresses
+        // differ even for a working agent.
         Some(Refusal { reason: RefusalReason::WrongSource { .. }, .. }) if !has_moved => Ok(()),
         Some(Refusal { member, reason: reason @ RefusalReason::WrongSource { .. } }) => Err(problem!(
             "The new 'advertise' cannot be confirmed: {member} {reason}. If it is right, restart the service yourself."

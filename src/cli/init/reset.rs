@@ -1,12 +1,13 @@
 //! `serf init -reset`: takes this host out of its cluster for good.
 //!
-//! The command retires the agent, deletes the stored files, and then starts the service as after a new installation, or
-//! disables it. Its own configuration file is deleted last, because that file names the others. So a call that has
-//! failed can be repeated.
+//! The command makes the agent leave, and deletes the stored files. It then either restarts the service as on a fresh
+//! installation, or disables the service. `init.json` is deleted last, because it holds the paths of the other files. A
+//! failed reset can therefore be repeated.
 //!
-//! The command claims only what it has verified, and starts only an agent that it has found to be closed beforehand. It
-//! has two sources: the configuration files, and the report of the running agent, which alone shows the flags of the
-//! service. Root deletes only what the files name, because the agent's user could report any path.
+//! The command reports only what it has verified, and restarts the agent only after checking that other hosts cannot
+//! connect to it. Its information comes from the configuration files and from the running agent, which is the only
+//! source for the service's flags. A path that only the agent reports is never deleted, because the agent's user could
+//! make root delete any file that way.
 //!
 //! | file | step |
 //! | --- | --- |
@@ -45,16 +46,17 @@ use std::time::Instant;
 
 const NO_SERVICE: &str = "The service 'serf' is not set up on this host, so no agent has been started.";
 
-/// Environment variable that makes the process of [`run_detached`] begin a session of its own.
+/// Environment variable that tells the child process of [`run_detached`] to start a new session with `setsid`.
 const DETACHED_VARIABLE: &str = "_serf_detached";
 
 pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
-    // A detached process could not read the answer of a user who tries a handler at a terminal.
+    // When called from a script of the agent, detach so that the reset survives the agent's shutdown. Do not detach on
+    // a terminal, where a user is testing the script and must be able to answer the confirmation prompt.
     if env::var_os(EVENT_VARIABLE).is_some() && !io::stdin().is_terminal() {
         return run_detached();
     }
     if env::var_os(DETACHED_VARIABLE).is_some() {
-        // The call fails only for the leader of a group, which the child of `run_detached` is not.
+        // `setsid` fails only for a process group leader, and the child of `run_detached` is never one.
         let _ = rustix::process::setsid();
     }
     if has_key_variable() {
@@ -84,8 +86,8 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     let is_interrupted = catch_signals().map_err(add_nothing_changed_note)?;
 
     let files = StoredFiles::from_config(&config);
-    // Delete the keyring before the leave. A supervisor restarts an agent that has left, and with the key, that agent
-    // would join again.
+    // Delete the keyring before the agent leaves. A supervisor restarts the agent as soon as it exits, and an agent
+    // that still had the key would rejoin the cluster.
     deletion::delete_keyring(&files);
     let departure = retirement::retire(&membership, &state, namesake);
     let stopped = retirement::stop_service(&config);
@@ -95,7 +97,8 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         Ok(()) => start_closed_service(agent, &is_interrupted),
         Err(_) => Err("The reset is incomplete.".into()),
     };
-    // Print nothing before this step, because a write to a closed pipe would end the command.
+    // Do not print anything until the service has been restarted or disabled. A write to a closed pipe would abort the
+    // reset halfway.
     let report = service.or_else(disable_service);
 
     for id in running_jobs {
@@ -117,8 +120,9 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     console.print_line(report?)
 }
 
-/// Runs the reset in a process that outlives this one. The reset stops the agent, which then ends its scripts: by their
-/// process groups, and under systemd also by the unit of `serf as-root`.
+/// Runs the reset in a detached process, for use in the agent's own scripts. The reset stops the agent, and the agent
+/// then kills the process groups of its scripts. Under systemd, the unit of `serf as-root` is stopped as well, so the
+/// new process also gets its own scope.
 fn run_detached() -> Result<(), Failure> {
     let own_program = env::current_exe()
         .context("Error finding this program in /proc")
@@ -135,7 +139,8 @@ fn run_detached() -> Result<(), Failure> {
     if status.success() { Ok(()) } else { Err(Failure::Status(1)) }
 }
 
-/// Returns as much of the configuration as `serf init` has set up.
+/// Loads only the configuration file that `serf init` wrote, falling back to the defaults. Used when the full
+/// configuration cannot be loaded.
 fn load_own_config() -> Result<AgentConfig, Problem> {
     let load = |flags: Flags| AgentConfig::load(&flags, true).map(|(config, _warnings)| config);
     load(Flags::for_config_path(OWN_FILE)).or_else(|_| load(Flags::default()))
@@ -161,7 +166,8 @@ fn ask_user(name: &Text, console: &mut Console<'_>) -> bool {
         && ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
 }
 
-/// Deletes the stored files. Fails unless the configuration and the former agent both show that nothing is left.
+/// Deletes the stored files. Fails if a key or a file may remain, according to the configuration or to what the agent
+/// reported before it was stopped.
 fn delete_files(
     configured: StoredFiles,
     loaded: &Result<AgentConfig, Problem>,
@@ -169,8 +175,8 @@ fn delete_files(
 ) -> Result<(), Problem> {
     // Also delete the default files, because an interrupted `serf init` can leave a keyring that no setting refers to.
     let deleted = deletion::delete_all(&[configured, default_files(service::state_folder())]);
-    // Run this check before returning any error, because it saves the paths that the agent has reported for the next
-    // attempt.
+    // Run this check before returning any error. It also saves the paths that the agent reported, which a repeated
+    // reset needs.
     let startup = former_agent.and_then(|agent| agent.info.startup());
     let checked = deletion::check_are_gone(&startup.map(|startup| startup.files).unwrap_or_default());
     deleted?;
@@ -212,7 +218,8 @@ fn start_closed_service(
                     "The agent accepts connections only from this host, as after a new installation.".into()
                 );
             }
-            // The command-line flags of the service may have changed since the previous agent was started.
+            // The agent is not in the expected local-only state. The service's command-line flags may have changed
+            // since the previous agent started.
             Ok(_) => return Err("The flags of the service give the agent an address, seeds or a key.".into()),
             Err(why) if start.elapsed() > START_TIMEOUT || is_interrupted.load(Relaxed) => {
                 return Err(problem!("The agent has not started: {why}\n{SEE_LOG}"));

@@ -22,7 +22,7 @@ pub(super) const SEE_LOG: &str =
 
 /// Restart of the service, with the conditions that the agent has to meet afterwards.
 pub(super) struct Restart<'a> {
-    /// Configuration that the new files result in.
+    /// Configuration loaded from the newly written files.
     pub(super) config: &'a AgentConfig,
     pub(super) expected_members: &'a ExpectedMembers,
     pub(super) token: Option<&'a Token>,
@@ -33,8 +33,8 @@ pub(super) struct Restart<'a> {
 impl Restart<'_> {
     /// Restarts the service, and returns its agent. Returns `None` if this host has no service.
     pub(super) fn run(&self) -> Result<Option<RunningAgent>, Problem> {
-        // The old agent is told apart from the new one by its uptime, which is in whole seconds. Wait if the old agent
-        // has only just started.
+        // If the old agent started less than a second ago, wait a second. The new agent is recognised by its lower
+        // uptime, and uptimes are reported in whole seconds.
         if ask_agent(self.config).is_ok_and(|agent| agent.info.uptime == Some(Duration::ZERO)) {
             std::thread::sleep(Duration::from_secs(1));
         }
@@ -50,7 +50,7 @@ impl Restart<'_> {
     /// Checks that the restarted agent works, and that other members reach it under its name and address.
     fn confirm(&self, restarted_at: Instant) -> Result<RunningAgent, Problem> {
         let agent = self.wait_for_agent(restarted_at).map_err(|why| problem!("{why}\n{SEE_LOG}"));
-        // The flags of the service can override the configured name.
+        // Use the name that the agent reports, because the service's flags can override the configured name.
         let name =
             agent.as_ref().ok().and_then(|agent| NodeName::new(agent.own_member()?.name.as_bytes()).ok());
         let agent = agent.and_then(|agent| {
@@ -61,8 +61,9 @@ impl Restart<'_> {
             }
             Ok(agent)
         });
-        // Ask the seeds again, because another host may have taken the name or the keys may have changed since the
-        // first check. Such a refusal would also explain an error above, so it takes precedence.
+        // Ask the seeds again whether they accept this host. Since the first check, another host may have taken the
+        // name, or the keys may have changed. A refusal is reported in place of any error above, because it is the
+        // likely cause.
         if let Some(token) = self.token
             && let Some(keys) = load_keys(&self.config.keys)?
         {
@@ -104,7 +105,8 @@ impl Restart<'_> {
     }
 }
 
-/// Checks that another member responds to a query, which proves that it reaches the address of the agent.
+/// Checks that at least one other member responds to a query. A response proves that the agent is reachable at its
+/// announced address.
 fn check_is_reachable(config: &AgentConfig) -> Result<(), Problem> {
     // Try twice, because a datagram can be lost.
     for _ in 0..2 {

@@ -31,7 +31,8 @@ impl SnapshotBackup<'_> {
         SnapshotBackup { path, saved }
     }
 
-    /// Stops the service and restores the snapshot. A running agent would write its members to the file again.
+    /// Stops the service and restores the snapshot. The agent must be stopped first, or it would write its members to
+    /// the file again.
     pub(super) fn stop_agent_and_restore(self) -> io::Result<()> {
         let path = self.path;
         let restore = || {
@@ -61,11 +62,13 @@ impl SavedFile {
     fn write_back(&self, path: &Path) -> io::Result<()> {
         let mut file = links::open(path, OFlags::WRONLY | OFlags::NONBLOCK)?;
         let metadata = file.metadata()?;
-        // The agent's user owns the folder, and could have replaced the snapshot with a file of another user.
+        // Check that the owner is unchanged. The agent's user owns the directory, and could have swapped the snapshot
+        // for another user's file, which root would then overwrite.
         if metadata.uid() != self.owner {
             return Err(io::Error::other("its owner has changed"));
         }
-        // `/dev/null` stands for no snapshot.
+        // There is nothing to restore if the path is not a regular file. Users set it to `/dev/null` to disable the
+        // snapshot.
         if !metadata.is_file() {
             return Ok(());
         }

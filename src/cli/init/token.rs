@@ -1,6 +1,7 @@
-//! The token of `serf init`: everything that a host needs to join a cluster, as one word.
+//! The join token of `serf init`: a single string that contains everything a host needs to join a cluster.
 //!
-//! After the prefix follows base64 of a CRC-32 and three lines: the keys in base64, the addresses, and the label.
+//! A token consists of a fixed prefix followed by base64 data. The data is a CRC-32 checksum and three lines of text:
+//! the base64-encoded keys, the seed addresses, and the cluster label.
 
 use crate::model::{Label, TOKEN_PREFIX};
 use crate::wire::base64_text;
@@ -10,7 +11,7 @@ use zeroize::Zeroizing;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Token {
-    /// All keys, so that a host can join while the key is being replaced.
+    /// All keys of the cluster, not just the primary key, so that a host can join during a key rotation.
     pub(super) keys: Keyring,
     pub(super) label: Label,
     pub(super) seeds: Vec<SocketAddr>,

@@ -15,7 +15,8 @@ use std::time::UNIX_EPOCH;
 
 /// Maximum number of characters of a payload in the list of all runs.
 const MAX_LISTED_PAYLOAD: usize = 60;
-/// Maximum number of failed members in the text, and of left members. They can add up to thousands over the months.
+/// Maximum number of names to print in each of the lists of failed and left members. Over months, these lists can grow
+/// to thousands of names.
 const MAX_LISTED_DEPARTED: usize = 5;
 /// Indentation of the lines that belong to a run.
 const INDENT: &str = "  ";
@@ -96,7 +97,8 @@ impl GapReason {
 
 pub(super) struct Listing {
     pub(super) runs: Vec<RunSummary>,
-    /// Hosts that are drained, including those that were drained by runs that are not listed.
+    /// Hosts that a rollout has taken out of service (drained) and not yet returned, even if that rollout is not in
+    /// `runs`.
     pub(super) drained: Vec<Text>,
     pub(super) gaps: Vec<Gap>,
     /// Members that match `-node` and `-tag`.
@@ -186,7 +188,8 @@ impl Listing {
         format!("{line}  started{user} on {}", escape(&label.caller))
     }
 
-    /// Returns the text of each group of targets with equal results. As in `serf run`, failures follow successes.
+    /// Groups the target members by result, and returns the formatted text of each group. As in `serf run`, successes
+    /// come before failures.
     fn format_groups(&self, targets: &[TargetSummary], reader: OutputReader) -> Vec<String> {
         let mut rows: Vec<Row> =
             targets.iter().map(|target| Row { target, description: self.describe(target) }).collect();
@@ -288,14 +291,14 @@ impl Listing {
     }
 }
 
-/// Target, with the text that follows its name.
+/// Target member of a run, with the description of its result.
 struct Row<'a> {
     target: &'a TargetSummary,
     description: String,
 }
 
 impl Row<'_> {
-    /// Returns the value that the rows of one group have in common.
+    /// Returns the key by which rows are sorted and grouped.
     fn key(&self) -> (&TargetState, &str) {
         (&self.target.state, &self.description)
     }

@@ -61,7 +61,7 @@ const GAVE_WAY: &str = "another change of the key is in progress, so this one ha
                         the other one does not finish, repeat the command.";
 pub(super) const LOST_MEMBERS: &str =
     "this agent cannot tell whether its list of members has all stopped hosts";
-/// Advice on members that are not running.
+/// Advice that is printed if members that are not running block the rotation.
 const ABSENCE_ADVICE: &str = "Start the agents that are not running. Remove a host that will not return with \
                               'serf force-leave -prune NAME'.";
 
@@ -84,7 +84,7 @@ impl AgentLink {
     }
 }
 
-/// Prints lines about the progress, without repeating the previous one.
+/// Prints progress messages, suppressing consecutive duplicates.
 struct Progress<'a, 'b> {
     console: &'a mut Console<'b>,
     timeout: Duration,
@@ -100,7 +100,8 @@ impl Progress<'_, '_> {
             KeyOperation::Remove => "==> Removing the old keys from all members...",
         };
         if self.latest_step != line {
-            // A closed pipe, as in `serf keys -rotate | head`, must not end the rotation as if it had succeeded.
+            // Ignore write errors. Propagating a closed pipe, as in `serf keys -rotate | head`, would abort the
+            // rotation with exit status 0.
             let _ = self.console.print_line(line);
             self.latest_step = line.into();
         }
@@ -143,14 +144,15 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     console.print_line(format!("==> Successfully replaced the key! Members with the new key: {members}"))
 }
 
-/// Returns why a rotation must not begin on this agent. A member that is missing from the agent's list would be locked
-/// out, so the operator has to give the expected number of members if the list may be incomplete.
+/// Returns the reason why this agent must not start a key rotation, if any. A member that is missing from the agent's
+/// list would not get the new key, and would be locked out. So if the list may be incomplete, the operator must confirm
+/// the number of members with `-expect`.
 fn find_local_obstacle(info: &AgentInfo, expected: Option<i64>) -> Option<String> {
     if info.awaits_first_join() {
         return Some("this agent has not joined its cluster".into());
     }
-    // Skip these checks for an agent without a key or of an earlier release. It refuses the first query with a more
-    // precise error.
+    // Skip the remaining checks if the agent has no key or runs an earlier release. Such an agent rejects the first
+    // rotation query with a more precise error.
     let listed =
         info.members.filter(|_| info.is_encrypted == Some(true) && info.has_lost_list.is_some())?.all;
     if info.encrypts_outgoing == Some(false) {
@@ -259,7 +261,7 @@ fn advise(obstacle: &Obstacle) -> Option<&'static str> {
     }
 }
 
-/// Names the members with their obstacles. Members with the same obstacle are listed together.
+/// Formats the members that block the rotation, grouped by reason.
 fn describe_blockers(blockers: &[Blocker]) -> String {
     let mut obstacles: Vec<&Obstacle> = Vec::new();
     for blocker in blockers {

@@ -1,4 +1,5 @@
-//! `-history`: prints when and why the leader of an election has changed, and when its address has lapsed.
+//! `serf leader -history`: prints when and why the leader of an election changed, and when the floating address was
+//! temporarily lost.
 
 use crate::cli::connection::agent_query_error;
 use crate::cli::console::{Console, Failure};

@@ -19,27 +19,28 @@ pub(super) struct Host {
 
 #[derive(Clone)]
 pub(super) struct Election {
-    /// Role in the tag of this host.
+    /// This host's role in the election, according to its tag.
     role: Role,
     leader: Leader,
     pub(super) others: Others,
 }
 
-/// Best state among the other live members of an election. The variants are ordered from the worst to the best.
+/// Whether another live member can take over an election, judged by the best candidate. The variants are ordered from
+/// worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Others {
     Unable,
-    /// A member begins or ends a term. Both have the same tag.
+    /// Another member is becoming the leader or stepping down. Its tag does not distinguish the two.
     Changing,
-    /// A member leads, or is `standby`.
+    /// Another member is the leader, or is on standby.
     Ready,
 }
 
 #[derive(Clone, PartialEq, Eq)]
 enum Leader {
-    /// This host has the votes, even if its `start` script still runs.
+    /// This host has won the election. Its `start` script may still be running.
     ThisHost,
-    /// Another member has the votes, and its `start` script has succeeded.
+    /// Another member has won the election, and its `start` script has succeeded.
     Other(Text),
     Nobody,
 }
@@ -68,7 +69,7 @@ impl Election {
         Election { role: agent.role_in_tag(name).unwrap_or_default(), leader, others }
     }
 
-    /// Returns whether this host has ended its term, if it had one, and another member leads.
+    /// Returns whether this host is in maintenance for the election, and another member is the leader.
     pub(super) fn is_handed_over(&self) -> bool {
         self.is_in_maintenance() && matches!(self.leader, Leader::Other(_))
     }
@@ -91,7 +92,8 @@ impl Election {
 impl Host {
     pub(super) fn fetch(client: &mut Client) -> Result<Host, ClientError> {
         let agent = client.agent_info()?;
-        // Just after its start, an agent has only the configured names. An earlier release has only the others.
+        // Merge the running checks with the configured ones. An agent that has just started reports only the configured
+        // checks, and earlier releases report only the running ones.
         let checks = agent.checks().map(|(name, _)| name).chain(agent.configured_checks());
         let checks = checks.map(|name| (name.clone(), agent.result_in_tag(name))).collect_map();
         let mut elections = BTreeMap::new();
@@ -110,14 +112,16 @@ impl Host {
         self.agent.is_drained(check)
     }
 
-    /// Returns the elections, and the checks whose tags show no drain.
+    /// Returns the names of all elections, and of the checks whose tag is not `drained`.
     pub(super) fn undrained_names(&self) -> impl Iterator<Item = &Text> {
         let checks = self.checks.iter().filter(|(_, tag)| **tag != Some(ResultTag::Drained));
         checks.map(|(name, _)| name).chain(self.elections.keys())
     }
 
-    /// Returns the checks that the agent reports as drained. An agent before 1.6.0 reports none, so a maintenance never
-    /// hides a drain that `off` could not see.
+    /// Returns the checks that the agent reports as drained (taken out of service by a rollout).
+    ///
+    /// Agents before 1.6.0 report none, so their `drained` tags are never overwritten with `maintenance`. This is
+    /// intended, because `serf maintenance off` could not detect the drain afterwards.
     pub(super) fn drained_checks(&self) -> impl Iterator<Item = &Text> {
         self.checks.keys().filter(|name| self.is_drained(name))
     }
@@ -127,7 +131,7 @@ impl Host {
         self.agent.failed_stops().next()
     }
 
-    /// Returns what the operator has to know before restarting or switching off a host that is in maintenance.
+    /// Returns warnings for an operator who is about to restart or shut down this host during maintenance.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.names_in_maintenance().next().is_none() {

@@ -112,7 +112,8 @@ impl LineTemplate {
         (lines, left_out)
     }
 
-    /// Returns whether all names and tags in the line are safe to print.
+    /// Returns whether the member's name and tag values, where the template uses them, are free of control characters
+    /// and match `-only`.
     fn is_safe_to_print(&self, member: &MemberInfo) -> bool {
         self.pieces.iter().filter_map(|piece| name_or_tag_value(piece, member)).all(|text| {
             !text.to_lossy().contains(char::is_control)

@@ -18,7 +18,8 @@ pub(super) enum ListFormat {
         dots: bool,
     },
     Line(LineTemplate),
-    /// Document for `-output`. An empty list is `[]` instead of `null`, on which `jq '.members[]'` would fail.
+    /// JSON document for an `-output` file. An empty list is written as `[]`, because `jq '.members[]'` fails on
+    /// `null`.
     Json,
 }
 

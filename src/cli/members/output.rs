@@ -1,8 +1,8 @@
-//! `-output`: writes the member list to a file for another program, and keeps the file up to date. `-run` sets the
-//! command that makes that program reload the file.
+//! `serf members -output`: writes the member list to a file for another program, and keeps the file up to date. `-run`
+//! sets a command that makes that program reload the file.
 //!
-//! The agent reports the first change after a quiet time at once, and combines further changes within about a second.
-//! The file is updated at the same pace.
+//! The file is updated whenever the agent sends a member event. After a quiet period, the agent sends the first change
+//! immediately. It coalesces further changes over about a second.
 
 use super::flags;
 use super::list_format::{FormattedList, ListFormat};
@@ -26,19 +26,25 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Delay after a change of the file before the member list is read once more. If a member fails and recovers within the
-/// agent's coalescing window, the agent sends no event. A file written in between would then omit that member. The
-/// extra read corrects this, so the delay must be longer than the window.
+/// Delay after a file update before the member list is fetched again. Must be longer than the agent's event coalescing
+/// window.
+///
+/// If a member fails and recovers within that window, the agent sends no event. A file written while the member was
+/// down would then stay wrong without the extra fetch.
 const RECHECK_DELAY: Duration = Duration::from_secs(4);
 /// Maximum time between two reads of the list, in case an event was lost.
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// Delay between attempts to connect to an agent that has stopped, or to get a list that can be trusted.
+/// Delay between attempts to reconnect to the agent, or to get a reliable member list from an agent that seems
+/// isolated.
 const RETRY: Duration = Duration::from_secs(1);
-/// Maximum time for which a call without `-watch` waits for a list that can be trusted. After an outage, the last event
-/// arrives before the agent's health score has recovered, and no handler would repeat the call.
+/// Maximum time to wait for a reliable member list when running without `-watch`, as in an event handler.
+///
+/// After an outage, the last member event arrives while the agent's health score is still bad. If the command gave up
+/// at once, no later event would trigger it again, and the file would stay stale.
 const TRUST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time during which a list without other members is ignored, because the agent may not have joined its cluster yet. It
-/// counts from the connection with `-watch`, and otherwise from the start of an agent that has seeds.
+/// Time during which a member list that contains only the agent itself is ignored, because the agent may not have
+/// joined its cluster yet. With `-watch`, the time starts when the command connects. Without `-watch`, it starts when
+/// the agent starts, and applies only to agents with seeds.
 const ALONE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Paths that refer to this process's open file descriptors. Output is appended to them and never replaces them, even
 /// if the descriptor is a regular file.
@@ -145,13 +151,15 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// Writes the file once, and waits up to [`TRUST_TIMEOUT`] for a list that can be trusted.
+    /// Updates the file once. If the agent's member list is unreliable because the agent is missing responses, retries
+    /// for up to [`TRUST_TIMEOUT`].
     fn write_when_trusted(&mut self, console: &mut Console<'_>) -> Result<Update, Failure> {
         let mut client = connect(self.flags)?;
         let started = Instant::now();
         loop {
             match self.write_if_changed(&mut client, None, console)? {
-                // An agent that is alone needs no retry, because the next member causes an event.
+                // Retry only if the agent is missing responses. If the agent is alone, the next member to join causes
+                // an event, which triggers another update.
                 Update::Kept(Distrust::MissesResponses) if started.elapsed() < TRUST_TIMEOUT => sleep(RETRY),
                 update => return Ok(update),
             }
@@ -219,8 +227,8 @@ impl<'a> Output<'a> {
         connected: Option<Duration>,
         console: &mut Console<'_>,
     ) -> Result<Update, Failure> {
-        // The lock prevents an older list from overwriting a newer one if two event handlers write the same file. It is
-        // released before the command runs, because the command may write files in this directory, too.
+        // Lock the directory, so that concurrent event handlers cannot overwrite a newer list with an older one. The
+        // lock is released before the `-run` command starts, because that command may write to the same directory.
         let is_stream = is_pipe_or_device(self.path);
         let directory = self.path.parent().filter(|path| !path.as_os_str().is_empty());
         let _lock = (!is_stream).then(|| File::open(directory.unwrap_or(Path::new(".")))).map(|directory| {
@@ -257,8 +265,9 @@ impl<'a> Output<'a> {
     }
 }
 
-/// Fails if writing to `output` would delete the entries of `hosts_file`, or would add the members to those of the
-/// previous call. The files are compared by their inodes, because links give a file several paths.
+/// Rejects two dangerous choices of `output`. If `output` is `hosts_file` and there is no `-head`, the existing entries
+/// would be lost. If `output` is also the `-head` or `-tail` file, every run would add the members again. Files are
+/// compared by inode, so that links are detected too.
 pub(super) fn check_output_file(output: &Text, flags: &Flags, hosts_file: &str) -> Result<(), Problem> {
     let inode = |path: &Text| fs::metadata(path.as_os_str()).ok().map(|file| (file.dev(), file.ino()));
     let replaced = inode(output).filter(|_| !is_pipe_or_device(Path::new(output.as_os_str())));
@@ -316,10 +325,11 @@ fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Resu
     })
 }
 
-/// Returns why the agent's member list must not overwrite the file, or `None` if the list can be trusted.
+/// Returns why the agent's member list must not overwrite the file, or `None` if the list is reliable.
 ///
-/// An agent that reaches no other member is probably isolated or has just started, while the members in the file are
-/// healthy. If the agent has lost only one member, its list is trusted unless it is empty.
+/// If the agent reaches no other member, it is more likely that the agent is isolated or has just started than that all
+/// members are down. The exception is an agent that has lost its only peer: its list is used unless the output would be
+/// empty.
 fn reason_to_distrust_list(
     info: &AgentInfo,
     is_empty: bool,
@@ -330,18 +340,20 @@ fn reason_to_distrust_list(
     };
     let is_isolated = info.contact == Some(Contact::Isolated);
     if members.running() > 1 {
-        // After an outage, the members come back one by one. The health score recovers more slowly than that.
+        // After an outage, members reappear one by one, so the list is incomplete for a while. The agent's health score
+        // recovers more slowly than the list, so a bad score together with failed members indicates this phase.
         return (is_isolated || info.reports_bad_health() && members.failed > 0)
             .then_some(Distrust::MissesResponses);
     }
     if is_isolated || info.contact == Some(Contact::LostOnlyPeer) && is_empty {
         return Some(Distrust::Isolated { failed: members.failed });
     }
-    // An agent that does not report whether it has seeds, or has joined, may still be looking for its cluster.
+    // Older agents do not report `has_joined` or `has_seeds`. If such an agent lists only itself, assume that it may
+    // still be joining.
     let may_be_joining = info.has_joined.map_or(members.all == 1, |has_joined| !has_joined)
         && (connected.is_some() || info.has_seeds != Some(false));
-    // If the agent reports neither its connection time nor its uptime, the grace period could never end. In that case,
-    // only an empty list counts as incomplete.
+    // The grace period is measured from this command's connection (`-watch`), or else by the agent's uptime. If neither
+    // is known, skip the grace period, because it would never end. Only an empty list is rejected in that case.
     let is_early = connected.or(info.uptime).is_some_and(|time| time < ALONE_GRACE_PERIOD);
     (may_be_joining && (is_early || is_empty)).then_some(Distrust::Joining)
 }
@@ -396,7 +408,8 @@ mod tests {
         const SINGLE: &str = "serf.has_seeds=false serf.has_joined=false serf.uptime=1";
         const DESERTED: &str = "serf.has_seeds=true serf.has_joined=true serf.uptime=1";
         const EARLIER_RELEASE: &str = "";
-        // The entries, the seconds since the connection, and whether a list with members and an empty one are trusted.
+        // Columns: the agent's statistics, the seconds since connecting, and whether [a non-empty list, an empty list]
+        // is trusted.
         for (entries, connected, expected) in [
             (STARTED, None, [false, false]),
             (WAITING, None, [true, false]),

@@ -1,4 +1,4 @@
-//! The next step that `serf run` advises after a failure.
+//! Chooses the advice that `serf run` prints after a failed run.
 
 use super::flags::{BATCH, COMMAND, EXPECT, RETRY, TAG};
 use super::report::Report;
@@ -8,8 +8,8 @@ use crate::config::options::SettingKind;
 use crate::model::{JobResult, Status, TagKind, TagTally, Text};
 use crate::rpc::record::{MemberInfo, RunCall};
 
-/// Advice without a command, because a copied one could take the majority of an election away, or bring one host after
-/// the other down.
+/// Advice for a run in which a member is down. It deliberately offers no retry command to copy: a blind retry could
+/// cost an election its quorum, or crash one host after another.
 const MEMBER_IS_DOWN: &str = "A selected member is down. Repair it first. Leave it out only if it is no voter of an \
                               election, and this script has not brought it down (serf help rollouts retry).";
 const SELECT_BY_NAME: &str = "After the repair, select the remaining members with -node.";
@@ -18,7 +18,8 @@ const SELECT_BY_NAME: &str = "After the repair, select the remaining members wit
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Connection {
     Intact,
-    /// The agent has probably restarted, so its record can differ from the report.
+    /// The connection broke, probably because the agent restarted. The agent's record of the run may differ from this
+    /// command's report.
     Broken,
 }
 
@@ -31,7 +32,7 @@ pub(super) fn advise(
     connection: Connection,
 ) -> Option<String> {
     let results = report.results();
-    // A dry run has no record.
+    // Dry runs are not recorded, so the advice cannot refer to their id.
     let Some(id) = id.filter(|_| !call.dry_run).map(|id| format!("{id:08x}")) else {
         return results.contains(&JobResult::Down).then(|| MEMBER_IS_DOWN.into());
     };
@@ -43,7 +44,7 @@ pub(super) fn advise(
     if has_only([JobResult::Ok, JobResult::Lost]) {
         return Some(failure);
     }
-    // `-retry` refuses such a run.
+    // Do not suggest `-retry`, because it refuses a rollout that stopped after succeeding on some members.
     if report.stop_reason.is_some() && results.contains(&JobResult::Ok) {
         return Some(format!(
             "{failure} Repeat the rollout only after the repair, when all members that it has changed are healthy."
@@ -54,7 +55,8 @@ pub(super) fn advise(
         Connection::Broken => None,
     };
     let Some(members) = members else { return Some(format!("{failure} {SELECT_BY_NAME}")) };
-    // A member that has gone down in its own turn has another result than `down`.
+    // Check the current member list too. A member that went down while running the script does not have the result
+    // `down`, which is only for members that were down beforehand.
     let is_down = |it: &MemberInfo| it.status != Status::Alive.as_str() && report.has_result_of(&it.name);
     if results.contains(&JobResult::Down) || members.iter().any(is_down) {
         return Some(format!("{failure} {MEMBER_IS_DOWN}"));
@@ -75,8 +77,8 @@ fn is_election(key: &Text, members: &[MemberInfo]) -> bool {
 }
 
 fn format_retry(flags: &Flags, call: &RunCall, id: String) -> String {
-    // A retry selects fewer members than `-expect` demands. `-tag` could leave out a member that its failure has
-    // drained, and the record limits the members anyway.
+    // Omit `-expect`, because a retry selects fewer members. Omit `-tag`, because a failed member may now be tagged
+    // `drained` and no longer match. `-retry` limits the run to the original members anyway.
     let omitted = [RPC_AUTH.spec.name(), RETRY.spec.name(), EXPECT.spec.name(), TAG.spec.name()];
     let mut options: Vec<(&str, Text)> =
         flags.given().filter(|(name, _)| !omitted.contains(name)).cloned().collect();
@@ -87,7 +89,7 @@ fn format_retry(flags: &Flags, call: &RunCall, id: String) -> String {
     format_command(&options, &flags.rest)
 }
 
-/// Returns a command line for a shell.
+/// Formats a `serf run` command line, quoted so that it can be pasted into a shell.
 fn format_command(options: &[(&str, Text)], operands: &[Text]) -> String {
     let mut words = vec!["serf run".to_string()];
     for (name, value) in options {

@@ -158,7 +158,7 @@ const DRY_RUN: Flag<bool> = option(
 )
 .into_flag();
 
-/// Returns the expressions of `-tag`, by the name of their tag.
+/// Returns the `-tag` filters as a map from tag name to regular expression.
 pub(in crate::cli) fn parse_tag_filters(flags: &Flags) -> Result<BTreeMap<Text, Text>, Failure> {
     let filters = Tags::from_pairs(flags.text_values(&TAG)).map_err(|e| Failure::with_context("Error", e))?.0;
     if filters.len() < flags.text_values(&TAG).len() {

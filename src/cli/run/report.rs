@@ -81,8 +81,9 @@ impl Report {
         }
     }
 
-    /// Returns the request that continues the rollout `id` after a restart of the local agent. Returns `None` unless it
-    /// is the turn of this member alone. After a failure, the waiting members are left out.
+    /// Builds the request that resumes rollout `id` after the local agent has restarted. Returns `None` unless the
+    /// local member is the only one in the current batch. If the rollout has already had a failure, the members that
+    /// have not started yet are left out.
     pub(super) fn resuming_call(&self, id: u32, local: &Text, call: &RunCall) -> Option<RunCall> {
         let succeeded = self.results.iter().filter(|(_, outcome)| outcome.result == JobResult::Ok);
         let finished: Vec<Text> = succeeded.map(|(name, _)| name.clone()).collect();
@@ -95,8 +96,8 @@ impl Report {
             filter_tags: BTreeMap::new(),
             filter_status: Text::default(),
             expect: 0,
-            // Omit the options that only a next batch needs, because the script may have installed a release that does
-            // not support them.
+            // Send `pause` and `max_failures` only if another batch follows. The script may have downgraded the agent
+            // to a release that does not support them.
             pause: if has_next_batch { call.pause } else { 0 },
             max_failures: if has_next_batch { call.max_failures } else { 0 },
             finished,
@@ -179,7 +180,7 @@ impl Report {
         line
     }
 
-    /// Returns whether the agent waits between two batches, and `-pause` does not let the next batch start yet.
+    /// Returns whether the run is in the `-pause` interval between two batches.
     fn is_pausing(&self) -> bool {
         !self.wait.is_empty() && self.last_result_at.is_some_and(|at| at.elapsed() < self.pause)
     }
@@ -189,7 +190,8 @@ impl Report {
     pub(super) fn print_final_report(&mut self, console: &mut Console<'_>) -> Result<bool, Failure> {
         let lost = JobResult::Lost.with_message("the local agent is gone");
         // If the connection broke between two batches, the agent may have started the next batch without reporting it.
-        // The waiting members then count as lost instead of skipped, unless the pause rules out that start.
+        // In that case, report the waiting members as lost rather than skipped. During the `-pause` interval, no batch
+        // can have started, so they are skipped.
         let rest = if self.running.is_empty() && !self.has_ended && !self.is_pausing() {
             lost.clone()
         } else {
@@ -202,7 +204,8 @@ impl Report {
             self.add_result(name, rest.clone(), console);
         }
         let succeeded = self.results.values().filter(|outcome| outcome.result == JobResult::Ok).count();
-        // The agent reports the batches of a dry run only if nothing stands in its way.
+        // In a dry run, the agent sends the planned batches only if it found no problem. Without them, print the
+        // results instead.
         let planned = self.planned.as_ref().filter(|planned| self.has_ended && !planned.is_empty());
         let printed = match (console.format, planned) {
             (OutputFormat::Text, Some(planned)) => print_planned_batches(planned, console),
@@ -222,7 +225,8 @@ impl Report {
         }
         let has_succeeded = planned.is_some() || succeeded == self.results.len();
         match self.print_error.take().or(printed.err()) {
-            // A closed pipe, as in `serf run … | head`, must not hide failed members from the exit status.
+            // Ignore a closed pipe, as in `serf run … | head`, so that the exit status still shows whether members
+            // failed.
             None | Some(Failure::ReaderGone) => Ok(has_succeeded),
             Some(failure) => Err(failure),
         }
@@ -236,7 +240,8 @@ impl Report {
         let mut groups: Vec<_> = groups.into_iter().collect();
         compact::sort_by(&mut groups, |a, b| (a.0.result, &a.1).cmp(&(b.0.result, &b.1)));
         for (outcome, names) in groups {
-            // The list is complete also on a terminal, because a run cannot be repeated just to see the other names.
+            // Never truncate the list of names, even on a terminal. The user cannot repeat a run just to see the
+            // remaining names.
             let names = OutputReader::Program.format_report_names(&names);
             console.print_line(format_result_group(&names, &outcome.to_string(), outcome, ""))?;
         }

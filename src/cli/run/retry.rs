@@ -1,4 +1,5 @@
-//! `serf run -retry`: selects the members on which an earlier run has not succeeded, by the records of `serf jobs`.
+//! `serf run -retry`: selects the members on which an earlier run did not succeed, using the job history that
+//! `serf jobs` shows.
 
 use crate::cli::connection::agent_query_error;
 use crate::cli::console::{Console, Failure};
@@ -12,16 +13,17 @@ use crate::runs::{RunState, RunSummary, TargetState, summarize_runs};
 pub(super) enum Retry {
     /// The earlier run has succeeded as a whole.
     Unneeded,
-    /// Request for the members to try again. It always names some, because it would otherwise select all members.
+    /// Request that reruns the handler. Its member filter is never empty, because an empty filter would select all
+    /// members.
     Call(Box<RunCall>),
 }
 
-/// Decision of a retry about a target of the earlier run.
+/// How `-retry` treats a member, based on that member's result in the earlier run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Succeeded,
     Repeat,
-    /// The script may have succeeded, so only the operator can decide to repeat it.
+    /// The result was lost. The script may have succeeded, so it is not rerun automatically.
     Lost,
     Unfinished,
 }
@@ -45,7 +47,8 @@ fn judge_result(result: JobResult) -> Verdict {
     }
 }
 
-/// Selects the members for a retry of the run `id`, and warns of the unsuccessful ones that it leaves out.
+/// Selects the members on which to retry run `id`. Prints a warning about members that did not succeed but are not
+/// retried.
 pub(super) fn select_members(
     client: &mut Client,
     id: u32,
@@ -88,7 +91,8 @@ pub(super) fn select_members(
     })))
 }
 
-/// Returns the size of the batches. The record lacks the flags, but skipped members suggest that the run was a rollout.
+/// Returns the batch size for a retry. The earlier run's flags are not recorded, but skipped members suggest that it
+/// ran in batches. In that case, the batch size defaults to 1.
 fn choose_batch(run: &RunSummary, call: &RunCall, console: &mut Console<'_>) -> String {
     let is_skipped =
         |state: &TargetState| matches!(state, TargetState::Ended(it) if it.result == JobResult::Skipped);
@@ -102,7 +106,8 @@ fn choose_batch(run: &RunSummary, call: &RunCall, console: &mut Console<'_>) -> 
     "1".into()
 }
 
-/// Warns of the members of a retry that the agent has not selected. The failure itself often changes a tag.
+/// Warns about members that should be retried, but that the agent has excluded because of `-tag` or `-status`. This is
+/// common, because a failure often changes a member's tags.
 pub(super) fn warn_of_filtered_members(call: &RunCall, targets: &[Text], console: &mut Console<'_>) {
     let targets = targets.iter().cloned().collect_set();
     let others: Vec<_> = call.filter_nodes.iter().filter(|name| !targets.contains(*name)).collect();
@@ -116,9 +121,11 @@ fn warn_of_omission(why: &str, names: &[&Text], console: &mut Console<'_>) {
     }
 }
 
-/// Returns the record of a run, unless a retry of it with `call` is refused.
+/// Fetches the record of run `id`. Fails if that run cannot be retried with `call`, for example because the handler or
+/// the payload differs.
 fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary, Failure> {
-    // The names do not limit the records. They make the agent refuse a misspelled `-node`.
+    // `filter_nodes` does not filter the returned records. It is sent only so that the agent rejects a misspelled
+    // `-node`.
     let request = JobsCall { id: Some(id), filter_nodes: call.filter_nodes.clone(), ..JobsCall::default() };
     let responses = ask_for_histories(client, &request)?;
     let refuse = |why: &str| Err(Failure::Message(format!("Cannot retry the run {id:08x}: {why}")));
@@ -144,7 +151,8 @@ fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary,
     } else if let RunState::Stopped(why) = &run.state
         && run.targets.iter().any(|it| judge(&it.state) == Verdict::Succeeded)
     {
-        // A version that crashes late leaves the result `ok`, so each retry would break one more host.
+        // Refuse to retry a stopped rollout that had successes. A member can report `ok` and crash later from the
+        // deployed change. A retry would ignore that member, so each retry would break one more host.
         refuse(&format!(
             "it has stopped ({why}), and a retry would overlook members that broke after their success. \
              When these are healthy, leave out -retry, or use -node instead."

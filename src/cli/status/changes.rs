@@ -1,9 +1,10 @@
-//! Decides when `serf status -watch` sends a new report.
+//! Decides when `serf status -watch` sends a new report. A *concern* is a problem that the report lists as needing
+//! attention.
 //!
-//! A report is due when a concern has begun or ended since the last report, and that change has lasted for some time.
-//! The report then covers all current concerns, including younger ones, so that the effects of an outage arrive in the
-//! same message as its cause. A concern of one host is also due when it begins for the third time without having been
-//! away for that time.
+//! Changes are debounced: a report is due once a concern has appeared or disappeared, and has stayed that way for a
+//! minimum time. The report lists all current concerns, even newer ones, so that an outage and its effects arrive in
+//! one message. A concern about a single host also triggers a report if it flaps, that is, if it appears three times
+//! with only short gaps in between.
 
 use crate::model::Moment;
 use crate::model::compact::CollectMap;
@@ -11,17 +12,18 @@ use crate::rpc::attention::{Concern, ConcernKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Number of beginnings from which a concern counts as flapping. A host's turn in a rollout can cause two, because a
-/// restart of its agent interrupts the drain.
+/// Number of times that a problem must appear to be considered flapping. Two is too few: a normal rollout can raise the
+/// same problem twice on a host, because restarting the agent interrupts the host's `drained` state.
 const FLAPPING_BEGINNINGS: u32 = 3;
 
-/// Recent history of a concern of one host. It is dropped when the concern has been away for `min_duration`.
+/// State for detecting that a problem on one host is flapping. Dropped once the problem has been absent for
+/// `min_duration`.
 struct Recurrence {
     beginnings: u32,
-    /// `None` while the concern is present.
+    /// Time at which the problem disappeared. `None` while the problem is present.
     away_since: Option<Moment>,
-    /// Whether a report has contained the concern since it began to flap. A later report omits the concern if it is
-    /// away at that moment, and its next beginning must not cause yet another report.
+    /// Whether the problem has been reported since it started flapping. Prevents another report each time the problem
+    /// reappears.
     is_reported: bool,
 }
 
@@ -32,7 +34,7 @@ impl Recurrence {
 }
 
 pub(super) struct ChangeFilter {
-    /// Minimum time for which a change has to last.
+    /// Minimum time that a change must persist before it is reported.
     min_duration: Duration,
     /// Keys of the concerns in the last report.
     reported: BTreeSet<ConcernKey>,
@@ -42,7 +44,7 @@ pub(super) struct ChangeFilter {
 }
 
 impl ChangeFilter {
-    /// Creates a filter for a reader who has already received these concerns.
+    /// Creates a filter. `reported` lists the problems that the user has already been told about.
     pub(super) fn new(min_duration: Duration, reported: &[Concern]) -> ChangeFilter {
         ChangeFilter {
             min_duration,
@@ -58,7 +60,8 @@ impl ChangeFilter {
         self.count_beginnings(&current, now);
         let with_time = |key: &ConcernKey| (key.clone(), self.changes.get(key).copied().unwrap_or(now));
         self.changes = current.symmetric_difference(&self.reported).map(with_time).collect_map();
-        // An all-clear waits for the end of the last concern, because that concern may be about to return.
+        // If no problems remain, measure from the most recent change instead of the oldest. This delays the all-clear,
+        // in case the last problem comes back.
         let times = self.changes.values();
         let since = if current.is_empty() { times.max() } else { times.min() };
         let has_lasted = since.is_some_and(|since| now.since(*since) >= self.min_duration);
@@ -74,7 +77,7 @@ impl ChangeFilter {
         is_due
     }
 
-    /// Records that a report has listed these concerns, so that their end causes another report.
+    /// Records that these problems have been reported, so that their resolution triggers another report.
     pub(super) fn record_report(&mut self, concerns: &[Concern]) {
         for recurrence in self.recurrences.values_mut() {
             recurrence.is_reported |= recurrence.is_flapping() && recurrence.away_since.is_none();
@@ -111,8 +114,9 @@ mod tests {
     use super::*;
     use crate::rpc::attention::ConcernKind;
 
-    /// Returns the reports for a timeline. Each word is one second, and each of its letters is a concern. A
-    /// capital letter is a concern about one host.
+    /// Runs the filter over a timeline, and returns the reports that it triggers. Each word of the timeline is one
+    /// second, and each letter is a problem that is present in that second. Capital letters are problems of a single
+    /// host.
     fn reports(timeline: &str) -> String {
         let mut filter = ChangeFilter::new(Duration::from_secs(3), &[]);
         let is_due = |(second, word): &(u64, &str)| {

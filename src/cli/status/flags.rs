@@ -63,7 +63,7 @@ pub(super) const RUN: Flag<Text> = option(
 .with_placeholder("command")
 .into_flag();
 
-/// The flag of `serf run`, with the help for this command.
+/// Same as the `-tag` flag of `serf run`, but with a help text for `serf status`.
 const TAG: Flag<Vec<Text>> = option(
     SettingKind::Text,
     "--tag",

@@ -1,21 +1,24 @@
-//! Decides when `serf status -watch -leaders` reports a new leader. It compares the names in the reports, so that it
-//! also works on a member that is no voter, and across a restart of the agent. A voter also reports the changes after which
-//! the same member leads, such as a move there and back during a slow `start`.
+//! Decides when `serf status -watch -leaders` reports a leader change.
+//!
+//! Changes are detected by comparing the leader names in successive polls, which works on non-voters and across agent
+//! restarts. On a voter, the agent's election history is used as well. It reveals changes that end with the same
+//! leader, such as leadership moving away and back during a slow `start` script.
 
 use crate::model::{Moment, Text};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Delay of the report, in which the agent learns the cause of a handover from the tags of the former leader.
+/// Delay before a leader change is reported. Gives the agent time to receive the former leader's tags, which show the
+/// cause of the handover.
 const CAUSE_DELAY: Duration = Duration::from_secs(2);
-/// Time by which the age in a reply of the agent may be outdated.
+/// Allowance for the latency of the agent's reply, by which a reported age may be out of date.
 const REPLY_TIME: Duration = Duration::from_millis(200);
 
 pub(super) struct LeaderFilter {
     min_interval: Duration,
     /// Last known leader of each election.
     leaders: BTreeMap<Text, Text>,
-    /// Time of the report about the changes that are still unreported.
+    /// Time at which the pending leader changes will be reported. `None` if there are none.
     due: Option<Moment>,
     earliest_report: Moment,
     /// Time of the last call of [`LeaderFilter::record_change`].
@@ -33,7 +36,8 @@ impl LeaderFilter {
         }
     }
 
-    /// Records the age of the latest change in the agent's history.
+    /// Schedules a report if the latest leader change in the agent's history, `age` ago, happened after the previous
+    /// call.
     pub(super) fn record_change(&mut self, age: Duration, now: Moment) {
         if age < now.since(std::mem::replace(&mut self.last_look, now)) + REPLY_TIME {
             self.schedule_report(now);
@@ -81,7 +85,7 @@ mod tests {
 
     #[test]
     fn each_change_is_followed_by_a_report_but_not_more_often_than_allowed() {
-        // Each letter is the leader for one second.
+        // Each character of a timeline names the leader during one second, and `-` means no leader.
         for (timeline, expected) in [
             ("--aaaa--aaaa", &[][..]),
             ("aa--bbbbbbbbbbbb", &[6]),

@@ -12,11 +12,11 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum number of checks, and of elections, in the text.
+/// Maximum number of checks or elections to list on one line of the text report.
 const MAX_LISTED: usize = 10;
-/// Maximum number of left members in the text.
+/// Maximum number of members with the status `left` to list in the text report.
 const MAX_LISTED_LEFT: usize = 5;
-/// Maximum age of a change of a leader or of a lapse in a report.
+/// Maximum age of the events that a report mentions: leader changes, and temporary losses of a floating address.
 const MAX_EVENT_AGE: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,10 +39,11 @@ pub(super) struct Report {
     pub(super) name: Text,
     #[serde(skip)]
     pub(super) occasion: Occasion,
-    /// Time of the report, only with `-watch`. A host that is cut off can deliver its report much later.
+    /// Time at which the report was created. Set only with `-watch`, where a host that is cut off may deliver the
+    /// report much later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) time: Option<String>,
-    /// `None` if the agent does not respond.
+    /// Summary of the cluster. `None` if the agent does not respond.
     #[serde(flatten)]
     overview: Option<Overview>,
     pub(super) attention: Vec<Concern>,
@@ -59,14 +60,14 @@ struct Overview {
     /// Number of the agent's keys, if the agent reports it.
     keys: Option<u64>,
     checks: BTreeMap<Text, CheckCount>,
-    /// Leader of each election, unless it has none or several.
+    /// Leader of each election, or `None` if the election has no leader or more than one.
     elections: BTreeMap<Text, Option<Text>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_change: Option<RecentEvent>,
-    /// Latest lapse of a floating address on this host.
+    /// Most recent temporary loss of a floating address on this host.
     #[serde(skip_serializing_if = "Option::is_none")]
     lapse: Option<RecentEvent>,
-    /// Elections in which a failure has turned the priority of this host off.
+    /// Elections in which this host's priority has been disabled after a failure.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lowered_priorities: Vec<Text>,
     /// Changed settings that take effect only after a restart of the agent.
@@ -84,7 +85,7 @@ struct RecentEvent {
 }
 
 impl RecentEvent {
-    /// Returns `None` for an event that is too old for a report.
+    /// Converts an election event for the report. Returns `None` if the event is older than `MAX_EVENT_AGE`.
     fn new(ElectionEvent { age, election, message }: ElectionEvent<'_>) -> Option<RecentEvent> {
         (age < MAX_EVENT_AGE).then(|| RecentEvent {
             election: election.clone(),
@@ -128,7 +129,7 @@ impl Report {
         }
     }
 
-    /// Returns the report about an agent that cannot be asked.
+    /// Returns a report which says that the agent could not be queried, and why.
     pub(super) fn without_agent(name: Text, why: &ClientError) -> Report {
         let (summary, advice) = if why.is_agent_unavailable() {
             ("The agent does not respond", "See: systemctl status serf")
@@ -156,7 +157,7 @@ impl Report {
         elections.filter_map(|(name, leader)| Some((name, leader.as_ref()?)))
     }
 
-    /// Returns the age of the latest change of a leader, once that election has a leader again.
+    /// Returns the age of the most recent leader change. Returns `None` while the affected election has no leader.
     pub(super) fn age_of_completed_change(&self) -> Option<Duration> {
         let change = self.overview.as_ref()?.leader_change.as_ref()?;
         self.leaders().any(|(election, _)| *election == change.election).then_some(change.age)
@@ -172,7 +173,7 @@ impl Report {
         self.lines().iter().map(|line| reader.escape(line)).collect::<Vec<_>>().join(&b'\n')
     }
 
-    /// Returns the first line of an alert, which is all that the preview on a phone shows.
+    /// Returns a one-line summary to put at the top of an alert. A phone's notification preview shows only this line.
     fn headline(&self) -> String {
         let news = if self.occasion == Occasion::Leader { "A leader has changed. " } else { "" };
         let state = match &self.attention[..] {
@@ -271,7 +272,7 @@ impl Overview {
     }
 }
 
-/// Returns a line with the first items, or `None` if there are none.
+/// Formats `label` and up to `limit` items as one line. Returns `None` if `items` is empty.
 fn list_items(label: &str, items: Vec<String>, limit: usize) -> Option<String> {
     (!items.is_empty()).then(|| format!("{label} {}", shorten_list(items.iter(), limit)))
 }

@@ -1,6 +1,6 @@
-//! `-watch`: prints each new report, or passes it to the command of `-run`.
+//! `serf status -watch`: prints each new report, or passes it to the `-run` command.
 //!
-//! The agent is polled, because many concerns cause no event.
+//! The command polls the agent, because many of the reported problems do not cause an event.
 
 use super::changes::ChangeFilter;
 use super::flags::{DEFAULT_FOR, FOR, LEADERS, RUN};
@@ -38,7 +38,8 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
     let mut source = ReportSource { config: client_config(flags), client: None, name, expectation };
     let mut report = match source.fetch() {
         Ok(report) => report,
-        // At boot, the agent may start later than this command. Other errors, such as a wrong auth key, would last.
+        // Tolerate an unavailable agent, because at boot the agent may start after this command. Other errors, such as
+        // a wrong auth key, are permanent.
         Err(why) if why.is_agent_unavailable() => Report::without_agent(source.name.clone(), &why),
         Err(why) => return Err(Failure::from_request("Error querying agent", why)),
     };

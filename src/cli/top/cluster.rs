@@ -44,8 +44,8 @@ pub(super) enum AgentUpdate {
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) info: MemberInfo,
-    /// Age of the member's status, and the time at which the age was measured. HashiCorp's agents do not report the
-    /// age, so with them this is `None` until the status changes.
+    /// How long the member has had its status, and when that age was measured. HashiCorp's agents do not report the
+    /// age. With such an agent, the field is `None` until `serf top` sees the status change.
     status_age_at: Option<(Duration, Moment)>,
     /// Estimated round-trip times, from oldest to newest.
     pub(super) trips: VecDeque<Duration>,
@@ -120,7 +120,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Returns all concerns, the most urgent first, and then the leaders.
+    /// Returns the notices to show above the member list: first the problems, most urgent first, and then the leader of
+    /// each election.
     pub(super) fn notices(&self) -> Vec<(String, Style)> {
         let unknown = AgentInfo::default();
         let agent = self.agent.as_ref().unwrap_or(&unknown);

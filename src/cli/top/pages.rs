@@ -7,7 +7,7 @@ use super::view::{Page, View};
 use crate::model::{Moment, Status, Text};
 use crate::rpc::record::AgentInfo;
 
-/// Number of rows above the notices: one for the cluster, and one for the agent.
+/// Number of header rows at the top of the screen: one for the cluster, and one for the agent.
 const HEADER_ROWS: usize = 2;
 /// Number of columns between two notices in one row.
 const NOTICE_GAP: usize = 3;
@@ -213,8 +213,8 @@ impl View {
     }
 }
 
-/// Draws the notices side by side, in as many rows as they need, but in at most the upper half of the screen. Returns the
-/// row below them.
+/// Draws the notices side by side, wrapping to new rows as needed, but not beyond the upper half of the screen. Returns
+/// the index of the first row below the notices.
 fn draw_notices(screen: &mut Screen, notices: &[(String, Style)]) -> usize {
     let last_row = (screen.height() / 2).max(HEADER_ROWS + 1);
     let mut row = HEADER_ROWS;
@@ -234,8 +234,8 @@ fn draw_notices(screen: &mut Screen, notices: &[(String, Style)]) -> usize {
     row + 1
 }
 
-/// Draws the row with the agent's statistics. Its health, queue lengths and dropped messages are shown only if they
-/// indicate a problem. What the agent does not report is left out.
+/// Draws the row with the agent's statistics, omitting any that the agent does not report. The health score, the queue
+/// length and dropped messages are shown only if they indicate a problem.
 fn draw_agent_stats(screen: &mut Screen, agent: &AgentInfo, cluster: &Cluster, now: Moment) {
     let mut facts = Vec::new();
     if agent.health_score.is_some_and(|score| score > 0) {

@@ -61,7 +61,8 @@ struct AgentPoller<'a> {
 impl AgentPoller<'_> {
     fn new(mut client: Client, deliver: &Deliver) -> Result<AgentPoller<'_>, ClientError> {
         match client.monitor("info") {
-            // A user outside `rpc_users` may not read the log, but may receive member events.
+            // Fall back to member events if the agent refuses the log stream. Users who are not in `rpc_users` may not
+            // read the log.
             Err(ClientError::Server(_)) => {
                 let kinds: Vec<&str> = MemberEventKind::ALL.iter().map(|kind| kind.as_str()).collect();
                 client.stream(&kinds.join(","))?
@@ -87,7 +88,8 @@ impl AgentPoller<'_> {
         (self.deliver)(AgentUpdate::Connected);
         loop {
             let now = Instant::now();
-            // The statistics come first, because they tell which tags of the members are checks and elections.
+            // Poll the statistics before the members. The statistics are needed to identify which member tags belong to
+            // checks and elections.
             if now >= self.stats_due {
                 self.poll_stats()?;
             }

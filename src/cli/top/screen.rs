@@ -14,7 +14,7 @@ const ELLIPSIS_WIDTH: usize = 1;
 pub(super) struct TerminalCaps {
     /// Whether the terminal supports the 16 standard colours.
     pub(super) colour: bool,
-    /// Supports characters beyond ASCII.
+    /// Whether the terminal supports non-ASCII characters.
     pub(super) unicode: bool,
     /// Whether the terminal can show the eight block characters of a sparkline. The Linux console cannot.
     pub(super) blocks: bool,
@@ -141,7 +141,8 @@ impl Screen {
                 let _ = write!(out, "\x1b[7m{:1$}", "", self.width);
             }
             for (column, text, style) in &row.texts {
-                // A highlighted row uses reverse video, in which a text colour would become the background colour.
+                // Ignore the style in a highlighted row. The row uses reverse video, which would turn a text colour
+                // into a background colour.
                 let codes = if row.is_marked { ";7" } else { style.escape_codes(self.terminal_caps.colour) };
                 // Each text is positioned separately, because terminals disagree about the width of many characters.
                 let _ = write!(out, "\x1b[{};{}H\x1b[0{codes}m{text}", at + 1, column + 1);

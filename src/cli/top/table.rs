@@ -13,7 +13,8 @@ const MIN_LINE: usize = 8;
 const MIN_TAGS: usize = 12;
 /// Widest value expected in the column that shows how long a member has had its status.
 const MAX_AGE: &str = "9999d";
-/// Width that has to remain for the tags if the table shows the addresses, or a sparkline longer than `MIN_LINE`.
+/// Minimum width to reserve for the tags column before any space goes to the address column or to a sparkline wider
+/// than `MIN_LINE`.
 const WIDE_TAGS: usize = 36;
 
 pub(super) fn status_style(status: Status) -> Style {
@@ -58,7 +59,7 @@ impl Columns {
         let longest = cluster.peers.values().map(|peer| peer.info.addr.0.to_string().len()).max();
         let needed = longest.unwrap_or(0).max("ADDRESS".len()) + GAP;
         let address_width = if needed <= spare { needed } else { 0 };
-        // The sparkline grows only after the addresses have found room.
+        // Widen the sparkline only with the space that is left after the address column.
         let spare = spare.saturating_sub(needed);
         let line_width = if room < MIN_LINE { 0 } else { MIN_LINE + (spare / 2).min(2 * MIN_LINE) };
         let agent = line + line_width + if line_width > 0 { GAP } else { 1 };

@@ -1,4 +1,4 @@
-//! Tests that feed updates from an agent and keys into the view, and compare the screens.
+//! Tests that feed agent updates and key presses into the view, and check the resulting screens.
 
 use super::cluster::AgentUpdate;
 use super::keys::Key;
@@ -42,7 +42,7 @@ impl Session {
         self.view.cluster.handle_update(update, self.now);
     }
 
-    /// Receives a list in which this member is new or changed.
+    /// Sends the view an updated member list in which `member` is added or replaced.
     fn receive_member(&mut self, member: MemberInfo) {
         let others = self.view.cluster.peers.values().map(|peer| peer.info.clone());
         let others = others.filter(|other| other.name != member.name);

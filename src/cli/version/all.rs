@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Release {
     Reported(Text),
-    /// This program, in a release that does not report its number.
+    /// The member runs a release of this program from before 1.6.0, which does not report its version.
     Earlier,
     Hashicorp,
     Left,
@@ -55,7 +55,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         .map_err(|why| describe_error("Error asking the members", "version -all", why))?;
     let is_complete = releases.values().all(|it| !matches!(it, Release::Down | Release::NoResponse));
     match print(&releases, console) {
-        // A closed pipe, as in `serf version -all | head`, must not hide missing members from the exit status.
+        // Exit with an error if members are missing, even if the pipe was closed early, as in
+        // `serf version -all | head`.
         Ok(()) | Err(Failure::ReaderGone) if !is_complete => Err(Failure::Printed),
         printed => printed,
     }
@@ -69,7 +70,8 @@ fn ask_for_releases(client: &mut Client) -> Result<BTreeMap<Text, Release>, Clie
             releases.insert(name, number.map_or(Release::Earlier, Release::Reported));
         }
     })?;
-    // The first entry for a member counts. The list `unsupported` also contains HashiCorp's agents, so it comes last.
+    // A member that is in several lists keeps the first value assigned to it. `unsupported` also contains HashiCorp's
+    // agents, so it must come after `hashicorp`.
     for (names, release) in [
         (reply.asked, Release::NoResponse),
         (reply.down, Release::Down),

@@ -1,4 +1,4 @@
-//! Tables of hosts, and of what `serf init` decides for them.
+//! Table-driven tests of what `serf init` decides for hosts in various states.
 
 use super::super::address::{Choices, HostNetwork, Route};
 use super::*;
@@ -41,7 +41,7 @@ fn member(gossip_addr: SocketAddr) -> MemberInfo {
     member
 }
 
-/// A host, and the command that runs on it.
+/// Test case: the state of a host, and the arguments of `serf init`.
 struct Case {
     facts: InitFacts,
     bind: Option<SocketAddr>,

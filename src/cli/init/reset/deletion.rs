@@ -1,7 +1,7 @@
 //! Deletes the files that an agent has stored.
 //!
-//! The agent's user owns their folder, and can replace each of them with a link to any file. A deletion cannot be
-//! undone, so root follows no link of any other user.
+//! This code runs as root, and does not follow symbolic links that other users have created. The agent's user owns the
+//! directory, and could use a link to make root delete an arbitrary file.
 
 use crate::config::StoredFiles;
 use crate::model::{Problem, problem};
@@ -12,8 +12,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// File that lists the paths that a failed reset has not deleted, one per line. A repeated reset needs the list,
-/// because the agent that has reported these paths no longer runs.
+/// File that lists the paths left over by a failed reset, one per line. The next reset needs this list, because the
+/// agent that reported the paths is no longer running.
 const LEFT_FILES: &str = "/etc/serf/left-by-reset";
 
 /// Deletes the keyring. An error is ignored here, because [`delete_all`] tries again and reports it.
@@ -24,7 +24,7 @@ pub(super) fn delete_keyring(files: &StoredFiles) {
     }
 }
 
-/// Deletes all files that can be deleted. Fails with the names of the others.
+/// Deletes the stored files, continuing after errors. Returns an error that lists the files that could not be deleted.
 pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
     let mut failures: Vec<String> = Vec::new();
     let mut delete_each = |paths: Vec<PathBuf>, delete: fn(&Path) -> io::Result<()>| {
@@ -47,7 +47,8 @@ pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
     Err(problem!("{}\nDelete what is left yourself, and repeat this command.", failures.join("\n")))
 }
 
-/// Fails with the names of the files that still exist, including those that an earlier call has found.
+/// Checks that `files` no longer exist, nor any files left over by an earlier reset. The error lists the remaining
+/// files.
 pub(super) fn check_are_gone(files: &StoredFiles) -> Result<(), Problem> {
     let mut left = files.configured_paths();
     left.retain(|path| path.is_file());
@@ -87,7 +88,7 @@ fn delete_configured(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Deletes a file or a folder whose name the agent has chosen.
+/// Deletes a file or directory whose path the agent derives from a configured path.
 fn delete_derived(path: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
 }

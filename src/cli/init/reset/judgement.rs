@@ -12,7 +12,8 @@ use crate::system::service::CONFIG_FOLDER;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Flags that give an agent no address, seeds, key or handlers. The configuration files are judged separately.
+/// Service flags that are safe to keep after a reset, because they set no address, seed, key or event handler. The
+/// content of the configuration files is checked separately.
 const HARMLESS_FLAGS: [&str; 9] = [
     "config-dir",
     "config-file",
@@ -105,8 +106,9 @@ impl Membership<'_> {
     }
 }
 
-/// Returns a message for each setting that would let others connect to the agent after the reset, make the agent join a
-/// cluster again or lead without one, or keep it from starting without its keyring.
+/// Returns a message for each setting that makes it unsafe to run the agent after the reset. A setting is unsafe if it
+/// lets others connect to the agent, makes the agent rejoin a cluster, lets the agent win an election alone, or
+/// requires the deleted keyring.
 pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSources) -> Vec<String> {
     const OPEN: &str = "Other hosts could connect to the agent";
     let mut findings = Vec::new();
@@ -137,7 +139,8 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
             report(&effect, sources.place_of_election(&election.name).as_slice());
         }
     }
-    // The reset deletes the file of `serf init`, and with it the setting `rpc_users`.
+    // The reset deletes `init.json`, and thereby the `rpc_users` setting that keeps local users from triggering event
+    // handlers.
     if config.has_handlers_for_local_users() {
         report(
             "Without 'rpc_users', every user of this host could run scripts",

@@ -19,12 +19,12 @@ use std::path::Path;
 /// Whether the other members were told that this host leaves permanently.
 #[derive(Clone, Copy)]
 pub(super) enum Departure {
-    /// The agent had other members, and has sent them the request to forget it.
+    /// The agent was connected to other members, and asked them to remove it from their member lists.
     Announced,
     /// The members may not have been told, because the agent was cut off, runs an earlier release, or has not replied.
     Unannounced,
     NotRunning,
-    /// Nothing has been sent, because the name of this host belongs to the running member at this address.
+    /// No leave was announced, because another running member, at this address, has the same name as this host.
     NameOfOther(SocketAddr),
 }
 
@@ -49,7 +49,8 @@ pub(super) fn find_namesake(membership: &Membership<'_>) -> Option<SocketAddr> {
     }
 }
 
-/// Makes the agent hand over its elections, leave and exit.
+/// Tells the agent to hand over any leadership, leave the cluster and exit. `namesake` is the address of another member
+/// with the same name, if there is one.
 pub(super) fn retire(
     membership: &Membership<'_>,
     state: &AgentState,
@@ -58,8 +59,9 @@ pub(super) fn retire(
     let config = membership.config;
     let call = |skip_leave| connect(config).and_then(|mut client| client.call(&RetireCall { skip_leave }));
     if let Some(addr) = namesake {
-        // Exit without leaving. A leave message contains only the name, so it would remove the other member. Stopping
-        // the agent through the service manager would also cause a leave.
+        // Another member has the same name, so exit without leaving. A leave message identifies the member only by
+        // name, and would remove that other member. Stopping the agent through the service manager would also send a
+        // leave message.
         let _ = call(true);
         return Departure::NameOfOther(addr);
     }
@@ -69,7 +71,8 @@ pub(super) fn retire(
         AgentState::Silent(_) => return Departure::Unannounced,
     };
     if call(false).is_err() {
-        // Agents before 1.3.0 can only leave. If that fails as well, the service manager ends the agent.
+        // Fall back to a plain leave, because agents before 1.3.0 do not support `retire`. If the leave fails too, the
+        // service manager stops the agent later.
         let _ = connect(config).and_then(|mut client| client.leave());
         return Departure::Unannounced;
     }
@@ -77,8 +80,8 @@ pub(super) fn retire(
     if is_connected { Departure::Announced } else { Departure::Unannounced }
 }
 
-/// Returns the ids of the runs whose scripts are still running after the agent has exited. The file `ID-PART` of such a
-/// script is locked by its keeper process.
+/// Returns the ids of `serf run` jobs whose scripts are still running after the agent has exited. While a script runs,
+/// the process that supervises it holds a lock on a file whose name starts with the id.
 pub(super) fn find_running_jobs(config: &AgentConfig) -> Vec<String> {
     let Some(snapshot) = &config.snapshot_path else { return Vec::new() };
     let folder = Path::new(WORKING_FOLDER).join(BesideSnapshot::JOBS.path(snapshot));
@@ -93,7 +96,7 @@ pub(super) fn find_running_jobs(config: &AgentConfig) -> Vec<String> {
     ids
 }
 
-/// Stops the service, and waits until no agent is left that could write its files again.
+/// Stops the service, and waits for the agent to exit, so that it cannot recreate the files that the reset deletes.
 pub(super) fn stop_service(config: &AgentConfig) -> Result<(), Problem> {
     let is_running = || holds_snapshot(config) || !connect(config).is_err_and(|why| has_no_listener(&why));
     if !stop_service_and_wait(&is_running) {
