@@ -1,10 +1,10 @@
 //! Protocol of `serf run`. The calling agent ([`Rollout`]) sends a job to each target member, and each target keeps
 //! track of the jobs that it has received ([`Jobs`]).
 //!
-//! A *run* is one call of the command, a *job* is its part on one member, and an *execution* is one start of any
-//! script. On each target, `tasks/jobs.rs` decides when the scripts start and combines their outcomes, and
-//! `tasks/drains.rs` owns the drains. `judge_reboot` in `model/job.rs` decides for both the caller and the target
-//! whether a reboot has succeeded.
+//! A *run* is one invocation of the command, a *job* is the part of a run on one member, and an *execution* is one
+//! start of any script. On each target, `tasks/jobs.rs` decides when the scripts start and combines their outcomes, and
+//! `tasks/drains.rs` takes the host out of service for `-drain`. The caller and the target both use `judge_reboot` in
+//! `model/job.rs` to decide whether a reboot has succeeded.
 //!
 //! The caller sends the query `_serf_run` directly to each target, and repeats it until the job's result arrives:
 //!

@@ -1,19 +1,21 @@
-//! Reservations of this member's handlers, which keep two rollouts from overlapping.
+//! Reservations of this member's handlers. A rollout reserves its handler on each target, so that two rollouts of the
+//! same handler cannot run at the same time.
 
 use crate::model::{JobId, Moment, Text};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Time without a message from a caller after which its reservations end.
+/// Lifetime of a reservation. The reservation expires unless the caller of the rollout renews it within this time.
 pub const CLAIM_TIME: Duration = Duration::from_secs(10);
-/// Maximum number of recorded reservations. At the limit, a new one replaces the oldest that has ended.
+/// Maximum number of recorded reservations. At the limit, a new reservation evicts the oldest expired or released one.
 const MAX_CLAIMS: usize = 256;
 
 /// Resources that a run reserves on each of its targets.
 #[derive(Clone, Debug)]
 pub(super) struct Needs {
     pub(super) handler: Text,
-    /// Check whose tag the run drains. Two rollouts that drain one check would take two batches out of its service.
+    /// Health check that the run drains, which takes the target out of that check's service. The check is reserved too,
+    /// because two rollouts that drain the same check would take two batches out of service at once.
     pub(super) drained: Option<Text>,
 }
 
@@ -23,7 +25,8 @@ impl Needs {
     }
 }
 
-/// Reservation of a handler for one rollout. It stays recorded after its end, so that a late datagram cannot renew it.
+/// Reservation of a handler for one rollout. The record is kept as a tombstone after the reservation has ended, so that
+/// a delayed datagram cannot renew a released reservation.
 #[derive(Debug)]
 struct Claim {
     run: JobId,
@@ -39,7 +42,8 @@ struct Claim {
 pub(super) struct Claims(VecDeque<Claim>);
 
 impl Claims {
-    /// Returns the caller of another rollout that has reserved the handler, or has overtaken this one.
+    /// Returns the caller of a conflicting run: either a rollout that currently reserves the same resources, or a run
+    /// that has reserved or used them since the reservation for `run` began.
     pub(super) fn find_conflicting_caller(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
         self.0.iter().filter(|claim| claim.needs.overlaps(needs)).find_map(|claim| {
             if claim.run == run {
@@ -54,7 +58,8 @@ impl Claims {
         self.0.iter().any(|claim| claim.run == run && claim.is_released)
     }
 
-    /// Reserves a handler, or renews the reservation unless it was released. Returns false if there is no room.
+    /// Reserves a handler for `run`, or renews the reservation. A released reservation is not renewed. Returns false if
+    /// the table of reservations is full.
     pub(super) fn renew(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
         self.mark_others_as_overtaken(run, needs, &caller);
         let Some(claim) = self.find_or_add(run, needs, caller, now) else { return false };
@@ -73,7 +78,8 @@ impl Claims {
         true
     }
 
-    /// Returns the reservation of a run, and adds an expired one if there is none. Returns `None` if there is no room.
+    /// Returns the reservation for `run`. If the run has none, adds a reservation that is already expired. Returns
+    /// `None` if the table is full of active reservations.
     fn find_or_add(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> Option<&mut Claim> {
         if let Some(at) = self.0.iter().position(|claim| claim.run == run) {
             return self.0.get_mut(at);
@@ -87,9 +93,11 @@ impl Claims {
         self.0.back_mut()
     }
 
-    /// Records that a run has reserved the handler or runs it. That is a run without batches, or a rollout after the
-    /// earlier reservation has expired. The earlier rollout must not continue, because the other run may have taken
-    /// hosts out, and the hosts would end up with a mix of both.
+    /// Marks the reservations of other rollouts as overtaken, because `run` has reserved or started the same handler.
+    /// This happens if `run` has no batches and so ignores reservations, or if the earlier reservation has expired.
+    ///
+    /// An overtaken rollout must stop: `run` may have taken hosts out of service, and the hosts would end up with a mix
+    /// of the changes from both runs.
     pub(super) fn mark_others_as_overtaken(&mut self, run: JobId, needs: &Needs, caller: &Text) {
         for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.needs.overlaps(needs)) {
             claim.overtaken_by = Some(caller.clone());

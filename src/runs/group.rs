@@ -43,7 +43,7 @@ pub(super) struct HeldLeader {
     pub(super) election: Text,
 }
 
-/// Reason why a rollout must not go on.
+/// Reason why a rollout must not continue.
 #[derive(Debug)]
 pub(super) enum Objection {
     /// The target cannot run the script, and is reported with this result.
@@ -52,7 +52,8 @@ pub(super) enum Objection {
     Stop(Problem),
 }
 
-/// State of the targets that receive status queries. The default has no such targets, and ignores all responses.
+/// State of the targets that receive status queries. The `Default` value contains no targets, and ignores all
+/// responses.
 #[derive(Debug, Default)]
 pub(super) struct Targets {
     targets: BTreeMap<NodeName, Target>,
@@ -126,7 +127,8 @@ impl Targets {
         self.num_spared
     }
 
-    /// Returns the elections in which a target with a tolerated failure is a candidate.
+    /// Returns the elections in which a candidate has failed during this rollout, with a failure that `-max-failures`
+    /// allows.
     pub(super) fn elections_of_failed_candidates(&self) -> BTreeSet<&Text> {
         let failed = self.targets.values().filter(|it| it.turn_end() == Some(TurnEnd::ToleratedFailure));
         let states = failed.flat_map(|target| target.voter_states_before.iter().flatten());
@@ -151,13 +153,13 @@ impl Targets {
         self.targets.get(name)
     }
 
-    /// Returns the targets that keep the next batch from starting, each with the reason.
+    /// Returns the targets that block the next batch, each with the event that the rollout is waiting for.
     pub(super) fn blocking_targets(&self) -> Vec<(&NodeName, Wait)> {
         self.missing.iter().filter_map(|name| Some((name, self.targets.get(name)?.wait.clone()?))).collect()
     }
 
-    /// Removes each leader from `batch` that no member outside of the batch can replace. Returns the first removed
-    /// leader.
+    /// Removes a leader from `batch` if no member outside the batch can take over its election. Returns the first
+    /// leader that was removed.
     pub(super) fn remove_irreplaceable_leaders(
         &self,
         batch: &mut Vec<NodeName>,
@@ -232,8 +234,8 @@ impl Targets {
         let check = params.check.clone().unwrap_or_default();
         let facts = answer.check.unwrap_or_default();
         match target.stage {
-            // The target has already released this run. This happens if the client lost its connection and resumes a
-            // run that the agent has cancelled meanwhile.
+            // The target has already released its reservation for this run. This happens if the client lost its
+            // connection, the agent cancelled the run, and the client then resumed it.
             TargetStage::Waiting if answer.is_released => {
                 return Some(Objection::Stop("the connection to the local agent was interrupted".into()));
             }
@@ -249,7 +251,8 @@ impl Targets {
                 if params.check.is_some() && answer.check.is_none() {
                     return Some(Objection::Stop(problem!("'{name}' has no check '{check}'")));
                 }
-                // A role from the tags can be older than the end of the script.
+                // Do not accept the target's votes yet. If its role was read from its tags, the role may date from
+                // before the script ended.
                 if target.may_be_voter() && target.voted.is_some_and(|voted| voted <= at) {
                     return None;
                 }
@@ -271,7 +274,7 @@ impl Targets {
             }
             TargetStage::Waiting | TargetStage::Other | TargetStage::Finished { .. } => {}
         }
-        // A member that has restarted can answer before the table lists it as alive.
+        // A restarted member can respond before the membership table lists it as alive again, so check its status too.
         if !is_latest || row.status() != Status::Alive || target.stage == TargetStage::Other {
             return None;
         }
@@ -293,8 +296,9 @@ impl Targets {
         None
     }
 
-    /// Returns a reason to stop for each target that is down, unless it may be restarting. During a round of status
-    /// queries, which ends at `deadline`, also returns one for each target that has not confirmed the round in time.
+    /// Returns a reason to stop the rollout for each target that is down and is not just restarting. `deadline` is the
+    /// end of the current round of status queries, if one is in progress. In that case, a target that has not confirmed
+    /// the round in time is also a reason to stop.
     pub(super) fn find_down_targets(
         &mut self,
         members: &Members,
@@ -320,7 +324,8 @@ impl Targets {
             } else if target.stage == TargetStage::Waiting {
                 objections.push((name.clone(), Objection::Result(JobResult::Down.with_message(""))));
             } else {
-                // A deployment that crashes hosts or shuts them down after a delay must not spread to all hosts.
+                // The target went down after it had finished. Stop the rollout, so that a deployment that crashes or
+                // shuts down hosts after a delay does not spread to all hosts.
                 let what = if status == Some(Status::Failed) { "failed" } else { "left" };
                 objections.push((
                     name.clone(),

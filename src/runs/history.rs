@@ -1,8 +1,9 @@
 //! The history of this member: what it has done in recent runs, as their caller or as a target. Each member has only
 //! its own history, and sends it in response to the query `_serf_jobs`.
 //!
-//! `serf jobs` first asks all members for the outlines of their histories, and chooses the runs to list. It then asks
-//! for the entries of these runs. The agent of the command passes the responses on unread.
+//! `serf jobs` first asks all members for a short index of their runs (an *outline*), and chooses the runs to list. It
+//! then requests the full entries of those runs. The local agent forwards the responses to the command without decoding
+//! them.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -11,7 +12,8 @@
 //! | `summary` | combines the entries of a run, and decides whose result counts |
 //! | `payload` | the encoding of the query, of its response and of the stored file |
 //!
-//! Architecture invariant: no decision about a job reads the history, so a lost or damaged history changes no run.
+//! Architecture invariant: decisions about jobs never depend on the history, so a lost or damaged history cannot affect
+//! a run.
 
 pub(super) mod outline;
 pub mod payload;
@@ -44,14 +46,14 @@ const MAX_ENTRY_BYTES: usize = MAX_HISTORY_BYTES / 2;
 const MAX_PAYLOAD_BYTES: usize = 1024;
 /// Maximum number of output bytes in an entry. A longer output keeps only its end.
 const MAX_OUTPUT_BYTES: usize = 2048;
-/// Maximum delay before the progress of a run is written to the file. Each write replaces the whole history, and wears
-/// flash memory. With the delay, a short run causes only one write, at its end.
+/// Maximum delay before the progress of a run is written to the history file. Writes are batched, because each write
+/// replaces the whole file and wears out flash memory. A short run therefore causes only one write, when it ends.
 const STORE_DELAY: Duration = Duration::from_secs(1);
 /// Time for which a repeated request is ignored after its response was sent over TCP, because the TCP transfer has its
 /// own retries.
 const STREAM_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum number of responses over TCP within [`STREAM_PAUSE`]. Further requests are ignored, and their senders repeat
-/// them.
+/// Maximum number of responses sent over TCP within [`STREAM_PAUSE`]. Requests above this rate limit are ignored, and
+/// their senders retry.
 const MAX_RECENT_STREAMS: usize = 64;
 
 /// Response that was sent over TCP.
@@ -73,13 +75,15 @@ pub struct History {
 }
 
 impl History {
-    /// Restores the history of the previous process. No entry counts as running until its job is recovered. `keys` has
-    /// the fingerprints of the encryption keys, the primary key first.
+    /// Restores the history that the previous agent process stored. All entries are marked as not running; the entry of
+    /// a job is marked as running again if that job is recovered. `keys` contains the fingerprints of the encryption
+    /// keys, starting with the primary key.
     pub fn restore(&mut self, stored: MemberHistory, keys: &[u32]) {
         self.own = stored;
-        // If the agent no longer has the key under which the history was written, the host has probably moved to
-        // another cluster, which must not see the old payloads. The file is kept until the next run, so that undoing
-        // the move loses nothing. An outdated file is exempt, because it may simply have missed a key rotation.
+        // Discard the history if the agent no longer has the encryption key that was in use when it was written. The
+        // host has probably moved to another cluster, which must not see the old payloads. The file stays on disk until
+        // the next run, so nothing is lost if the host is moved back. A file that is known to be outdated is not
+        // discarded, because it may simply have missed a key rotation.
         let is_current = self.own.storage != HistoryStorage::OutdatedFile;
         if is_current && self.own.key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former)) {
             self.own = MemberHistory { storage: HistoryStorage::OtherKey, ..MemberHistory::default() };
@@ -163,8 +167,8 @@ impl History {
     }
 
     fn end_script(&mut self, id: JobId, mut outcome: JobOutcome, now: Moment) {
-        // A restarted agent reports the end of each recovered job again. Ignore the repetition, because the entry may
-        // already have a later state.
+        // A restarted agent reports the end of each recovered job a second time. Ignore that duplicate, because the
+        // entry may already have advanced to a later step.
         if !self.own.entries.iter().any(|entry| is_target_of(entry, id) && entry.is_running) {
             return;
         }
@@ -198,7 +202,8 @@ impl History {
 
     // ---- this member as the caller ----
 
-    /// Records the start of a run, or that a run of the previous process continues. `date` is the current Unix time.
+    /// Records that this member starts a run as its caller, or resumes a run of the previous agent process. `date` is
+    /// the current Unix time.
     pub fn begin_run(&mut self, id: JobId, params: RunParams, caller: Text, date: Duration, now: Moment) {
         if params.is_dry {
             return;
@@ -211,11 +216,12 @@ impl History {
             return self.schedule_write(Moment::ZERO);
         }
         if params.resume.is_some() {
-            // A resumed rollout can lack some of its targets. Without an entry, its record counts as incomplete.
+            // Do not create an entry for a resumed rollout, because its list of targets may be incomplete. Without the
+            // caller's entry, `serf jobs` treats the record of the run as incomplete.
             return;
         }
         if params.batch_size().is_some() {
-            // The list of the targets has to survive a crash, because the rollout may be resumed.
+            // Write the list of targets immediately. It has to survive a crash, because the rollout may be resumed.
             self.schedule_write(Moment::ZERO);
         }
         let mut part = CallerPart::default();
@@ -278,8 +284,9 @@ impl History {
         self.own.entries.iter().position(|entry| !entry.is_running).unwrap_or(0)
     }
 
-    /// Schedules the write of a changed run. The write waits if a further change is to come, unless the run reboots
-    /// this host, which can end the agent without a last write.
+    /// Schedules a write of the history after the run `id` has changed. The write is delayed if more changes are
+    /// expected. It is immediate if the run reboots this host, because the reboot may kill the agent before a delayed
+    /// write.
     fn schedule_write_of_run(&mut self, id: JobId, now: Moment) {
         let entries = || self.own.entries.iter().filter(|entry| entry.label.id == id);
         let reboots = entries().any(|it| matches!(it.part, RunPart::Target(TargetPart { reboot: true, .. })));
@@ -341,8 +348,8 @@ impl History {
 
     fn encode_selection(&self, request: &HistoryRequest) -> Vec<u8> {
         let storage = match self.own.storage {
-            // Report the failed write only in the state `File`. The other states mean that entries are already lost,
-            // which is more important.
+            // Report a failed write only if the storage state is `File`. The other states already tell the client that
+            // entries have been lost, which is more important.
             HistoryStorage::File if self.is_unwritten => HistoryStorage::Unwritten,
             storage => storage,
         };

@@ -16,14 +16,15 @@ use fastrand::Rng;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum number of recorded jobs. At the limit, a new job replaces the oldest finished job.
+/// Maximum number of recorded jobs. At the limit, a new job evicts the oldest finished job.
 const MAX_JOBS: usize = 256;
 /// Maximum size of an encoded job state that is sent in a datagram, in bytes. The rest of the datagram is reserved for
 /// the longest possible member name and cluster label.
 pub(super) const MAX_DATAGRAM_STATE: usize = 480;
-/// Time without a request from its caller after which a job is withdrawn, unless its script has started.
+/// Timeout after which a job that has not started is withdrawn, if its caller stops repeating the request.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
-/// Maximum time for which a host that is about to reboot refuses other rollouts of the same handler.
+/// Maximum time for which a handler stays reserved after its script has requested a reboot. Other rollouts of the same
+/// handler are refused during this time.
 const REBOOT_CLAIM_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -54,7 +55,8 @@ struct KnownJob {
     caller: Text,
     reboot: bool,
     origin: JobOrigin,
-    /// Key and sender of the latest request. `None` for a recovered job that nobody has asked for.
+    /// Key and sender of the latest request for this job. `None` if the job was recovered after a restart, and no
+    /// request has arrived since.
     request: Option<(QueryKey, Source)>,
     /// Time at which the job is withdrawn unless its caller repeats the request. `None` if it cannot be withdrawn.
     abandoned_at: Option<Moment>,
@@ -108,7 +110,8 @@ impl KnownJob {
         out.events.push(JobEvent::Logged(self.id));
     }
 
-    /// Sends the state to the caller. A large output is sent once, over TCP, and is then forgotten.
+    /// Sends the job's state to the caller. Output that is too large for a datagram is sent only once, over TCP, and is
+    /// then discarded.
     fn respond(&mut self, process: Option<u64>, now: Moment, out: &mut JobOutput) {
         let Some((key, to)) = self.request.clone() else { return };
         let time_left = self.deadline.since(now);
@@ -137,7 +140,8 @@ impl KnownJob {
     }
 }
 
-/// Encodes the state of a job whose output cannot be sent over TCP, with as much of its end as fits into a datagram.
+/// Encodes a fallback response for the case that the output cannot be sent over TCP. The response contains as much of
+/// the tail of the output as fits into a datagram.
 fn encode_end_of_output(outcome: &JobOutcome, time_left: Duration, successor: Option<u64>) -> Vec<u8> {
     let encode = |length: usize| {
         let output =
@@ -158,7 +162,7 @@ pub struct JobResponse {
     pub payload: Vec<u8>,
     /// Deadline for sending the payload over TCP. `None` if the payload fits into a datagram.
     pub stream_deadline: Option<Moment>,
-    /// Payload for a datagram, in case TCP is blocked.
+    /// Fallback payload with truncated output, which is sent in a datagram if the TCP connection fails.
     pub substitute: Option<Vec<u8>>,
 }
 
@@ -201,7 +205,8 @@ pub struct Jobs {
 
 impl Jobs {
     /// Handles the query `_serf_run`. `handlers` contains the filters of all event handlers. An invalid request gets no
-    /// response. A request for which there is no room gets no response either, so that the caller repeats it.
+    /// response. If the table of jobs or reservations is full, the request gets no response either, so that the caller
+    /// retries.
     pub fn handle_request(
         &mut self,
         query: &Query,
@@ -282,8 +287,9 @@ impl Jobs {
         if purpose == Purpose::Watch && check_facts.is_some() {
             out.events.extend(check.map(JobEvent::WatchCheck));
         }
-        // A caller of release 1.2.0 does not wait until a restarted member votes again. Withhold the response
-        // meanwhile, because that caller starts no batch without it.
+        // Do not respond to a caller of release 1.2.0 until this restarted member votes in its elections again. That
+        // release does not wait for the votes by itself, but it does wait for this response before it starts the next
+        // batch.
         if purpose == Purpose::Watch && !wants_facts && self.own.is_starting() {
             return None;
         }
@@ -291,8 +297,8 @@ impl Jobs {
         Some(Answer { sent, has_handler, check: check_facts, rival, is_released, facts })
     }
 
-    /// Handles a request for a job. Returns `Restarted` or `Expired` if the caller has to receive that response. The
-    /// state of a known job is added to `out` instead.
+    /// Handles a request for a job. Returns `Restarted` or `Expired` if that response has to be sent to the caller. If
+    /// the job is known or accepted, any response with its state is added to `out`.
     fn handle_job(
         &mut self,
         query: &Query,
@@ -304,8 +310,8 @@ impl Jobs {
         let id = JobId(query.id);
         let ticket = request.ticket;
         if let Some(job) = self.jobs.iter_mut().find(|job| job.id == id) {
-            // A caller of release 1.1.0 interprets `Restarted` as a completed reboot. If that caller is not waiting for
-            // a reboot, it has to receive the outcome first.
+            // A caller of release 1.1.0 interprets `Restarted` as a completed reboot. That caller may not be waiting
+            // for a reboot, so send the outcome of a successful script first, and `Restarted` after it.
             let mut restarted = None;
             if let JobStage::Ended { outcome, .. } = &job.stage
                 && let JobOrigin::EarlierProcess { boot, .. } = job.origin
@@ -343,7 +349,7 @@ impl Jobs {
         None
     }
 
-    /// Records a new job, and passes it to the scripts unless it must not start.
+    /// Records a new job, and passes it to the script executor unless the job is refused.
     fn accept_job(
         &mut self,
         query: &Query,
@@ -408,7 +414,8 @@ impl Jobs {
         request: &JobRequest,
         now: Moment,
     ) -> Option<JobOutcome> {
-        // A withdrawal can overtake its request. The recorded outcome then keeps the request from starting the job.
+        // A withdrawal can arrive before the request that it withdraws. Record the job as skipped, so that the delayed
+        // request does not start it.
         if request.is_withdrawal {
             return Some(JobResult::Skipped.with_message(""));
         }
@@ -437,7 +444,7 @@ impl Jobs {
         }
     }
 
-    /// Handles a report of the scripts, and passes the progress of a job on to its caller.
+    /// Handles an update from the script executor, and forwards the progress of a job to the job's caller.
     pub fn handle_update(&mut self, update: JobUpdate, now: Moment, out: &mut JobOutput) {
         match update {
             JobUpdate::Host(host) => self.host = host,
@@ -466,7 +473,8 @@ impl Jobs {
         }
     }
 
-    /// Records the progress of a job, and sends it to the caller. `deadline` can only extend the time of the job.
+    /// Records the new stage of a job, and sends the job's state to the caller. `deadline` is applied only if it is
+    /// later than the job's current deadline.
     fn set_stage(
         &mut self,
         id: JobId,
@@ -502,7 +510,7 @@ impl Jobs {
         self.jobs.iter().filter_map(|job| job.abandoned_at).min().unwrap_or(Moment::NEVER)
     }
 
-    /// Withdraws the waiting jobs whose callers have disappeared.
+    /// Withdraws the waiting jobs whose callers have stopped repeating their requests.
     pub fn tick(&mut self, now: Moment, out: &mut JobOutput) {
         for job in &mut self.jobs {
             if job.abandoned_at.take_if(|at| *at <= now).is_some() {

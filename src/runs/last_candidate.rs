@@ -1,7 +1,8 @@
-//! Keeps a rollout with `-check` and `-max-failures` from breaking all candidates of an election. After one candidate
-//! has failed, each batch has to leave out a candidate that has not failed and whose check passes.
+//! Prevents a rollout with `-check` and `-max-failures` from breaking all candidates of an election. Once the rollout
+//! has failed on one candidate, every later batch must leave at least one healthy candidate untouched.
 //!
-//! The rules in `voters.rs` are not enough, because a broken host stays `standby` until its check has noticed.
+//! The rules in `voters.rs` are not enough, because a broken host keeps the role `standby` until its health check
+//! detects the failure.
 
 use super::group::Targets;
 use super::target::TurnEnd;
@@ -16,7 +17,8 @@ pub(super) struct LastCandidate {
     pub(super) election: Text,
 }
 
-/// Removes a healthy candidate from `batch` for each election that would otherwise keep none. Returns the first one.
+/// For each election with a failed candidate, removes one healthy candidate from `batch` if the batch contains all of
+/// them. Returns the first candidate that was removed.
 pub(super) fn remove_last_candidates(
     batch: &mut Vec<NodeName>,
     check: &Text,
@@ -27,7 +29,7 @@ pub(super) fn remove_last_candidates(
     for election in group.elections_of_failed_candidates() {
         let healthy = members.rows().filter(|row| is_healthy_candidate(row, election, check, group));
         let healthy: Vec<&NodeName> = healthy.map(|row| &row.name).collect();
-        // Sparing the leader avoids a handover.
+        // If the batch contains all healthy candidates, remove one. Prefer the leader, because that avoids a handover.
         if healthy.iter().all(|name| batch.contains(name))
             && let Some(name) = healthy.into_iter().max_by_key(|name| (group.is_leader(name), *name))
         {
@@ -38,7 +40,8 @@ pub(super) fn remove_last_candidates(
     first
 }
 
-/// Judges a target by its responses, because its tags can lag behind its turn. Other members have only their tags.
+/// Returns whether a member is a healthy candidate in `election`. A target of the rollout is judged by its responses,
+/// because its gossiped tags may be stale after its script has run. Any other member is judged by its tags.
 fn is_healthy_candidate(row: &Row, election: &Text, check: &Text, group: &Targets) -> bool {
     let Some(target) = group.get(&row.name) else {
         let is_passing = |value: &Text| ResultTag::parse(value) == Some(ResultTag::PASSING);

@@ -27,8 +27,8 @@ enum Rank {
     /// away.
     OutOfService,
     LocalOutOfService,
-    /// The target is out of service, but leads an election, as with `last_resort`. No other member may be able to
-    /// replace it until the script has repaired one.
+    /// The target is out of service, but still leads an election, which `last_resort` allows. It goes after the other
+    /// out-of-service targets, because the script may first have to repair one of them so that it can take over.
     LeaderOutOfService,
     Ordinary,
     /// The target is the member that coordinates the run. It goes last, because the results of other targets would be
@@ -36,12 +36,12 @@ enum Rank {
     Local,
 }
 
-/// Target that is next, but must not run the script.
+/// Reason why the script cannot run on the next target.
 #[derive(Debug)]
 pub(super) enum Blocker {
     /// The rollout waits until another member can replace this leader.
     Leader(HeldLeader),
-    /// The rollout skips this target, and goes on.
+    /// The target is the last healthy candidate of an election. The rollout skips it and continues.
     LastCandidate(LastCandidate),
 }
 
@@ -91,7 +91,8 @@ impl Mode {
         {
             return Err(Blocker::LastCandidate(last));
         }
-        // A script that has failed may have broken the standby member, and would then break the leader too.
+        // After a tolerated failure, the script may run on a leader only if a successor is ready. The failed script may
+        // have broken the standby member, and could break the leader too.
         let needs_successors = params.needs_successors() || group.num_tolerated_failures() > 0;
         if rollout_size.is_some()
             && needs_successors

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 struct KnownCheck {
     name: Text,
     facts: CheckFacts,
-    /// See [`TargetFacts::check_lapses`].
+    /// Number of times that the check has changed from passing to failing. See [`TargetFacts::check_lapses`].
     lapses: u32,
 }
 
@@ -23,7 +23,7 @@ struct KnownVoterStates {
 #[derive(Debug, Default)]
 pub(super) struct OwnState {
     checks: Vec<KnownCheck>,
-    /// `None` until the scripts have reported the elections.
+    /// This member's state in its elections. `None` until the script executor has sent its first report.
     elections: Option<KnownVoterStates>,
 }
 
@@ -53,7 +53,7 @@ impl OwnState {
         self.find_check(name).map(|check| check.facts)
     }
 
-    /// Returns whether the agent has just started, and grants no votes yet in one of its elections.
+    /// Returns whether this member does not vote yet in one of its elections, because the agent has just started.
     pub(super) fn is_starting(&self) -> bool {
         self.elections
             .iter()

@@ -9,7 +9,8 @@ pub const RUN_QUERY: &str = "_serf_run";
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Grace period after a job's deadline, during which the job's output may still arrive over TCP.
 pub(crate) const OUTPUT_GRACE: Duration = Duration::from_secs(20);
-/// Time for which a target with a snapshot may be down while its agent restarts. No batch starts meanwhile.
+/// Maximum time for which a rollout waits for a target's agent to restart. It applies only to targets with a snapshot.
+/// No batch starts during the wait.
 pub(super) const RESTART_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum BatchSize {
 /// Parameters of a run.
 #[derive(Clone, Debug, Default)]
 pub struct RunParams {
-    /// Local user who has asked for the run, if the agent knows.
+    /// Name of the local user who started the run, if the agent can determine it.
     pub user: Option<Text>,
     pub name: Text,
     pub payload: Vec<u8>,
@@ -39,24 +40,26 @@ pub struct RunParams {
     /// Whether `timeout` is the default. If so, each target extends it by the time that its check needs to pass
     /// `successes` times.
     pub has_default_timeout: bool,
-    /// Time between two batches, in which the finished targets have to stay healthy.
+    /// Pause between two batches. The finished targets have to stay healthy during the pause.
     pub pause: Duration,
-    /// Time for which each target is out of the check's tag before its script starts. Zero leaves the tag alone.
+    /// Time for which each target is drained before its script starts: the tag of the check is set to `drained`, so
+    /// that traffic moves away. Zero disables draining.
     pub drain: Duration,
     /// Minimum number of targets that have to be alive at the start.
     pub expect: usize,
-    /// Maximum number of targets that may fail in their turns without stopping the rollout.
+    /// Maximum number of targets that may fail without stopping the rollout.
     pub max_failures: usize,
-    /// Whether the run only asks the targets, and reports the batches that it would start.
+    /// Whether this is a dry run, which only queries the targets and reports the batches that a real run would start.
     pub is_dry: bool,
-    /// Rollout of this agent's previous process, which has ended during this member's turn. It continues from there.
+    /// Id of a rollout to resume. The previous agent process was coordinating it, and exited while this member itself
+    /// was the current target. The rollout continues with this member.
     pub resume: Option<JobId>,
-    /// Targets that have already succeeded in that rollout.
+    /// Targets that have already succeeded in the rollout that `resume` names.
     pub finished: Vec<NodeName>,
 }
 
 impl RunParams {
-    /// Returns whether each target is taken out of the check's tag before its script starts.
+    /// Returns whether each target is drained (taken out of the check's service) before its script starts.
     pub(super) fn drains(&self) -> bool {
         !self.drain.is_zero()
     }
@@ -67,8 +70,8 @@ impl RunParams {
         self.drains() || self.reboot
     }
 
-    /// Returns the size of the batches if the run is a rollout. A run that drains is always a rollout, because only a
-    /// rollout asks whether all targets can drain.
+    /// Returns the batch size if the run is a rollout. A run with `-drain` is always treated as a rollout, because only
+    /// a rollout checks in advance that all targets support draining.
     pub(super) fn batch_size(&self) -> Option<BatchSize> {
         self.batch.or(self.drains().then_some(BatchSize::Percent(100)))
     }
@@ -94,11 +97,12 @@ pub enum RunProgress {
     Output { from: NodeName, output: Vec<u8>, is_truncated: bool },
     /// Result for these members, without the output.
     Result(Vec<NodeName>, JobOutcome),
-    /// Description of what the run waits for, or `None` if it is again waiting only for scripts.
+    /// Description of what the run is waiting for. `None` clears the description when the run is only waiting for
+    /// scripts to finish.
     Waiting(Option<Text>),
-    /// The rollout starts no further script, for the reason that [`RunProgress::Done`] will repeat.
+    /// The rollout is stopping, and starts no more scripts. [`RunProgress::Done`] repeats the reason.
     Stopping(Problem),
-    /// The last report. Contains the reason if the run has failed for a reason that no single result shows.
+    /// The last report. Contains an error if the run has failed and the results of the targets do not explain why.
     Done(Option<Problem>),
 }
 

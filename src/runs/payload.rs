@@ -37,7 +37,7 @@ pub struct Ticket {
     /// Random number that identifies the process.
     pub process: u64,
     pub issued: Moment,
-    /// Time after which the job does not start.
+    /// Latest time at which the job may start.
     pub deadline: Moment,
 }
 
@@ -66,7 +66,7 @@ pub enum JobKind {
 }
 
 impl Default for JobKind {
-    /// Returns the kind that a request has if its payload contains no fields.
+    /// Returns a script job with an empty name, which is what a request without any fields decodes to.
     fn default() -> JobKind {
         JobKind::Script(Text::default())
     }
@@ -82,12 +82,12 @@ pub struct JobRequest {
     pub options: JobOptions,
     /// User on the caller's host who has asked for the run, for the log.
     pub user: Option<Text>,
-    /// Whether the job must not start any more.
+    /// Whether the caller withdraws the job, so that its script must not start if it has not started yet.
     pub is_withdrawal: bool,
-    /// Whether the deadline comes from the default timeout. Only then may the target extend it while it waits for a
-    /// check.
+    /// Whether the deadline comes from the default timeout. While waiting for a health check, the target may extend a
+    /// default deadline, but not one that the user has set.
     pub has_default_timeout: bool,
-    /// Whether the caller is of release 1.1.0, which expects [`JobState::Restarted`] after each restart.
+    /// Whether the caller runs release 1.1.0, which expects [`JobState::Restarted`] after each restart of the target.
     pub is_legacy: bool,
 }
 
@@ -96,7 +96,7 @@ pub struct JobRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub purpose: Purpose,
-    /// Time on the caller's clock, which the answer repeats.
+    /// Send time on the caller's clock. The target echoes it in its response.
     pub sent: Moment,
     pub name: Text,
     pub check: Option<Text>,
@@ -112,7 +112,7 @@ pub enum Purpose {
     Look = 1,
     /// Reserves the handler for this rollout, or renews the reservation.
     Claim,
-    /// Like `Claim`, and makes the health check run often.
+    /// Reserves the handler like `Claim`, and also makes the target run the health check more frequently.
     Watch,
     /// Ends the reservation.
     Release,
@@ -125,7 +125,7 @@ pub struct Answer {
     pub has_handler: bool,
     /// `None` if the target has no such check.
     pub check: Option<CheckFacts>,
-    /// Caller of another run that stands in the way.
+    /// Name of the member that started a conflicting run, if there is one.
     pub rival: Option<Text>,
     /// Whether the target no longer has a reservation for this rollout.
     pub is_released: bool,
@@ -134,14 +134,14 @@ pub struct Answer {
     pub facts: Option<TargetFacts>,
 }
 
-/// State of a target from which the caller decides whether the target has recovered after its script ran.
+/// State of a target. The caller uses it to decide whether the target has recovered after its script ran.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetFacts {
     /// Random id of the agent's process, as in its tickets.
     pub process: u64,
     /// Time since the start of the agent.
     pub uptime: Duration,
-    /// See [`HostFacts::keeps_jobs`].
+    /// Whether the target can report its jobs after a restart of its agent. See [`HostFacts::keeps_jobs`].
     pub keeps_jobs: bool,
     /// Number of times that the check has stopped passing since the start of the agent. It reveals a failure that
     /// begins and ends between two status queries.
@@ -156,20 +156,20 @@ pub enum JobState {
     Ready {
         process: u64,
         now: Moment,
-        /// `None` if the target is of release 1.1.0.
+        /// Facts about the target's host. `None` if the target runs release 1.1.0.
         host: Option<HostFacts>,
     },
     Running {
-        /// Whether the script has started. `None` if the target is of release 1.1.0.
+        /// Whether the script has started. `None` if the target runs release 1.1.0.
         has_started: Option<bool>,
-        /// Time until the job's deadline, which moves if the job has had to wait.
+        /// Time until the job's deadline. The target extends the deadline if the job had to wait before it could start.
         time_left: Duration,
     },
     Ended {
         outcome: JobOutcome,
         delivery: OutputDelivery,
         time_left: Duration,
-        /// Id of the responding process, if an earlier process has started the job.
+        /// Id of the responding agent process. Set only if the job was started by an earlier process, before a restart.
         successor: Option<u64>,
     },
     /// The agent has restarted since it issued the ticket, and has no record of the job.

@@ -25,12 +25,14 @@ const MAX_INTERVAL: Duration = Duration::from_millis(400);
 /// Interval at which a rollout sends a status query to all targets. The query also renews the reservation of each
 /// target's handler.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time added to these intervals for each target that gets a query. This limits a run to 5,000 queries per second.
+/// Time added to the retry interval and the renewal interval for each queried target. This limits a run to 5,000
+/// queries per second.
 const INTERVAL_PER_TARGET: Duration = Duration::from_micros(200);
 /// Maximum time that [`INTERVAL_PER_TARGET`] adds to an interval, because reservations have to be renewed several times
 /// within [`CLAIM_TIME`].
 const MAX_ADDED_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum time to wait until the targets have confirmed withdrawals and the release of their handlers.
+/// Maximum time to wait at the end of a run for the targets to confirm that they have withdrawn their jobs and released
+/// their reservations.
 const CLOSING_TIME: Duration = Duration::from_secs(2);
 /// Maximum number of names in a line of the log.
 const MAX_LOGGED_NAMES: usize = 20;
@@ -59,7 +61,7 @@ enum RolloutPhase {
     /// The run waits until all targets of the current batch have finished. This is also the phase before the first
     /// batch.
     Batch,
-    /// The run watches the finished targets until this time, as `-pause` requests.
+    /// The run pauses between two batches until this time (`-pause`), and monitors the finished targets meanwhile.
     Pausing(Moment),
     /// The run waits until all targets have responded to a status query, at most until this time.
     Asking(Moment),
@@ -85,7 +87,7 @@ pub struct Rollout {
     num_batches: usize,
     /// Number of targets with each result.
     results: BTreeMap<JobResult, usize>,
-    /// Error that has ended the run, if the result of no single target explains the end.
+    /// Error that ended the run. Set only if the results of the targets do not explain the failure.
     error: Option<Problem>,
     is_cancelled: bool,
     /// Longest time that a target has added to the default timeout, so that its check can pass as often as the setting
@@ -131,7 +133,7 @@ impl Rollout {
             next_renewal: Moment::ZERO,
         };
         for name in std::mem::take(&mut rollout.params.finished) {
-            // These targets succeeded in an earlier process, so use the earliest possible time.
+            // These targets succeeded before this agent restarted. The exact time is unknown, so use `Moment::ZERO`.
             let stage =
                 TargetStage::Finished { end: TurnEnd::Success, at: Moment::ZERO, returns_by: Moment::ZERO };
             rollout.group.set_stage(&name, stage);
@@ -397,8 +399,8 @@ impl Rollout {
         if !is_closing && ctx.now >= self.next_renewal {
             recipients = Recipients::All;
             self.next_renewal = ctx.now + RENEWAL_INTERVAL + extra_poll_interval(self.group.len());
-            // Check for absent targets during a batch too. If the rollout stops, hosts that are still draining then
-            // never run the script.
+            // Check for targets that are down during a batch too, not only between batches. If this stops the rollout,
+            // targets that are still draining do not run the script.
             self.handle_absent_targets(None, ctx);
         }
         for name in self.group.names(recipients) {

@@ -9,11 +9,11 @@ use crate::membership::{Members, Row};
 use crate::model::{Moment, NodeName, Role, Status, Text, Versions, VoterState};
 use std::time::Duration;
 
-/// Time after which a change of a target's tags is expected to have reached the caller.
+/// Expected maximum time for a change of a target's tags to reach the caller by gossip.
 const TAG_DELAY: Duration = Duration::from_secs(1);
 
-/// Number of consecutive agent processes with an uptime below `SHORT_LIFE` after which the agent counts as
-/// crash-looping. A service manager restarts a crashed agent too quickly for the other members to list it as failed.
+/// Number of consecutive agent processes with an uptime below `SHORT_LIFE` that indicates a crash loop. The failure
+/// detector misses such a loop, because a service manager restarts the agent before other members declare it failed.
 const MAX_SHORT_LIVES: u32 = 3;
 const SHORT_LIFE: Duration = Duration::from_secs(30);
 
@@ -23,7 +23,7 @@ pub(super) enum TargetStage {
     Waiting,
     /// The target is in the current batch, or its result stops the rollout.
     Other,
-    /// The target has had its turn, and the rollout goes on.
+    /// The rollout has finished with this target, and continues with the others.
     Finished {
         end: TurnEnd,
         at: Moment,
@@ -35,10 +35,11 @@ pub(super) enum TargetStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TurnEnd {
     Success,
-    /// A failure that `-max-failures` allows. The target has to stay alive and to vote, but its check need not pass.
+    /// The target has failed, but `-max-failures` allows the failure. The target must still stay alive and vote in its
+    /// elections, but its health check does not have to pass.
     ToleratedFailure,
-    /// The script has not run, because the target is the last healthy candidate of an election. The target has to stay
-    /// as healthy as after a success.
+    /// The target was skipped, because it is the last healthy candidate of an election. The rollout monitors its health
+    /// in the same way as that of a successful target.
     Spared,
 }
 
@@ -85,7 +86,8 @@ impl Target {
         if let TargetStage::Finished { end, .. } = self.stage { Some(end) } else { None }
     }
 
-    /// Returns the end of a sentence about a trouble of a finished target, so that nobody blames a script that has not run.
+    /// Returns the last words of an error message about a finished target. For a skipped target, they say that the
+    /// script has not run there, so that the user does not blame the script.
     pub(super) fn describe_past(&self) -> &'static str {
         if self.turn_end() == Some(TurnEnd::Spared) {
             "although the script has not run there"
@@ -99,7 +101,8 @@ impl Target {
         Some(find_voter_state(self.voter_states_before.as_ref()?, election)?.role)
     }
 
-    /// Returns true unless the target is known to have taken part in no election before its batch started.
+    /// Returns whether the target may be a voter. Returns false only if its last response before its batch listed no
+    /// elections.
     pub(super) fn may_be_voter(&self) -> bool {
         self.voter_states_before.as_ref().is_none_or(|voter_states| !voter_states.is_empty())
     }
@@ -142,19 +145,20 @@ impl Target {
         self.voter_states_before.iter().flatten().any(|voter_state| voter_state.role == Role::Isolated)
     }
 
-    /// Records that the table lists the target as alive.
+    /// Records that the membership table lists the target as alive.
     pub(super) fn record_presence(&mut self) {
         self.down_since = None;
     }
 
-    /// Records that the target is down. Returns whether its agent may only be restarting, so that the rollout waits for
-    /// it.
+    /// Records that the target is down. Returns true if its agent may just be restarting, in which case the rollout
+    /// waits for it.
     ///
-    /// A target that fails without announcing its shutdown counts as restarting only shortly after its script has
-    /// finished. Otherwise a version that crashes its hosts after some time would spread to all hosts.
+    /// If the target went down without announcing a shutdown, a restart is assumed only shortly after its script has
+    /// finished. A later crash stops the rollout, so that a version that crashes after a while does not reach all
+    /// hosts.
     pub(super) fn record_absence(&mut self, name: &NodeName, members: &Members, now: Moment) -> bool {
         let down_since = *self.down_since.get_or_insert(now);
-        // With `native_only`, agents do not announce their shutdown.
+        // With `native_only`, agents do not announce their shutdown, so any failure may be a clean stop.
         let has_stopped = |row: &Row| {
             row.status() != Status::Failed
                 || row.versions == Versions::STOPPED

@@ -1,5 +1,5 @@
-//! Tests of the rules of callers and targets, with responses that are written by hand. `tests/simulation` runs both
-//! together.
+//! Unit tests of the caller's side and the target's side of a run, each with hard-coded messages from the other side.
+//! `tests/simulation` tests both sides together.
 
 mod refusals;
 mod results;
@@ -19,12 +19,12 @@ use crate::wire::message::{Alive, Query, QueryResponse, ResponseKind, Source};
 use fastrand::Rng;
 use std::time::Duration;
 
-/// Run of the local member on `a`, `b` and `c`, or on some of them.
+/// Test fixture: a run that the local member coordinates, on some or all of the members `a`, `b` and `c`.
 struct Caller {
     table: TestMember,
     rollout: Rollout,
     now: Moment,
-    /// Batches, results and the end that were reported since the last call of [`Caller::take_reports`].
+    /// Progress reports (batches, results and the end of the run) since the last call of [`Caller::take_reports`].
     reports: Vec<String>,
     /// Payloads of all queries that the run has sent.
     sent: Vec<RunMessage>,
@@ -43,7 +43,7 @@ impl Caller {
         Caller { table, rollout, now: Moment::ZERO + S(100), reports: Vec::new(), sent: Vec::new() }
     }
 
-    /// Starts a run with `-reboot` on `a`, which is in its first boot.
+    /// Starts a run with `-reboot` on the member `a`, whose boot id is 1.
     fn rebooting() -> Caller {
         let mut caller = Caller::start("a", |params| params.reboot = true);
         caller.respond("a", Subject::Script, ready(1, 1));
@@ -260,7 +260,7 @@ impl Caller {
         self.table.receive_message(Alive { meta, ..alive(member, incarnation) }.into());
     }
 
-    /// Starts a rollout on `a`, which has this role in an election that `b` leads, and lets its script succeed.
+    /// Starts a rollout on `a`, and lets its script succeed. `tag` sets the role of `a` in an election that `b` leads.
     fn after_script_of_voter(tag: &str) -> Caller {
         let mut caller = Caller::before_first_tick("a", |_| ());
         caller.set_tag("a", 2, tag);
@@ -439,7 +439,8 @@ fn resumed_turn_is_not_skipped_if_the_run_is_cancelled_at_once() {
 struct Target(Jobs);
 
 impl Target {
-    /// Returns the response to a message in the second `second`, and whether the scripts get an event.
+    /// Delivers a message at the time `second`. Returns the response, and whether an event was sent to the script
+    /// executor.
     fn receive(&mut self, id: u32, message: RunMessage, second: u64) -> (Option<JobState>, bool) {
         let query = Query {
             ltime: LamportTime(1),
@@ -466,7 +467,7 @@ impl Target {
         (out.responses.pop().and_then(|response| JobState::decode(&response.payload)), !out.events.is_empty())
     }
 
-    /// Returns a request whose ticket was issued in the second `id`, and is valid for an hour.
+    /// Returns a job request whose ticket was issued `id` seconds after the start, and is valid for an hour.
     fn request(&mut self, id: u32) -> JobRequest {
         let (Some(JobState::Ready { process, now: issued, .. }), _) =
             self.receive(id, RunMessage::TicketRequest, id.into())
@@ -480,7 +481,7 @@ impl Target {
         }
     }
 
-    /// Reserves a handler for a rollout with the check `web`. Returns whether another run is in its way.
+    /// Reserves a handler for a rollout with the check `web`. Returns whether the target reports a conflicting run.
     fn has_rival(&mut self, id: u32, handler: &str, drains: bool) -> bool {
         let purpose = Purpose::Claim;
         let sent = Moment::ZERO;

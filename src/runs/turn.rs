@@ -18,7 +18,7 @@ const RESULT_GRACE: Duration = Duration::from_secs(4);
 /// Maximum time to wait for a large output, which arrives over TCP after the script has ended. [`OUTPUT_GRACE`] is
 /// added to this time.
 const MAX_OUTPUT_DELAY: Duration = Duration::from_secs(60);
-/// A member that does not support jobs gets an ordinary query instead. The query is sent at most this many times.
+/// Maximum number of times that an ordinary query is sent. Members that do not support jobs get such a query instead.
 const PLAIN_COPIES: u8 = 4;
 /// Time within which all repetitions of an ordinary query are sent. It is short because a target that restarted in
 /// between would run the script a second time.
@@ -61,11 +61,12 @@ pub(super) enum Poll {
 
 #[derive(Debug)]
 enum Step {
-    /// The member does not support jobs, and gets an ordinary query. The field is how many more times it may be sent.
+    /// The member does not support jobs, and gets an ordinary query. The field is the number of remaining
+    /// transmissions.
     Plain(u8),
     /// The caller asks the target for a [`Ticket`], which the request for the script has to contain.
     ScriptTicket,
-    /// The caller requests the script with this ticket, until the outcome arrives.
+    /// The caller repeats the request to run the script, with this ticket, until the outcome arrives.
     Script(Ticket),
     /// The caller's agent has restarted after it requested the script on its own host. The new process asks for the
     /// outcome without a valid ticket, so that the script cannot start a second time.
@@ -81,8 +82,8 @@ enum Step {
         /// Id of the agent process that has reported the outcome. A response with another id shows that the agent has
         /// restarted.
         reporter: Option<u64>,
-        /// Time at which the caller stops expecting a reboot. Set only if the agent had restarted before the script
-        /// ended.
+        /// Time at which the caller stops waiting for a reboot and accepts the restart of the agent instead. Set only
+        /// if the agent restarted before the script ended.
         settled_at: Option<Moment>,
     },
     /// The caller asks the target for a [`Ticket`], which the request to wait for the health check has to contain.
@@ -142,11 +143,11 @@ pub(super) struct Turn {
     deadline: Moment,
     /// Whether the script has started, according to the target's latest state. `None` if that is unknown.
     has_started: Option<bool>,
-    /// Time at which the target last reported that the job has not ended.
+    /// Time at which the target last reported that the job is still waiting or running.
     running_at: Moment,
     /// Time until which the script's output may still arrive over TCP. The next steps do not wait for it.
     output_due: Option<Moment>,
-    /// Whether the target has reported that it cannot connect to send the output.
+    /// Whether the target has already reported once that it cannot open a TCP connection to send the output.
     is_tcp_in_doubt: bool,
     is_withdrawn: bool,
     /// Whether the steps have been started again, because the target's agent stopped before the script started. There
@@ -242,8 +243,8 @@ impl Turn {
             Step::CheckTicket => Poll::Job(Subject::Check, RunMessage::TicketRequest),
             Step::Check(ticket) => {
                 let kind = JobKind::Check(ctx.params.check.clone()?);
-                // Allow the extension only once, so that an agent that keeps restarting cannot postpone the deadline
-                // forever.
+                // Allow the target to extend the default timeout only once, so that an agent that keeps restarting
+                // cannot postpone the deadline forever.
                 let has_default_timeout = ctx.params.has_default_timeout && self.check_extension.is_none();
                 let request = JobRequest { ticket, kind, has_default_timeout, ..JobRequest::default() };
                 Poll::Job(Subject::Check, RunMessage::Job(request))
@@ -257,8 +258,8 @@ impl Turn {
         let mut request = Turn::script_request(params, ticket);
         if self.is_withdrawn {
             request.is_withdrawal = true;
-            // Release 1.1.0 does not support withdrawals, and would handle this one as a request. The expired ticket
-            // prevents it from starting the script.
+            // Release 1.1.0 does not support withdrawals, and would treat this message as a request to run the script.
+            // Send an expired ticket, so that the script cannot start.
             request.ticket.deadline = ticket.issued;
         }
         Poll::Job(Subject::Script, RunMessage::Job(request))
@@ -341,7 +342,7 @@ impl Turn {
             Subject::Script => output = self.handle_late_output(state),
             Subject::Reboot => self.handle_return_after_reboot(state, ctx),
             Subject::Check if self.step.awaits_check() && state == JobState::Restarted => {
-                // Waiting for a check has no side effects, so the next poll asks for a new ticket.
+                // The target's agent has restarted. Waiting for a check is idempotent, so retry with a new ticket.
                 self.step = Step::CheckTicket;
                 return Some(Reaction::default());
             }
@@ -373,7 +374,8 @@ impl Turn {
         }
     }
 
-    /// Handles the state of the job that runs the script. Returns its outcome with the output, if it has ended.
+    /// Handles the target's response about the job that runs the script. Returns the job's outcome if the job has ended
+    /// and the response includes the output.
     fn handle_script_state(&mut self, state: JobState, ctx: TurnContext) -> Option<JobOutcome> {
         match state {
             JobState::Ready { host: None, .. } if ctx.params.drains() => {
@@ -428,8 +430,8 @@ impl Turn {
         ctx.target.is_some() && !ctx.is_local && self.keeps_jobs_across_restart() && !self.is_withdrawn
     }
 
-    /// Starts again at the first step if `state` is a ticket from a new agent process, rather than from the process
-    /// that has refused the job.
+    /// Retries from the first step if `state` shows that the target's agent has restarted since it refused the job. A
+    /// ticket from the old agent process is ignored.
     fn handle_next_agent(&mut self, state: JobState, ctx: TurnContext) {
         if matches!(state, JobState::Ready { process, .. } if Some(process) != self.issuer) {
             *self = Turn { step: Step::ScriptTicket, is_second_attempt: true, ..Turn::new(ctx) };
@@ -444,8 +446,8 @@ impl Turn {
         match delivery {
             OutputDelivery::Included => {}
             OutputDelivery::Follows => return None,
-            // The first report can be about an interruption that has just ended. A second one shows that a connection
-            // has failed although datagrams get through.
+            // Ignore the first report of a blocked connection, because it may stem from a network outage that has just
+            // ended. A second report shows that TCP fails even though datagrams get through.
             OutputDelivery::Blocked if !std::mem::replace(&mut self.is_tcp_in_doubt, true) => return None,
             OutputDelivery::Blocked => self.notes.extend(
                 ["the output is cut, because the member cannot connect", FIREWALL_HINT].map(Text::from),
@@ -500,8 +502,8 @@ impl Turn {
         self.deadline = self.deadline.max(latest.min(ctx.now + time_left));
     }
 
-    /// Moves on to the step that follows the script. `successor` is the process that has reported the outcome, if an
-    /// earlier process has started the script.
+    /// Advances to the step after the script. If the target's agent restarted while the script ran, `successor` is the
+    /// id of the new agent process, which has reported the outcome.
     fn handle_script_end(&mut self, outcome: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
         if ctx.params.reboot {
             self.start_reboot(outcome, successor, ctx);
@@ -512,7 +514,7 @@ impl Turn {
         }
     }
 
-    /// Starts waiting for the health check. If the run has none, `outcome` is final.
+    /// Starts waiting for the health check. If the run has no check, skips this step and keeps the script's `outcome`.
     fn start_check(&mut self, outcome: JobOutcome, ctx: TurnContext) {
         if ctx.params.check.is_some() {
             self.notes.push(outcome.message);
@@ -576,7 +578,8 @@ impl Turn {
         Some(JobOutcome { message: notes.join(&b"; "[..]).into(), ..outcome.clone() })
     }
 
-    /// Returns whether the target's agent may restart because of the script, and report its result afterwards.
+    /// Returns whether the target can still report the job's result after its agent restarts. If so, the script is
+    /// allowed to restart the agent.
     pub(super) fn keeps_jobs_across_restart(&self) -> bool {
         self.host.is_some_and(|host| host.keeps_jobs)
     }

@@ -6,8 +6,8 @@ use crate::membership::{Members, Row};
 use crate::model::{NodeName, ResultTag, Role, Status, TagKind, TagTally, Text, Versions, VoterState};
 use std::time::Duration;
 
-/// Uptime after which an agent that takes part in an election only through a `witness` tag is assumed to vote. Such an
-/// agent does not have the election in its configuration, so it reports no role. With the default `stop_time`, it votes
+/// Uptime after which a witness is assumed to vote, if it is configured only by a `witness` tag. Such an agent has no
+/// election in its configuration, so its responses do not report a role. With the default `stop_time`, it starts voting
 /// after a little more than three seconds.
 pub(crate) const TAG_WITNESS_DELAY: Duration = Duration::from_secs(4);
 
@@ -68,11 +68,12 @@ pub(super) fn find_voter_state<'a>(
 }
 
 /// Returns an election in which the rollout has to wait for the target to vote. `before` is the target's state in its
-/// elections before its script ran. It is empty if the script has not run yet, and `None` if a restart of the caller
-/// has lost that state.
+/// elections before its script ran. `before` is empty if the script has not run yet, and `None` if the caller has
+/// restarted and lost that state.
 ///
-/// The rollout always waits for the role `starting`, which ends by itself. It waits for `isolated` only if the target
-/// may have had contact before, because a rollout must be able to repair an election, or to set one up host by host.
+/// The rollout always waits for a target with the role `starting`, because that role is temporary. It waits for an
+/// `isolated` target only if the target may have reached the other voters before the script ran. Otherwise a rollout
+/// could never repair a broken election, or set up a new one host by host.
 pub(super) fn find_missing_vote<'a>(
     voter_states: &'a [VoterState],
     before: Option<&[VoterState]>,
@@ -84,7 +85,8 @@ pub(super) fn find_missing_vote<'a>(
         });
         match voter_state.role {
             Role::Starting => true,
-            // `changing` counts too, because an agent of an earlier release shows it before `starting`.
+            // Treat `changing` like `isolated`, because a restarted agent of an earlier release shows `changing` before
+            // it shows `starting`.
             Role::Isolated | Role::Changing => has_worked,
             Role::Active | Role::Standby | Role::Witness | Role::Failed | Role::Maintenance => false,
         }
@@ -121,6 +123,7 @@ fn can_leader_be_replaced(
             None => {}
         }
     }
-    // A stopped agent has removed its tag, so only the setting `voters` shows that another candidate should exist.
+    // The tags may not show all candidates, because an agent removes its tag when it stops. Use the setting `voters` to
+    // detect such a missing candidate.
     !has_candidate && voter_state.voters.is_none_or(|voters| voters <= 1 + witnesses)
 }

@@ -1,4 +1,4 @@
-//! Reports on what a run waits for, apart from its scripts.
+//! Progress reports that tell the user what a run is waiting for, such as a restart or a health check.
 
 use super::params::{RunParams, RunProgress};
 use crate::model::{Moment, NodeName, Text, format_duration};
@@ -10,7 +10,7 @@ const REPETITION_INTERVAL: Duration = Duration::from_secs(60);
 /// Event on a target that a run waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// The agent has to restart, or to return after it has stopped.
+    /// The target's agent has to restart, or to come back after it has stopped.
     Restart,
     Check,
     /// The target has to vote in this election.
@@ -37,7 +37,7 @@ impl Wait {
     }
 }
 
-/// Describes the first of these waits, and counts the others.
+/// Returns a description of the first wait, followed by the number of other waits. Returns `None` if `waits` is empty.
 pub(super) fn describe_waits(waits: &[(&NodeName, Wait)], params: &RunParams) -> Option<String> {
     let ((name, wait), others) = waits.split_first()?;
     let first = wait.describe(name, params);

@@ -1,9 +1,9 @@
 //! The first step of `serf jobs`: each member sends only the ids, dates and targets of its runs (an *outline*), and the
 //! command chooses the runs whose entries it requests.
 //!
-//! Architecture invariant: members neither filter nor truncate their outlines, because only all histories together show
-//! which runs are the newest, and which targets they had. The result is therefore the same as if the complete list had
-//! been filtered and truncated.
+//! Architecture invariant: members neither filter nor truncate their outlines. A single member cannot tell which runs
+//! are the newest in the cluster, or which targets they had. The command filters and truncates after merging the
+//! outlines, so the result is the same as if it had fetched all histories in full.
 
 use super::summary::ReceivedHistory;
 use crate::model::compact::CollectSet;
@@ -12,7 +12,7 @@ use crate::model::{
 };
 use std::collections::BTreeSet;
 
-/// Returns the outline of a history.
+/// Returns the outline of a history: the ids and dates of its runs, grouped by this member's role and by the targets.
 pub fn outline_entries(entries: &[HistoryEntry]) -> Vec<OutlineGroup> {
     let mut groups: Vec<OutlineGroup> = Vec::new();
     let mut targets: Vec<&Text> = Vec::new();
@@ -50,8 +50,8 @@ struct Mention {
     has_selected_target: bool,
 }
 
-/// Returns the first `count` runs that [`summarize_runs`](super::summary::summarize_runs) would return for the
-/// complete histories, divided into one list for each request.
+/// Returns the ids of the newest `count` runs, as [`summarize_runs`](super::summary::summarize_runs) would list them
+/// from the complete histories. The ids are split into chunks that each fit into one request.
 pub fn choose_runs(
     outlines: &[ReceivedHistory],
     selected: Option<&BTreeSet<Text>>,

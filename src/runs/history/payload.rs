@@ -1,7 +1,7 @@
 //! Payloads of the query `_serf_jobs` and of its response, and the file in which an agent stores its history.
 //!
-//! The file has the form of a response without the release, followed by a checksum. Without the checksum, damage could
-//! turn the record of one run into a plausible record of another.
+//! The file has the same format as a response, but omits the agent's version and ends with a checksum. Without the
+//! checksum, a corrupted record could be mistaken for a valid record of another run.
 
 use crate::model::{
     Audience, CallerPart, DatedRun, FNV_START, HistoryEntry, HistoryRequest, HistoryStorage, JobId,
@@ -16,7 +16,7 @@ use crate::wire::payload::read_payload;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-// Type bytes. They follow those of `_serf_run`.
+// Type bytes of the payloads. The numbers are above the range that `_serf_run` uses.
 const REQUEST: u8 = 80;
 const HISTORY: u8 = 81;
 const TARGET_ENTRY: u8 = 82;
@@ -24,7 +24,7 @@ const CALLER_ENTRY: u8 = 83;
 const RESULT_GROUP: u8 = 84;
 const OUTLINE_GROUP: u8 = 85;
 
-/// Maximum number of items for which memory is reserved before they are read, because a list can claim any length.
+/// Maximum number of list items to preallocate while decoding. The encoded length of a list cannot be trusted.
 const MAX_RESERVED_ITEMS: usize = 256;
 
 /// Variants for the fields `Step` and `Storage`, which are encoded as an index into these lists.
@@ -137,7 +137,7 @@ pub fn encode_response(history: &MemberHistory) -> Vec<u8> {
     encode_response_with(&history.entries.iter().map(encode_entry).collect::<Vec<_>>(), history)
 }
 
-/// Encodes a response whose entries are already encoded. The entries of `rest` are ignored.
+/// Encodes a response from already encoded `entries` and the other fields of `rest`. `rest.entries` is ignored.
 pub(super) fn encode_response_with(entries: &[Vec<u8>], rest: &MemberHistory) -> Vec<u8> {
     encode_history(entries, rest, env!("CARGO_PKG_VERSION"))
 }
@@ -181,7 +181,7 @@ pub fn decode_release(response: &[u8]) -> Result<Option<Text>, Problem> {
     read_payload(HISTORY, response, |r| read_name(r, "Release"))
 }
 
-/// Encodes the file from the results of [`encode_entry`].
+/// Returns the content of the history file. Each of `entries` is a result of [`encode_entry`].
 pub fn encode_file(entries: &[Vec<u8>], key: Option<u32>) -> Vec<u8> {
     let rest = MemberHistory { key, storage: HistoryStorage::File, ..MemberHistory::default() };
     let mut bytes = encode_history(entries, &rest, "");

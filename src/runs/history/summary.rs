@@ -1,8 +1,8 @@
 //! Combines the histories of the members into one summary for each run.
 //!
-//! The result of a target is the one that the caller has reported, because only the caller observes all steps,
-//! including the reboot. The target's own entry is used if the caller has no result, or has lost contact with the
-//! target. A target with neither never counts as successful.
+//! The caller's result for a target takes precedence, because only the caller observes all steps, including the reboot.
+//! The target's own entry is the fallback if the caller has no result, or has lost contact with the target. If neither
+//! source has a result, the target is never reported as successful.
 
 use crate::model::{
     HistoryEntry, JobOutcome, JobResult, MemberHistory, RunLabel, RunPart, TargetPart, TargetStep, Text,
@@ -30,7 +30,7 @@ pub struct RunSummary {
 pub enum RunState {
     Running,
     Ended,
-    /// The run has failed as a whole, for this reason. The reason is empty for clients that may only read.
+    /// The run as a whole has failed, for this reason. The reason is empty for read-only clients.
     Stopped(Text),
     /// The caller's entry is missing, so the run may have had further targets.
     Unknown,
@@ -40,7 +40,8 @@ pub enum RunState {
 pub struct TargetSummary {
     pub name: Text,
     pub state: TargetState,
-    /// Whether the target has sent an entry. Otherwise its output is unknown.
+    /// Whether the target has sent its own history entry for the run. Without that entry, the script's output is
+    /// unknown.
     pub has_entry: bool,
     /// Whether the host is still drained for this run.
     pub is_drained: bool,
@@ -55,7 +56,7 @@ pub enum TargetState {
     Waiting,
 }
 
-/// Entry, with the member that has sent it.
+/// History entry, together with the member that sent it.
 #[derive(Clone, Copy)]
 struct Source<'a> {
     sender: &'a ReceivedHistory,
@@ -64,7 +65,7 @@ struct Source<'a> {
 
 /// Information that one history entry has about a target.
 enum Mention<'a> {
-    /// The caller has selected the target, and has no result.
+    /// The caller lists the member as a target, but has no result for it.
     Unfinished,
     Reported(&'a JobOutcome),
     Own(Source<'a>, &'a TargetPart),
@@ -93,7 +94,7 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<
 fn summarize_run(sources: &[Source], selected: Option<&BTreeSet<Text>>) -> Option<RunSummary> {
     let label = &sources.first()?.entry.label;
     let mut state = RunState::Unknown;
-    // Usually, the caller and the target itself mention each target.
+    // Reserve two mentions per entry, because each target usually appears in its own entry and in the caller's entry.
     let mut mentions: Vec<(&Text, Mention)> = Vec::with_capacity(2 * sources.len());
     for source in sources {
         match &source.entry.part {

@@ -13,24 +13,26 @@ use std::time::Duration;
 
 /// Name of the internal query that asks a member for its history.
 pub const JOBS_QUERY: &str = "_serf_jobs";
-/// Minimum of [`response_time`]. A short probe timeout does not make a busy member respond sooner.
+/// Lower bound of [`response_time`]. A busy member needs this long even if the cluster has a short probe timeout.
 const MIN_RESPONSE_TIME: Duration = Duration::from_secs(3);
-/// Maximum of [`response_time`]. The commands give up after a minute without a record from their agent.
+/// Upper bound of [`response_time`]. It stays below the one minute after which a CLI command times out if its agent
+/// sends nothing.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(30);
-/// Number of queries that a silent member gets within its response time. Between two of them, it waits in the queue,
-/// which frees its slot for the next member.
+/// Number of times that the query is sent to an unresponsive member within [`response_time`]. Between two attempts, the
+/// member goes back into the queue, which frees its slot for the next member.
 const ATTEMPTS: u32 = 12;
-/// Maximum number of queries that await their responses. It is below the limit of inbound streams, so that syncs and
-/// joins continue.
+/// Maximum number of queries in flight. It is below the agent's limit for inbound TCP connections, so that the
+/// responses leave room for push/pull syncs and joins.
 const MAX_OPEN_QUERIES: usize = 96;
 
-/// Returns the time that a member has for its response, from the first query to that member. The probe timeout stands for
-/// the longest round trip, and a long response over TCP needs several.
+/// Returns the timeout for a member's response, measured from the first query to that member. The timeout is a multiple
+/// of the probe timeout, which estimates the longest round trip, because a large response over TCP needs several round
+/// trips.
 pub(super) fn response_time(config: &Config) -> Duration {
     (config.probe_timeout * 6).clamp(MIN_RESPONSE_TIME, MAX_RESPONSE_TIME)
 }
 
-/// Parameters of a survey.
+/// Parameters of a survey, which collects the histories of a list of members.
 #[derive(Clone, Debug)]
 pub struct SurveyParams {
     /// Members to ask.
@@ -40,7 +42,7 @@ pub struct SurveyParams {
     pub request: HistoryRequest,
 }
 
-/// The members of a survey, divided by whether they can be asked.
+/// Members of a survey, grouped into those that are queried and those that cannot be queried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurveyPlan {
     pub asked: Vec<NodeName>,
@@ -56,7 +58,7 @@ pub struct SurveyPlan {
     pub audience: Audience,
 }
 
-/// Member whose response is missing.
+/// Member that has not responded to the survey yet.
 #[derive(Debug)]
 struct Respondent {
     name: NodeName,
@@ -71,9 +73,9 @@ pub struct Survey {
     key: QueryKey,
     request: HistoryRequest,
     missing: BTreeSet<NodeName>,
-    /// Members that get a query as soon as there is room in `open`.
+    /// Members that are waiting to be queried. The next one is queried as soon as `open` has a free slot.
     queue: VecDeque<Respondent>,
-    /// Members that have not responded yet. The first one is the next to be asked again.
+    /// Members with a query in flight, ordered by the time of their next retry.
     open: VecDeque<Respondent>,
 }
 
@@ -112,7 +114,7 @@ impl Survey {
                 }
             }
         }
-        // `serf jobs` names only the first departed members, so these have to be the latest.
+        // Sort the most recent departures first, because `serf jobs` prints only the first few names of each list.
         for departed in [&mut plan.down, &mut plan.left] {
             compact::sort_by_key(departed, |name| Reverse(members.row(name).map(|row| row.state_since)));
         }

@@ -40,7 +40,7 @@ fn empty() -> History {
     started(MemberHistory { storage: HistoryStorage::File, ..MemberHistory::default() }, 1)
 }
 
-/// Returns the history of the next agent, which starts in this boot of the host.
+/// Simulates a restart of the agent, and returns the restored history. `boot` is the host's boot id after the restart.
 fn restart(mut history: History, boot: u64) -> History {
     history.schedule_write(Moment::ZERO);
     started(decode_file(&history.flush().unwrap()).unwrap(), boot)
@@ -110,7 +110,7 @@ fn target_alone_reports_a_success_only_after_its_reboot_and_its_check() {
     );
     assert_eq!(own_state(&a), "ok");
 
-    // Each later agent recovers the files of the job.
+    // The job is recovered from its files again after every further restart of the agent.
     let mut a = restart(a, 3);
     a.record_job(JobNote::Recovered(RUN), &name("a"), Duration::ZERO, Moment::ZERO);
     end(&mut a, RUN, cut_off);
@@ -152,7 +152,8 @@ fn later_state_of_the_target_replaces_the_reason_why_the_caller_has_lost_it() {
     }
 }
 
-/// Runs overlap, clocks differ, dates are equal, targets are skipped, and members are silent or renamed.
+/// The random histories cover overlapping runs, clock skew, equal dates, skipped targets, and members that are
+/// unresponsive or renamed.
 #[test]
 fn any_list_equals_the_complete_list_filtered_and_cut_afterwards() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -313,7 +314,7 @@ fn limits_evict_the_oldest_entries_that_are_not_running() {
             let output = [vec![b'a'; output_size], b"end".to_vec()].concat();
             end(&mut history, id, JobOutcome { output, ..JobOutcome::default() });
         }
-        // The entry of this caller alone is larger than the whole history.
+        // With this many targets, the caller's entry alone exceeds the size limit of the whole history.
         begin(&mut history, JobId(2000), (0..30_000).map(|number| name(format!("host-{number}"))).collect());
         let file = history.flush().unwrap();
         let kept = ids(&history, &all_runs());
@@ -362,7 +363,7 @@ fn large_response_is_not_repeated_while_its_stream_may_be_under_way() {
     assert!(history.handle_request(&query, member.members.config(), member.now + STREAM_PAUSE).is_some());
 }
 
-/// A tenth of the members is silent, and the first query to another tenth is lost.
+/// A tenth of the members never respond. For another tenth, the first query is lost.
 #[test]
 fn survey_of_1000_members_ends_within_five_seconds_and_stays_below_the_limit_of_streams() {
     const ROUND_TRIP: Duration = Duration::from_millis(20);
@@ -411,7 +412,7 @@ fn short_job_is_written_only_at_its_end_unless_it_reboots() {
     accept(&mut caller, RUN, JobOptions::default());
     end(&mut caller, RUN, JobOutcome::default());
     assert_eq!(caller.next_deadline(), later);
-    // An agent that stops does not wait for the deadline.
+    // A stopping agent flushes the history without waiting for the write delay.
     assert_eq!(decode_file(&caller.flush().unwrap()).unwrap().entries.len(), 2);
 
     let mut rebooting = empty();

@@ -73,7 +73,8 @@ fn requests_keep_their_released_bytes() {
     }
 }
 
-/// The file of a finished job ends with the same bytes as the response [`JobState::Ended`].
+/// The encoding of [`JobState::Ended`] is also stored at the end of a finished job's file, so this test covers the file
+/// format too.
 #[test]
 fn responses_keep_their_released_bytes() {
     let time_left = Duration::from_nanos(6);

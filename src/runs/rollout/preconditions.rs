@@ -1,4 +1,4 @@
-//! Checks that refuse a run before any member has been asked.
+//! Preconditions of a run, which are checked before any query is sent.
 
 use super::Rollout;
 use crate::membership::Members;

@@ -15,12 +15,12 @@ use std::time::Duration;
 const MIN_ROUND_TIME: Duration = Duration::from_secs(2);
 
 impl Rollout {
-    /// Decides what follows a batch, or the start of the run.
+    /// Chooses the next phase after a batch has ended, and before the first batch.
     pub(super) fn end_batch(&mut self, ctx: &mut RunContext) {
         // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
         let has_last_round = self.params.check.is_some() && self.mode != Mode::AllAtOnce;
-        // Stop after a failure, or if no target is left. In a run on all targets at once, a failure also cancels this
-        // member's own reboot, which is the only step after the first batch.
+        // Stop after a failure, or if no target is left. A run without batches can also have a target left here: with
+        // `-reboot`, this member reboots after all others. A failure cancels that reboot.
         if self.has_to_stop() || self.waiting.is_empty() && !has_last_round {
             return self.skip_remaining_targets(ctx);
         }
@@ -48,7 +48,7 @@ impl Rollout {
         now + self.params.timeout + self.check_extension
     }
 
-    /// Asks all targets whether the next batch may start.
+    /// Starts a round of status queries, in which all targets have to confirm that the next batch may start.
     pub(super) fn begin_round(&mut self, deadline: Moment, now: Moment) {
         // In a large group, also accept responses to recent queries, so that the round does not exceed the rate limit
         // for queries.
@@ -58,7 +58,7 @@ impl Rollout {
         self.interval = FIRST_INTERVAL;
     }
 
-    /// Skips the last healthy candidate of an election, and asks whether the next batch may start.
+    /// Reports the last healthy candidate of an election as skipped, and starts a new round of status queries.
     pub(super) fn spare(&mut self, LastCandidate { name, election }: LastCandidate, ctx: &mut RunContext) {
         let why = format!(
             "it is the last healthy candidate in election '{election}'; to run the script there anyway, select only \
@@ -72,8 +72,8 @@ impl Rollout {
         self.begin_round(self.round_deadline(ctx.now), ctx.now);
     }
 
-    /// Checks whether another member can now replace each leader in the next batch, and if so starts a new round of
-    /// status queries. At `deadline`, ends the run with a timeout for `held`.
+    /// Starts a new round of status queries if the next batch is no longer blocked by a leader without a successor. If
+    /// no successor is ready by `deadline`, reports a timeout for the leader `held` and ends the run.
     pub(super) fn look_for_successor(&mut self, held: HeldLeader, deadline: Moment, ctx: &mut RunContext) {
         if ctx.now >= deadline {
             let HeldLeader { name, election } = held;

@@ -53,7 +53,8 @@ fn run_is_resumed_only_in_the_turn_of_the_caller() {
     }
 }
 
-/// Otherwise the run would report healthy targets as down.
+/// A restarted agent lists all members as failed until it has rejoined. A run that resumed earlier would report healthy
+/// targets as down.
 #[test]
 fn run_is_not_resumed_before_the_restarted_agent_has_reached_its_cluster() {
     let mut table = TestMember::alone();
@@ -82,7 +83,8 @@ fn leaving_caller_starts_no_batch() {
     assert_eq!(caller.take_reports(), "a: skipped (the local agent is leaving)");
 }
 
-/// Another rollout may have reserved the target that has answered first.
+/// During a slow round, the reservation of the target that responded first may expire, and another rollout may reserve
+/// that target.
 #[test]
 fn slow_round_is_repeated_before_the_batch_starts() {
     let mut caller = Caller::start("a b", one_by_one);
@@ -95,7 +97,7 @@ fn slow_round_is_repeated_before_the_batch_starts() {
     assert_eq!(caller.take_reports(), "batch a");
 }
 
-/// The caller reboots last, so a second host would be out of service during each earlier reboot.
+/// The caller reboots last. If it is out of service, two hosts would be out of service whenever a healthy host reboots.
 #[test]
 fn caller_that_is_out_of_service_reboots_no_healthy_host() {
     let why = "this host is out of service, but has to reboot last; run the command on another host";

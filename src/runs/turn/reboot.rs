@@ -5,12 +5,13 @@ use crate::model::{JobOutcome, JobResult, RebootEvidence, RebootVerdict, Status,
 use crate::runs::payload::JobState;
 use std::time::Duration;
 
-/// Time for which the caller still waits for a reboot if the script has restarted the agent before it ended. The script
-/// may have requested the reboot after that restart.
+/// Time for which the caller keeps waiting for a reboot if the target's agent restarted while the script ran. That
+/// restart is not necessarily the reboot, because the script may have requested the reboot afterwards.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 impl Turn {
-    /// Starts waiting for the reboot, unless no reboot can turn the outcome of the script into a success.
+    /// Starts waiting for the reboot. If the script's outcome is a failure whether or not the host reboots, finishes
+    /// the target with that outcome instead.
     pub(super) fn start_reboot(&mut self, script: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
         let evidence = RebootEvidence {
             script_boot: self.boot_id_at_script_start(),
@@ -22,8 +23,8 @@ impl Turn {
             return;
         }
         if matches!(self.step, Step::Resumed) && successor.is_none() {
-            // The run was resumed, but the current agent process has started the script. So the client has only lost
-            // its connection, and the agent has not restarted.
+            // The run was resumed, but the agent process that started the script is still running. This means that the
+            // client only lost its connection, and that the agent has not restarted.
             self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
             return;
         }
@@ -56,7 +57,8 @@ impl Turn {
         if judge_reboot(script, evidence) != RebootVerdict::Succeeded || !is_alive {
             return;
         }
-        // Without the earlier boot id, as in a resumed run, the first restart of the agent may have been the reboot.
+        // In a resumed run, the boot id from before the script is unknown. The restart of the agent that interrupted
+        // the run may then have been the reboot.
         let may_have_booted = evidence.has_booted() || is_new_process || self.host.is_none();
         let note = if script.result != JobResult::Ok {
             "the host has rebooted before the script ended"
