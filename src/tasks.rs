@@ -17,10 +17,10 @@
 //! | `floating` | the leader holds the floating addresses of an election, and the candidates test them with ARP |
 //! | `tags` | [`OwnTags`] merges these tags with those of the configuration and of the operator |
 //!
-//! The owner executes the [`Action`]s of [`Scripts::tick`], and then passes [`Scripts::take_progress`] to the snapshot.
-//! It reports the end of each launch to [`Scripts::confirm_launch`] or [`Scripts::fail_start`], and the end of each
-//! execution to [`Scripts::finish_execution`]. Each handler, check and election has at most one run at a time, even if a
-//! reload changes its configuration.
+//! The code that drives this state machine (the *owner*) executes the [`Action`]s of [`Scripts::tick`], and then passes
+//! [`Scripts::take_progress`] to the snapshot. The owner calls [`Scripts::confirm_launch`] or [`Scripts::fail_start`]
+//! when it has tried to create a process, and [`Scripts::finish_execution`] when a script has ended. Each handler,
+//! check and election runs at most one script at a time, even if a reload changes its configuration.
 
 mod checks;
 mod drains;
@@ -86,10 +86,11 @@ pub struct ScriptConfig {
     pub elections: Vec<ElectionConfig>,
     /// Names of the checks and elections whose tags an operator has set to `maintenance`.
     pub maintenance: BTreeSet<Text>,
-    /// Whether the agent is leaving or stopping. It then ends its elections and starts no job, even after a reload.
+    /// Whether the agent is leaving or stopping. A stopping agent withdraws from its elections and starts no new jobs,
+    /// even after a reload.
     pub is_stopping: bool,
-    /// Whether scripts may use `serf as-root`. Once the agent has been unprotected, it stays unprotected until it
-    /// restarts.
+    /// Whether only cluster hosts can send events to the agent, which scripts require in order to use `serf as-root`.
+    /// Once the agent has been unprotected, it is treated as unprotected until it restarts.
     pub protection: Protection,
 }
 
@@ -102,16 +103,16 @@ impl ScriptConfig {
     }
 }
 
-/// Input of [`Scripts`] that has to arrive in order.
+/// Input for [`Scripts`]. These inputs must be delivered in the order in which they occurred.
 #[derive(Debug)]
 pub enum ScriptInput {
     Event(Arc<Event>),
     Job(JobEvent),
     /// Result of the attempt to store [`Scripts::drains`]. It is sent after the tags have been announced.
     DrainsWritten(DrainWrite),
-    /// An operator has deleted the tag of this check.
+    /// An operator has deleted the tag of this check, which ends a drain of the check.
     EndDrain(Text),
-    /// An operator has reloaded the configuration, whether it has changed or not.
+    /// An operator has reloaded the configuration. This input is sent even if nothing has changed.
     Reloaded,
 }
 
@@ -122,7 +123,8 @@ pub struct Scripts {
     jobs: ScriptJobs,
     checks: BTreeMap<Text, CheckSchedule>,
     elections: BTreeMap<Text, ElectionSchedule>,
-    /// Stuck elections that have ended, or that come from the previous agent and have not begun. See
+    /// Elections whose `stop` script has failed, and that have no entry in `elections`. Either the election has been
+    /// removed, or it was inherited from the previous agent process and is not configured yet. See
     /// [`Scripts::stuck_elections`].
     stuck_without_schedule: BTreeSet<Text>,
     arp_budget: ArpBudget,
@@ -156,13 +158,15 @@ impl Scripts {
         }
     }
 
-    /// Takes over the drains and the jobs of earlier agents on this host. For each handler of these jobs, the owner
-    /// then has to call [`Scripts::finish_execution`], at once or when the handler ends.
+    /// Restores the drains and the jobs that earlier agent processes left on this host. The caller must then call
+    /// [`Scripts::finish_execution`] for each handler of these jobs: immediately if the handler has already ended, and
+    /// otherwise when it ends.
     pub fn recover(&mut self, drains: DrainMap, jobs: Vec<RecoveredJob>) {
         self.jobs.recover(drains, jobs, &mut self.actions);
     }
 
-    /// Takes over the [`Scripts::stuck_elections`] of the previous agent. Call this before any election is configured.
+    /// Restores the list of elections whose `stop` script failed in the previous agent process (see
+    /// [`Scripts::stuck_elections`]). Call this before any election is configured.
     pub fn recover_stuck_elections(&mut self, names: Vec<Text>) {
         self.stuck_without_schedule.extend(names);
     }
@@ -203,8 +207,9 @@ impl Scripts {
         self.handlers.turns.begin_exit(now);
     }
 
-    /// Returns whether a handler waits for another one, and will start at the latest when that wait expires. A stopping
-    /// agent has to stay for this, even if the other handler runs a job, which continues without the agent.
+    /// Returns whether a handler is waiting for another handler, with a timeout after which it starts anyway. A
+    /// stopping agent must not exit during such a wait. That includes a wait for a job of `serf run`, even though the
+    /// job itself can continue without the agent.
     pub fn has_handler_waiting_for_turn(&self) -> bool {
         self.handlers.turns.next_release() < Moment::NEVER
     }
@@ -217,8 +222,8 @@ impl Scripts {
         self.jobs.shut_down();
     }
 
-    /// Queues the user events that waited when the previous process ended. Call this after [`Scripts::configure`], and
-    /// before the first new event.
+    /// Queues the user events that were still waiting for a handler when the previous agent process exited. Call this
+    /// after [`Scripts::configure`], and before the first new event.
     pub fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
         self.handlers.restore_user_events(events);
     }
@@ -238,7 +243,8 @@ impl Scripts {
         self.handlers.postpone_user_events(&mut self.actions);
     }
 
-    /// Drops the events that wait for a handler. They count as dropped, and queries among them get no response.
+    /// Drops all events that are waiting for a handler, and adds them to the count of dropped events. Dropped queries
+    /// get no response.
     pub fn drop_queued_events(&mut self) {
         self.handlers.drop_queued_events(&mut self.actions);
     }
@@ -286,18 +292,19 @@ impl Scripts {
         std::mem::take(&mut self.handlers.dropped)
     }
 
-    /// Records events that the owner has dropped because its channel was full, so that the log names them.
+    /// Records events that were dropped before they got here because the channel was full, so that their names are
+    /// logged.
     pub fn record_refused_events(&mut self, events: EventSummary) {
         self.handlers.drop_log.add_all(DropReason::ChannelFull, events);
     }
 
-    /// Returns the reports about the user events that have begun or ceased to wait for a handler since the last call.
+    /// Returns a report for each user event that has entered or left a handler's queue since the last call.
     pub fn take_progress(&mut self, now: Moment) -> Vec<EventProgress> {
         self.handlers.take_progress(now)
     }
 
-    /// Records that the process of an [`Action::Start`] has been created, and that its time limit has moved by
-    /// `extension`.
+    /// Records that the process for an [`Action::Start`] has been created. `extension` is the time that was added to
+    /// the script's deadline to make up for the launch.
     pub fn confirm_launch(&mut self, id: &ScriptId, extension: Duration) {
         match id {
             ScriptId::Handler(queue) => self.handlers.confirm_launch(*queue),
@@ -309,11 +316,11 @@ impl Scripts {
         }
     }
 
-    /// Records that the process of an [`Action::Start`] could not be created.
+    /// Records that the process for an [`Action::Start`] could not be created.
     ///
-    /// If the error is temporary, a user event or a member event returns to the front of its handler's queue, and a
-    /// repeated `start` is tried again. A `stop` is tried again after any error. In all other cases, the execution has
-    /// failed.
+    /// After a temporary error, a user event or member event goes back to the front of its handler's queue, and the
+    /// periodic `start` script of an active leader is retried. An election's `stop` script is retried after any error.
+    /// In all other cases, the execution is recorded as failed.
     pub fn fail_start(&mut self, id: &ScriptId, error: StartError, now: Moment) {
         match id {
             ScriptId::Handler(queue) => self.handlers.fail_start(*queue, &error, now, &mut self.actions),
@@ -328,7 +335,8 @@ impl Scripts {
         }
     }
 
-    /// Records that the script of a job has really started. With a keeper, that is later than the end of its launch.
+    /// Records that the script of a job has started. This can be later than the creation of the process, because a
+    /// helper process (the *keeper*) may store the job's record first and then start the script.
     pub fn confirm_start(&mut self, id: JobId) {
         self.jobs.confirm_start(id, &mut self.actions);
     }
@@ -362,8 +370,8 @@ impl Scripts {
         }
     }
 
-    /// Records the end of a program that has outlasted its `stop` script. If this member has become the leader meanwhile,
-    /// the program has undone `start`, which therefore runs again.
+    /// Records the exit of a program that a `stop` script started and left running. If this member has become the
+    /// leader in the meantime, that program may have undone the `start` script, so `start` runs again.
     pub fn finish_late_stop(&mut self, election: &Text, now: Moment) {
         if let Some(election) = self.elections.get_mut(election) {
             election.repeat_start(now);
@@ -388,12 +396,14 @@ impl Scripts {
     /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
     pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
         let mut actions = std::mem::take(&mut self.actions);
-        // The first call removes expired queries that a job waits behind. The second starts the events behind a job
-        // that has given up.
+        // The handlers are ticked twice. This first tick removes expired queries that would block a job. The second
+        // tick, at the end of this function, starts the events that were queued behind a job that has just been
+        // abandoned.
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
         self.jobs.tick(&self.handlers, now, &mut actions);
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
-        // The member has to know that a check passes before it reports this to a caller, who then asks again.
+        // Report the state of the checks before the results of the jobs that waited for them. A rollout's caller sends
+        // a status query as soon as it gets such a result, and the response must already show the check as passing.
         self.report_checks(&mut actions);
         self.jobs.report_drains(&mut actions);
         actions.extend(finished_checks);
@@ -490,25 +500,26 @@ impl Scripts {
         self.jobs.drains()
     }
 
-    /// Returns the elections whose `stop` script has failed in a way that the operator has to know.
+    /// Returns the elections in which a failed `stop` script needs the operator's attention.
     pub fn failed_stops(&self) -> Vec<Text> {
         let failed = self.elections.iter().filter(|(_, election)| election.has_failed_stop());
         failed.map(|(name, _)| name).chain(&self.stuck_without_schedule).cloned().collect()
     }
 
-    /// Returns the elections whose `stop` script has failed to undo a `start`. The owner stores them for the next agent,
-    /// which would otherwise assume that its first `stop` fails because it has nothing to undo.
+    /// Returns the elections whose `stop` script has failed to undo a `start`. This list is stored across restarts.
+    /// Without it, the next agent process would ignore a failure of its initial `stop`, assuming that there was nothing
+    /// to undo.
     pub fn stuck_elections(&self) -> Vec<Text> {
         let stuck = self.elections.iter().filter(|(_, election)| election.is_stuck());
         stuck.map(|(name, _)| name).chain(&self.stuck_without_schedule).cloned().collect()
     }
 
-    /// Returns the elections whose last `start` script since the last reload has failed.
+    /// Returns the elections whose latest `start` script has failed. A reload clears this state.
     pub fn failed_starts(&self) -> Vec<Text> {
         self.select_elections(|election| election.reports_failed_start)
     }
 
-    /// Returns the elections in which a failure has turned this member's priority off.
+    /// Returns the elections in which this member's priority is lowered to 0, because it has failed as the leader.
     pub fn lowered_priorities(&self) -> Vec<Text> {
         self.select_elections(ElectionSchedule::has_lowered_priority)
     }

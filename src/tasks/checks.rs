@@ -11,13 +11,13 @@ use std::time::Duration;
 /// be reported as hanging.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time between two runs of a health check while `serf run -check` is waiting for it to pass, or watches it.
+/// Maximum interval between two runs of a health check while `serf run -check` waits for the check or monitors it.
 const MAX_INTERVAL_DURING_JOB: Duration = Duration::from_secs(1);
 
-/// Time for which a health check runs often after a rollout has asked for that.
+/// Time for which a health check keeps running at the shorter interval after a rollout has asked to monitor it.
 const WATCH_TIME: Duration = Duration::from_secs(3);
 
-/// Way in which a check makes one attempt.
+/// Method by which a health check tests its service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckMethod {
     /// Command that is passed to the shell.
@@ -91,7 +91,8 @@ impl CheckSchedule {
 
     /// Applies a new configuration. A changed check runs at once, and keeps its state until enough new results agree.
     pub(super) fn configure(&mut self, config: Option<&Check>) {
-        // The method decides who may see the output.
+        // Discard the old output when the method changes. Who may read a check's output depends on the method, so the
+        // output of a script must not be shown as that of a network check.
         if self.config.as_ref().map(|it| &it.method) != config.map(|it| &it.method) {
             self.output.clear();
         }
@@ -189,7 +190,7 @@ impl CheckSchedule {
             .saturating_mul(check.successes.saturating_sub(1))
     }
 
-    /// Makes the check run often for the next seconds, so that a rollout notices soon if it stops passing.
+    /// Shortens the check's interval for a few seconds, so that a rollout notices quickly if the check starts to fail.
     pub(super) fn run_more_often(&mut self, now: Moment) {
         if now >= self.watched_until {
             self.due = self.due.min(Some(self.started + MAX_INTERVAL_DURING_JOB));

@@ -1,5 +1,6 @@
-//! Checks whose tags `serf run -drain` has set to `drained`. A drain ends when its job has
-//! succeeded and the check passes. After a failure, it lasts until a later job succeeds or an operator ends it.
+//! Tracks the *drains* of this host. `serf run -drain` takes the host out of service by setting the tag of a health
+//! check to `drained`. The drain ends when its job has succeeded and the check passes. If the job fails, the host stays
+//! drained until a later job succeeds or an operator ends the drain.
 
 use crate::model::{JobId, Moment, Text};
 use serde::{Deserialize, Serialize};
@@ -15,8 +16,8 @@ pub struct Drain {
     /// Job whose success ends the drain.
     job: JobId,
     awaits: Awaits,
-    /// Time for which the caller waits for the check to pass. After a restart, the agent grants this time again, unless
-    /// the caller repeats its request.
+    /// Timeout for the check to pass, as requested by the job's caller. After a restart of the agent, this timeout
+    /// starts again from zero, unless the caller repeats its request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     check_time: Option<Duration>,
 }
@@ -37,7 +38,8 @@ enum Awaits {
 /// Drains by the name of their check.
 pub type DrainMap = BTreeMap<Text, Drain>;
 
-/// Drains of earlier jobs that a job has replaced with its own.
+/// Drains of earlier jobs that a new job has taken over. They are kept so that they can be restored if the new job's
+/// script cannot start.
 #[derive(Debug)]
 pub(super) struct ReplacedDrains(DrainMap);
 
@@ -64,7 +66,7 @@ pub(super) enum DrainProgress {
     CheckRemoved,
 }
 
-/// Drain whose job has not started its script, and can still be withdrawn.
+/// Drain for a job whose script has not started yet. The drain is undone if the job is withdrawn.
 #[derive(Debug)]
 struct Preparation {
     request: DrainRequest,
@@ -83,16 +85,16 @@ struct Success {
 
 /// All drains of this host.
 ///
-/// The drain of a waiting or running job must not end or pass to another job, because the host would then receive
-/// traffic while the script runs. Methods that could end or move a drain therefore receive the ids of these jobs as
-/// `unfinished`.
+/// While a job is waiting or running, its drain must not end or be taken over by another job, because the host would
+/// receive traffic while the script runs. Methods that can end or reassign a drain therefore take the ids of the
+/// waiting and running jobs in the parameter `unfinished`.
 #[derive(Debug, Default)]
 pub(super) struct Drains {
     /// Current drains. The agent announces them as tags, and stores them for the next agent process.
     current: DrainMap,
     preparations: Vec<Preparation>,
-    /// Latest success for each check, by the name of the check. The entry is kept after the drain has ended, because
-    /// the caller may ask for the check later.
+    /// Latest successful job for each drained check, keyed by the name of the check. The entry outlives the drain,
+    /// because the caller's request to wait for the check may arrive after the drain has ended.
     successes: BTreeMap<Text, Success>,
     /// Jobs whose drains were restored from an earlier agent process, and whose callers have not asked the current
     /// process to wait for the check.
@@ -164,7 +166,8 @@ impl Drains {
         self.preparations.push(Preparation { request, until: None, previous });
     }
 
-    /// Starts the delay before the script for each drain that the agent has now stored and announced.
+    /// Starts the drain delay, which precedes the script, for each new drain in `published`. These are the drains that
+    /// the agent has stored and announced.
     pub(super) fn confirm_published(&mut self, published: &DrainMap, now: Moment) {
         for Preparation { request, until, .. } in &mut self.preparations {
             if until.is_none() && published.values().any(|drain| drain.job == request.job) {
@@ -181,7 +184,7 @@ impl Drains {
     /// Undoes [`Drains::begin`] for a job whose script will not start.
     pub(super) fn withdraw(&mut self, job: JobId) {
         let Some(Preparation { request, previous, .. }) = self.take_preparation(job) else { return };
-        // If a reload has removed the check, the earlier drain must not return either.
+        // Restore the previous drain, unless a reload has removed the check in the meantime.
         if self.current.remove(&request.check).is_some()
             && let Some(previous) = previous
         {
@@ -237,7 +240,7 @@ impl Drains {
         }
     }
 
-    /// Records for how long the caller of a job waits for the check.
+    /// Records the timeout within which the check has to pass, as requested by the caller of `job`.
     pub(super) fn set_check_timeout(&mut self, job: JobId, time: Duration) {
         self.inherited.retain(|inherited| *inherited != job);
         for drain in self.current.values_mut().filter(|drain| drain.job == job) {
@@ -256,7 +259,7 @@ impl Drains {
         }
     }
 
-    /// Records that the check has not passed in time after a job. Its drains stay even if the check passes later.
+    /// Records that the check did not pass in time after `job`. The host stays drained even if the check passes later.
     pub(super) fn record_check_timeout(&mut self, job: JobId) {
         for drain in self.current.values_mut().filter(|drain| drain.job == job) {
             drain.awaits = Awaits::Repair;
@@ -264,15 +267,15 @@ impl Drains {
         }
     }
 
-    /// Ends the drains whose checks have passed since their jobs succeeded. `has_passed_since` gets the name of a
-    /// check, and the earliest start of an execution that counts.
+    /// Ends each drain whose check has passed since its job succeeded. `has_passed_since(check, time)` has to return
+    /// whether the check passes, considering only executions that started at or after `time`.
     pub(super) fn end_drains_of_passing_checks(
         &mut self,
         mut has_passed_since: impl FnMut(&Text, Moment) -> bool,
     ) {
         let mut passing = Vec::new();
         for (check, drain) in self.current.iter().filter(|(_, drain)| drain.awaits == Awaits::Check) {
-            // If the job has succeeded in an earlier process, every execution of this process counts.
+            // If the job succeeded before the agent restarted, accept any execution of the check since the restart.
             let since = self.time_of_success(check, drain.job).unwrap_or(Moment::ZERO);
             if has_passed_since(check, since) {
                 passing.push(check.clone());
@@ -318,7 +321,7 @@ mod tests {
         "web".into()
     }
 
-    /// Returns the request of a job of the handler `deploy` to drain `web` for five seconds.
+    /// Returns a request to drain the check `web` for five seconds, for a job of the handler `deploy`.
     fn request(job: JobId) -> DrainRequest {
         DrainRequest { job, handler: "deploy".into(), check: web(), time: S(5) }
     }
@@ -336,7 +339,7 @@ mod tests {
         drains.current().get(&web()).map(|drain| (drain.job, drain.awaits))
     }
 
-    /// Reports that the latest passing execution of each check has begun at this time.
+    /// Simulates that all checks have passed, in executions that started at `began`.
     fn pass_check(drains: &mut Drains, began: Moment) {
         drains.end_drains_of_passing_checks(|_, since| began >= since);
     }

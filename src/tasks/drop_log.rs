@@ -1,5 +1,6 @@
-//! Warnings about user events and member events that are dropped before their handlers start. An ordinary rate limit
-//! would suppress the names of most events, so the events are collected for the next line instead.
+//! Logs warnings about user events and member events that are dropped before their handlers start. An ordinary rate
+//! limit on the log would hide the names of most events. Instead, dropped events are collected and listed together in
+//! the next log line.
 
 use super::event_names::EventSummary;
 use crate::model::{Event, Moment, Text};
@@ -75,7 +76,7 @@ impl DropLog {
         }
     }
 
-    /// Logs all events without regard to the interval, because the agent stops.
+    /// Logs all collected events immediately, ignoring the rate limit. Called when the agent stops.
     pub(super) fn flush(&mut self) {
         self.tick(Moment::NEVER);
         self.0.clear();

@@ -1,7 +1,7 @@
 //! Runs the scripts of an election. The `start` script runs while this member holds the lease and is healthy. The
 //! `stop` script undoes its effects afterwards. Floating addresses are added before `start`, and removed after `stop`.
 //!
-//! This file has the state, and the phases of a term. Its modules decide what happens in each phase.
+//! This file contains the state of an election and the phases of a term. The submodules implement each phase.
 
 mod addresses;
 mod condition;
@@ -45,8 +45,8 @@ pub(super) struct HostState {
     pub(super) is_stopping: bool,
 }
 
-/// Role and readiness based on the configuration, the health check and recent failures. The role applies only in the
-/// idle phase.
+/// This member's role and its readiness to lead, derived from the configuration, the health check and recent failures.
+/// While a term is in progress, the phase of the term determines the role instead.
 #[derive(Clone, Copy, Debug)]
 struct Condition {
     role: Role,
@@ -62,7 +62,8 @@ impl Condition {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TermPhase {
-    /// This member does not lead, and has no script to run. [`StartEffect`] tells whether an effect may remain.
+    /// This member is not the leader, and has no script to run. [`StartEffect`] records whether the effects of an
+    /// earlier `start` script may still be present.
     Idle,
     /// This member has won the election, but the `start` script has not succeeded yet.
     Starting,
@@ -71,7 +72,8 @@ enum TermPhase {
     Stopping(Reason),
     /// The `stop` script has ended or has been postponed, and the addresses have to be removed.
     Clearing(Reason),
-    /// This member of a pair has handed over before its `stop` script could be launched. The script still has to run.
+    /// In a two-host election (`pair`), this member has handed over leadership although its `stop` script could not be
+    /// launched. The script still has to run.
     LateStop,
 }
 
@@ -99,38 +101,41 @@ pub(super) struct ElectionSchedule {
     questions: Option<Segments>,
     /// Time at which the `start` script runs next.
     due: Moment,
-    /// Time at which the `start` script next checks whether the votes are recent enough.
+    /// Next time to check whether the lease is fresh enough for a postponed `start` script to run.
     poll_at: Moment,
-    /// Time since which the `start` script or the address has been waiting for more recent votes.
+    /// Time since which the `start` script or the floating address has been waiting for a renewal of the lease.
     postponed_since: Option<Moment>,
-    /// Whether the `start` script runs even if the votes are old, because no other member has taken over when this
-    /// member stepped down for that reason.
+    /// Whether the `start` script may run although the lease has not been renewed recently. This is set if this member
+    /// stepped down because of late votes, and was then elected again because no other member took over.
     accepts_late_votes: bool,
-    /// Time since which the repeated `start` script could not be launched.
+    /// Time of the first failed attempt to launch the periodic `start` script. `None` once a launch has succeeded.
     start_blocked_since: Option<Moment>,
     unlaunched_stop: Option<UnlaunchedStop>,
     /// Time after which the running script is overdue, and the kind of that script.
     overdue: Option<(Moment, ElectionScript)>,
-    /// Whether the log has a warning about a slow `start` script in this term.
+    /// Whether a warning about a slow `start` script has been logged in this term.
     has_warned_of_start: bool,
-    /// `stop` script from before a reload, with its times. It still has to undo the effects of the old `start` script.
+    /// `stop` script and timeouts from before a reload. That script still has to undo the effects of the old `start`
+    /// script.
     old_stop: Option<(Text, VotingRules)>,
     /// Time and reason of this member's last failure as the leader. Cleared after [`FAILURE_PENALTY_TIME`].
     failure: Option<(Moment, Reason)>,
     /// Whether the `start` script failed on its last execution with this configuration. If so, this member's priority
     /// is treated as 0. Otherwise it would repeatedly displace a working leader and then fail again.
     has_start_failed: bool,
-    /// Whether the operator has to be told that the `start` script has failed. Unlike the lowered priority, this ends
-    /// with any reload.
+    /// Whether a failure of the `start` script is reported to the operator. Any reload clears this flag, whereas
+    /// `has_start_failed` survives a reload that leaves the election unchanged.
     pub(super) reports_failed_start: bool,
     /// Latest result of the votes.
     election_result: ElectionResult,
     /// Latest term that is completely over, which includes running the `stop` script.
     finished_term: u32,
-    /// See [`crate::election::Candidacy::retest_from`].
+    /// Time at which a rollout's script last ended on this host, after which connectivity to the voters is tested
+    /// again. See [`crate::election::Candidacy::retest_from`].
     pub(super) retest_from: Moment,
     condition: Condition,
-    /// See [`crate::election::CandidacyDetails::exclusion`].
+    /// Reason why an operator or the health check keeps this member from leading. See
+    /// [`crate::election::CandidacyDetails::exclusion`].
     exclusion: Option<Cause>,
 }
 
@@ -181,7 +186,7 @@ impl ElectionSchedule {
         if old.address != new.address {
             self.tenure.close_loss();
         }
-        // If both scripts have changed, the new `stop` is unlikely to undo the old `start`.
+        // If a reload changes both scripts, the new `stop` is unlikely to undo the old `start`, so keep the old `stop`.
         let is_other_task = new.is_witness || new.start != old.start && new.stop != old.stop;
         if !matches!(self.phase, TermPhase::Idle | TermPhase::Clearing(_)) && is_other_task && !old.is_witness
         {
@@ -199,12 +204,12 @@ impl ElectionSchedule {
         self.reports_failed_start = false;
     }
 
-    /// Returns whether the `stop` script has failed in a way that the operator has to know.
+    /// Returns whether a failure of the `stop` script needs the operator's attention.
     pub(super) fn has_failed_stop(&self) -> bool {
         self.effect.needs_attention() || self.phase == TermPhase::LateStop && self.is_stop_blocked()
     }
 
-    /// Returns whether a failure as the leader has turned the configured priority off.
+    /// Returns whether this member's priority is lowered to 0, because it has failed as the leader.
     pub(super) fn has_lowered_priority(&self) -> bool {
         self.rules().priority < self.config.rules.priority
     }
@@ -220,12 +225,14 @@ impl ElectionSchedule {
             || self.effect == StartEffect::Present && self.phase == TermPhase::LateStop
     }
 
-    /// Records that a `stop` script had failed before this schedule began, so that any failure of the next one counts.
+    /// Records that the `stop` script failed before this schedule was created, for example in the previous agent
+    /// process. If the next `stop` fails too, the failure is reported instead of being ignored as harmless.
     pub(super) fn mark_stuck(&mut self) {
         self.effect = StartEffect::Stuck;
     }
 
-    /// Returns the rules that apply now. A `stop` script from before a reload keeps its times.
+    /// Returns the voting rules that currently apply. While a `stop` script from before a reload is pending, its old
+    /// `timeout` applies, and the longer of the old and the new `stop_time`.
     fn rules(&self) -> VotingRules {
         let new = self.config.rules;
         let old = self.old_stop.as_ref().map(|(_, rules)| rules);
@@ -254,8 +261,9 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns the maximum time for which the `start` script or the address waits for more recent votes. The limit is
-    /// long enough that the wait does not end a term during a pause that the term would otherwise survive.
+    /// Returns how long the `start` script or the floating address may wait for a renewal of the lease before the
+    /// leader steps down. The limit is at least one lease, so that it does not end a term that the lease would have
+    /// kept alive.
     fn max_postponement(&self) -> Duration {
         match self.term_limit() {
             TermLimit::Lease => self.election_result.lease,
@@ -277,7 +285,8 @@ impl ElectionSchedule {
         now: Moment,
     ) -> Option<Action> {
         if let Some(result) = election_result {
-            // The scripts of the other leader may have changed something that both hosts share, such as a route.
+            // A second leader has just given way to this member. Run `start` again, because the scripts of that leader
+            // may have changed something that both hosts share, such as a route.
             if result.former_rivals != self.election_result.former_rivals {
                 self.due = now;
             }
@@ -286,7 +295,7 @@ impl ElectionSchedule {
         self.failure.take_if(|(at, _)| now >= *at + FAILURE_PENALTY_TIME);
         self.warn_if_overdue(now);
         self.exclusion = self.find_exclusion(host);
-        // A step without an action, such as an empty script, can lead to the next phase at once.
+        // Loop, because a phase that needs no action (for example, because its script is empty) ends immediately.
         loop {
             let before = self.phase;
             self.settle_first_stop(host);
@@ -308,7 +317,8 @@ impl ElectionSchedule {
         };
         let is_taken = self.address.is_taken_by_other_program();
         match (self.phase, reason_to_stop) {
-            // The first `stop` would end the service of a program such as keepalived, which still has the clients.
+            // Postpone the initial `stop` while another program, such as keepalived, has the floating address on this
+            // host. Clients still use this host, and the script would stop their service.
             (TermPhase::Stopping(reason @ (Reason::AgentStarted | Reason::ConfigChanged)), _)
                 if is_taken && self.execution == ExecutionState::None && self.old_stop.is_none() =>
             {
@@ -324,7 +334,8 @@ impl ElectionSchedule {
                 );
                 self.phase = TermPhase::Clearing(reason);
             }
-            // The address has moved to another member, so the postponed `stop` is due.
+            // The other program no longer has the address, and another member leads. Run the `stop` script that was
+            // postponed.
             (TermPhase::Idle, _)
                 if self.effect == StartEffect::Foreign && votes.has_other_leader && !is_taken =>
             {
@@ -355,8 +366,9 @@ impl ElectionSchedule {
                 self.phase = TermPhase::Stopping(Reason::LateVotes);
                 self.failure = Some((now, Reason::LateVotes));
             }
-            // The member keeps its votes while the other program reacts to the removal. Otherwise the other host of a
-            // pair could find the address vacant.
+            // Another program on this host also manages the address, and may briefly drop it when this member removes
+            // it. Keep the votes until that program has reacted. Otherwise the other host of a pair could find the
+            // address unused and take it.
             (TermPhase::Clearing(Reason::Address(_)), _) if self.address.awaits_other_program(now) => {}
             (TermPhase::Clearing(_), _) if self.address.has_no_addresses() => {
                 let owes_stop = self.unlaunched_stop.is_some() || self.execution != ExecutionState::None;
@@ -367,7 +379,7 @@ impl ElectionSchedule {
         }
     }
 
-    /// Ends the term, because this member could not take up the leader's task.
+    /// Ends the term and records a failure, because the `start` script has failed or the address could not be added.
     fn end_failed_term(&mut self, reason: Reason, now: Moment) {
         if matches!(self.phase, TermPhase::Starting | TermPhase::Active) {
             self.phase = TermPhase::Stopping(reason);

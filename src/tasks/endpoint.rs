@@ -1,4 +1,4 @@
-//! The servers that the checks `http` and `tcp` test, as users write them.
+//! Parses the URL of an `http` check and the address of a `tcp` check.
 
 use crate::model::{HostPort, Problem, problem};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 const HTTP_PORT: u16 = 80;
 const USER_AGENT: &str = concat!("serf/", env!("CARGO_PKG_VERSION"));
 
-/// Command for the URLs that `http` refuses. With `-f` alone, curl would take a redirect for a success.
+/// Command that error messages suggest for URLs that an `http` check does not support. It forbids redirects, because
+/// curl with only `-f` would treat a redirect as a success.
 const CURL: &str = "curl -fsSL --max-redirs 0 -o /dev/null";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +59,7 @@ impl Endpoint {
             );
         }
         let path = encode_path(path.strip_prefix('/').unwrap_or(path));
-        // A zone has a meaning only on this host, and servers refuse it.
+        // Strip the IPv6 zone from the `Host` header. The zone is meaningful only on this host, and servers reject it.
         let host = server.host.split('%').next().unwrap_or_default().into();
         let host = HostPort { host, port: server.port }.to_string();
         let host = host.strip_suffix(&format!(":{HTTP_PORT}")).unwrap_or(&host);
@@ -68,8 +69,8 @@ impl Endpoint {
         Ok(Endpoint { server, protocol: Protocol::Http { request } })
     }
 
-    /// Returns the addresses of the server, unless they need a lookup. `localhost` needs none, because a container may
-    /// lack `/etc/hosts`.
+    /// Returns the addresses of the server, or `None` if they require a DNS lookup. `localhost` is resolved without a
+    /// lookup, because a container may have no `/etc/hosts`.
     pub(crate) fn known_addresses(&self) -> Option<Vec<SocketAddr>> {
         let HostPort { host, port } = &self.server;
         if host.trim_end_matches('.').eq_ignore_ascii_case("localhost") {
@@ -88,7 +89,8 @@ fn check_characters(text: &str) -> Result<(), Problem> {
 
 fn parse_server(text: &str, default_port: u16) -> Result<HostPort, Problem> {
     let mut server = HostPort::parse_destination(text, default_port)?;
-    // A URL writes the percent sign before a zone as `%25` (RFC 6874). Digits alone are the index of an interface.
+    // In a URL, the percent sign before an IPv6 zone is encoded as `%25` (RFC 6874). Do not decode it if only digits
+    // follow, because the whole number is then an interface index.
     if let Some((ip, zone)) =
         server.host.split_once("%25").filter(|(_, zone)| zone.contains(|c: char| !c.is_ascii_digit()))
     {
@@ -103,13 +105,14 @@ fn parse_server(text: &str, default_port: u16) -> Result<HostPort, Problem> {
     Ok(server)
 }
 
-/// Encodes the bytes outside of ASCII, which many servers refuse in a request.
+/// Percent-encodes the non-ASCII bytes of a path, because many servers reject them in a request.
 fn encode_path(path: &str) -> String {
     let encode = |byte: u8| if byte.is_ascii() { char::from(byte).into() } else { format!("%{byte:02X}") };
     path.bytes().map(encode).collect()
 }
 
-/// Repeats only a plain URL, because others can contain a password, or need quotes in a shell.
+/// Returns an error that suggests a `curl` script for an unsupported URL. The message includes the URL only if it has
+/// no special characters, because such a URL could contain a password or need shell quoting.
 fn advise_curl(feature: &str, url: &str) -> Problem {
     let is_plain = url.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/._-".contains(&byte));
     let url = if is_plain { url } else { "'URL'" };

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 /// Maximum number of names in a log line.
 const MAX_LOGGED_NAMES: usize = 10;
 
-/// Events for the log, by their kind. Each kind gets its own line, so that a flood of user events cannot hide a
-/// `member-failed` event. The size is limited, however many events are added.
+/// Summary of events for the log, grouped by kind. Each kind gets its own line, so that a flood of user events cannot
+/// hide a `member-failed` event. Memory use is bounded regardless of the number of events.
 #[derive(Debug, Default)]
 pub struct EventSummary(BTreeMap<&'static str, KindSummary>);
 
-/// Number of events of one kind, and the first of their names or of the names of their members.
+/// Number of events of one kind, and the first few names: event names for user events, member names for member events.
 #[derive(Debug, Default)]
 struct KindSummary {
     count: usize,
@@ -21,7 +21,7 @@ struct KindSummary {
 }
 
 impl EventSummary {
-    /// Adds the event unless it is a query, whose sender notices the missing response.
+    /// Adds an event to the summary. Queries are ignored, because the sender of a query notices the missing response.
     pub fn add(&mut self, event: &Event) {
         match event {
             Event::User(user_event) => self.add_names(event.kind(), 1, [user_event.name.clone()]),
@@ -63,7 +63,8 @@ impl EventSummary {
     }
 }
 
-/// Names of user events for a log line, keyed by the event's position, so that an event in several queues counts once.
+/// Names of user events for a log line. The key is the event's sequence number, so that an event that is in several
+/// queues is listed only once.
 #[derive(Debug, Default)]
 pub(super) struct EventNames(BTreeMap<u64, Text>);
 

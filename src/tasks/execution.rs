@@ -47,10 +47,10 @@ pub struct JobStorage {
     pub if_unstored: IfUnstored,
 }
 
-/// Treatment of the script of a job that cannot be stored.
+/// What to do with a job's script if the job's record cannot be written to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfUnstored {
-    /// The script runs with a warning, because the script itself may make room on the disk.
+    /// The script runs anyway, and a warning is logged. The script may be the one that frees up disk space.
     Run,
     /// The script does not start.
     Refuse,
@@ -74,7 +74,7 @@ pub struct Launch {
     pub deadline: Moment,
     /// Event to pass to the script. `None` for checks and elections.
     pub event: Option<Arc<Event>>,
-    /// Facts to store for the next agent, if the script belongs to a job.
+    /// Job record to store for the next agent process, if the script belongs to a job.
     pub job: Option<JobStorage>,
     /// For the script of an election: the time until which no other member can take over.
     pub held_until: Option<Moment>,
@@ -108,9 +108,9 @@ pub enum Action {
     Interrupt(ScriptId),
     /// Sends a handler's response to a query, or reports that no handler responds.
     Respond(QueryKey, Option<Vec<u8>>),
-    /// Passes a report about jobs to the member.
+    /// Passes an update about jobs, checks or elections to the member, which responds to the callers of `serf run`.
     Report(JobUpdate),
-    /// Completes the files of a job, and records in them that its result is in the log.
+    /// Writes the final outcome of a job to its files, and marks the result as logged.
     Archive(EndedJob),
     Address(AddressTask),
     Arp(ArpTask),
@@ -132,15 +132,15 @@ pub struct StartError {
     pub message: String,
 }
 
-/// Cause of a failure that the output of a script shows.
+/// Cause of a script's failure, as detected in the script's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lack {
     Permission,
-    /// File descriptors, processes or memory.
+    /// The host has run out of file descriptors, processes or memory.
     Resources,
 }
 
-/// End of a script of any kind.
+/// Result of a finished script of any kind: handler, job, check or election script.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecutionEnd {
     /// Exit status and output. The result is `lost` if the exit status is unknown, or the script was interrupted.
@@ -153,7 +153,7 @@ pub struct ExecutionEnd {
 }
 
 impl ExecutionEnd {
-    /// Returns the end of a script that could not be started.
+    /// Returns the result for a script that could not be started.
     pub fn not_started(why: String) -> ExecutionEnd {
         ExecutionEnd {
             outcome: JobResult::Failed.with_message(format!("the script could not start: {why}")),
@@ -163,19 +163,20 @@ impl ExecutionEnd {
         }
     }
 
-    /// Returns the end of a script that was interrupted during its launch.
+    /// Returns the result for a script that was interrupted during its launch.
     pub fn abandoned() -> ExecutionEnd {
         ExecutionEnd::not_started("it was interrupted during its launch".into())
     }
 
-    /// Returns whether a program of the script is missing or not executable. A shell exits with the same statuses if a
-    /// shortage keeps it from starting a program.
+    /// Returns whether the script failed because a program is missing or not executable. Returns false if the output
+    /// shows that resources were exhausted, because a shell uses the same exit statuses in that case.
     pub(crate) fn lacks_program(&self) -> bool {
         matches!(self.outcome.exit_status.map(i32::from), Some(EXIT_NOT_EXECUTABLE | EXIT_NOT_FOUND))
             && self.lack != Some(Lack::Resources)
     }
 
-    /// Returns the result of a check or an election script, if it has one.
+    /// Maps the exit status of a check or an election script to a check state. Returns `None` if the exit status is
+    /// unknown or the script was interrupted.
     pub(super) fn check_state(&self) -> Option<CheckState> {
         match (self.outcome.result, self.outcome.exit_status) {
             (JobResult::Lost, _) => None,
@@ -192,7 +193,7 @@ pub(super) enum ExecutionState {
     #[default]
     None,
     Running(ScriptId),
-    /// The execution is being ended, and its result does not count.
+    /// The script has been interrupted, but has not exited yet. Its result will be ignored.
     Interrupted,
 }
 

@@ -8,9 +8,9 @@
 //! | `budget` | how many ARP packets the agent sends |
 //! | `window` | periodic steps share the wake-ups of their thread |
 //!
-//! `tasks/elections.rs` calls these rules, and `daemon/floating.rs` changes the interfaces and has the sockets.
-//! `election/address_health.rs` draws the conclusions from the replies. `election/holds.rs` explains why two members
-//! never hold an address at once, and which pauses an address outlasts.
+//! `tasks/elections.rs` calls these rules. `daemon/floating.rs` configures the interfaces and owns the sockets.
+//! `election/address_health.rs` evaluates the ARP replies. `election/holds.rs` explains why two members never hold an
+//! address at the same time, and how long an address survives without new votes.
 
 mod addresses;
 mod budget;

@@ -1,4 +1,5 @@
-//! Event handlers. Each has a queue of its own (`queue`), and `turns` decides when a handler waits for another one.
+//! Runs the event handlers. Each handler has its own queue (module `queue`). The module `turns` decides when a handler
+//! has to wait for another handler.
 
 mod queue;
 mod turns;
@@ -45,13 +46,15 @@ pub(super) struct HandlerQueues {
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
     last_position: u64,
-    /// Position of the last event that arrived while the agent was [`Protection::Unprotected`]. It is `u64::MAX` once
-    /// the current process has been unprotected, because events from that time may still be in transit.
+    /// Sequence number of the last event that arrived while the agent was [`Protection::Unprotected`], which means that
+    /// hosts outside the cluster could send events. Handlers for events up to this number must not use `serf as-root`.
+    /// The value is `u64::MAX` once the current process has been unprotected, because such events may still be in
+    /// transit.
     pub(super) last_unprotected: u64,
     timeout: Option<Duration>,
     /// Number of events that handlers have missed. An event counts once for each script that has missed it.
     pub(super) dropped: usize,
-    /// Limits warnings per queue. The key 0 stands for all queues.
+    /// Rate limit for warnings, keyed by the id of the queue. The key 0 is used for warnings that concern all queues.
     warning_limit: RateLimit<usize>,
 }
 
@@ -99,7 +102,7 @@ impl HandlerQueues {
         names.log(Level::Warn, "Dropped", &DropReason::HandlerRemoved.to_string());
     }
 
-    /// Drops all events of a queue, and records that its script does not respond to them.
+    /// Drops all events in a queue. For each dropped query, records that this handler will not respond.
     fn clear_queue(&mut self, queue: &mut Queue, names: &mut EventNames, actions: &mut Vec<Action>) {
         while let Some(QueuedEvent { position, event, .. }) = queue.remove(0) {
             self.unreported.record_dequeued(position, &event);
@@ -160,7 +163,8 @@ impl HandlerQueues {
         self.queues.iter().flat_map(Queue::unstarted_events).any(QueuedEvent::is_user_event)
     }
 
-    /// Removes the user events from the queues without reporting this, so that the snapshot keeps them.
+    /// Removes the user events from the queues when the agent stops. The removal is not reported to the snapshot, so
+    /// the snapshot keeps the events for the next agent process.
     pub(super) fn postpone_user_events(&mut self, actions: &mut Vec<Action>) {
         self.early_reports = self.take_progress(Moment::NEVER);
         let mut names = EventNames::default();
@@ -199,7 +203,8 @@ impl HandlerQueues {
         }
     }
 
-    /// Returns whether the script that is about to start is protected, which allows it to use `serf as-root`.
+    /// Returns whether the script that is about to start may use `serf as-root`. It may if only cluster hosts could
+    /// send events to the agent when the script's event arrived.
     pub(super) fn protection(&self, id: &ScriptId) -> Protection {
         let queue = self.queues.iter().find(|queue| ScriptId::Handler(queue.id) == *id);
         match queue.map(|queue| &queue.activity) {
@@ -288,8 +293,8 @@ impl HandlerQueues {
         })
     }
 
-    /// Starts each idle handler that has a queued event and whose turn has come. `first_job` returns the position of the
-    /// first job of a handler, for which later events have to wait.
+    /// Starts each idle handler that has a queued event and does not have to wait for another handler. `first_job`
+    /// returns the sequence number of a handler's first job. Events that arrived after that job wait for it.
     pub(super) fn tick(
         &mut self,
         first_job: impl Fn(&EventScript) -> u64,
@@ -320,7 +325,7 @@ impl HandlerQueues {
         self.responses.tick(now, actions);
     }
 
-    /// Removes and returns the event for which the handler at `index` may start now.
+    /// Removes and returns the next event for the handler at `index`, if the handler may start now.
     fn take_due_event(&mut self, index: usize, first_job: u64, now: Moment) -> Option<QueuedEvent> {
         let queue = &self.queues[index];
         if !matches!(queue.activity, Activity::Idle) || !queue.has_event_before(first_job) {
@@ -368,7 +373,7 @@ impl HandlerQueues {
             .fold(earliest.min(self.turns.next_release()), Moment::min)
     }
 
-    /// Records that the process of a handler has started, so that its event no longer waits.
+    /// Records that the process of a handler has started. Its event is then reported to the snapshot as dequeued.
     pub(super) fn confirm_launch(&mut self, id: usize) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
             && let Activity::Launching { queued, since } = &queue.activity

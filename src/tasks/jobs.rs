@@ -1,5 +1,6 @@
-//! Jobs of `serf run` on a target. A script job starts all handlers with its name at the same time, in order with the
-//! events in their queues. A check job waits until new executions of a health check have passed.
+//! Runs the jobs of `serf run` on a target. A script job starts all handlers with the job's name at the same time,
+//! after the events that were queued for them earlier. A check job waits until new executions of a health check have
+//! passed.
 
 use super::checks::{Check, CheckSchedule, RecentResult};
 use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains, ReplacedDrains};
@@ -42,7 +43,8 @@ enum NextStep {
 enum LaunchStage {
     /// No handler of the job has a process yet.
     Launching,
-    /// A handler has a process. The value is the time by which its launch has moved the deadline.
+    /// A process has been created for a handler. The field is the time that was added to the deadline to make up for
+    /// the launch.
     Launched(Duration),
 }
 
@@ -56,7 +58,7 @@ struct RunningJob {
     /// Drains of earlier jobs that this job has replaced. They are restored if no handler starts. `None` once a handler
     /// may have run.
     replaced_drains: Option<ReplacedDrains>,
-    /// Whether the files of the job have to be completed when its result is in the log.
+    /// Whether the final outcome has to be written to the job's files once the result has been logged.
     needs_archiving: bool,
 }
 
@@ -146,13 +148,14 @@ impl ScriptJobs {
         // verdict was `AwaitsBoot` because only the agent restarted.
         self.drains.record_success(id.run_id(), now);
         self.drains.set_check_timeout(id.run_id(), deadline.since(now));
-        // Use the same start time as the drain, so that the check execution that ends the drain also ends this job.
-        // Otherwise a host could return to service although its job fails.
+        // Count executions of the check from the same time as the drain does, so that the execution that ends the drain
+        // also ends this job. Otherwise the host could return to service although this job fails.
         let since = self.drains.time_of_success(&check, id.run_id()).unwrap_or(now);
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }
 
-    /// Ends a job that still waits. A job whose handlers are being launched goes on, because they may already have begun.
+    /// Ends a job if it is still waiting. A job whose handlers are being launched is not withdrawn, because their
+    /// scripts may already be running.
     pub(super) fn withdraw(&mut self, id: JobId, actions: &mut Vec<Action>) {
         if let Some(at) = self.waiting.iter().position(|job| job.id == id) {
             let outcome = JobResult::Skipped.with_message("withdrawn before the script started");
@@ -167,8 +170,8 @@ impl ScriptJobs {
         actions.push(Action::Report(JobUpdate::Ended(job.id, outcome)));
     }
 
-    /// Handles the result of storing the drains. On success, the drain times of the new drains begin. On failure, their
-    /// jobs are refused.
+    /// Handles the result of writing the drains to disk. On success, the drain delay starts for each new drain. On
+    /// failure, the jobs that requested the new drains fail without running their scripts.
     pub(super) fn handle_drain_write(&mut self, write: &DrainWrite, now: Moment, actions: &mut Vec<Action>) {
         let Err(why) = &write.result else { return self.drains.confirm_published(&write.drains, now) };
         while let Some(at) =
@@ -190,7 +193,7 @@ impl ScriptJobs {
         self.drains.end_for_operator(check, &self.unfinished_jobs());
     }
 
-    /// Returns the jobs whose handlers wait or run.
+    /// Returns the ids of the script jobs that are waiting or running.
     fn unfinished_jobs(&self) -> Vec<JobId> {
         self.waiting.iter().map(|job| job.id).chain(self.running.iter().map(|job| job.record.id)).collect()
     }
@@ -253,7 +256,7 @@ impl ScriptJobs {
         }
     }
 
-    /// Returns the time at which a waiting job starts or gives up.
+    /// Returns the time at which a waiting job either starts, because its drain delay is over, or times out.
     fn deadline_of(&self, waiting: &WaitingJob) -> Moment {
         match self.drains.progress(waiting.id) {
             DrainProgress::Until(until) => until,
@@ -360,8 +363,9 @@ impl ScriptJobs {
         actions.push(Action::Report(JobUpdate::Ended(id, outcome)));
     }
 
-    /// Ends the drains and the jobs whose checks have passed, and schedules the checks of the others. Returns the
-    /// reports of the jobs that have ended.
+    /// Polls the health checks that drains and jobs are waiting for. Ends each drain or job whose check has passed, and
+    /// each job that has timed out. Checks that have not passed yet are scheduled to run again soon. Returns the
+    /// reports about the jobs that have ended.
     pub(super) fn poll_checks(
         &mut self,
         checks: &mut BTreeMap<Text, CheckSchedule>,

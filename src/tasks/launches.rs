@@ -1,8 +1,8 @@
-//! Rules for the time between an [`Action::Start`](super::Action::Start) and the start of its process. That *launch*
-//! usually takes a millisecond, but seconds on a busy disk.
+//! Rules for the *launch* of a script: the time between an [`Action::Start`](super::Action::Start) and the creation of
+//! the process. A launch usually takes a millisecond, but can take seconds on a busy disk.
 //!
-//! **A launch is abandoned if its script is interrupted, or if it outlasts a time limit for which somebody waits.** The
-//! script then counts as not started at once, and its process is killed when it appears.
+//! **A launch is abandoned if its script is interrupted, or if the launch times out.** The script is then immediately
+//! reported as not started, and its process is killed as soon as it appears.
 
 use super::execution::{ElectionScript, Launch, ScriptId, StartError, StartErrorKind};
 use crate::model::{Moment, Text};
@@ -13,11 +13,11 @@ pub(super) const SLOW_LAUNCH: &str = "its launch takes too long; the disk may be
 /// Effect of a slow launch on the time limit of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TimeLimit {
-    /// The limit is the end of a query, so the launch and the script share the time.
+    /// The time limit is the deadline of a query, so a slow launch leaves less time for the script.
     Shared,
-    /// The launch and the script each get the whole time.
+    /// The time limit applies to the launch, and then starts again for the script.
     Separate,
-    /// The launch has no limit, because nothing would repeat the script.
+    /// The time limit applies only to the script. The launch never times out, because the script would not be retried.
     OnlyForScript,
 }
 
@@ -40,12 +40,12 @@ struct PendingLaunch<T> {
     handle: T,
     began: Moment,
     time_limit: TimeLimit,
-    /// Time from which the launch counts as hanging.
+    /// Time at which the launch times out.
     deadline: Moment,
     is_abandoned: bool,
 }
 
-/// News about a launch, for the owner to act on.
+/// Result of a launch, which the caller has to handle.
 #[derive(Debug)]
 pub struct LaunchReport<P> {
     pub id: ScriptId,
@@ -63,13 +63,13 @@ pub enum LaunchOutcome<P> {
         /// Time to add to [`Launch::deadline`].
         extension: Duration,
     },
-    /// Call `Scripts::fail_start`.
+    /// The launch has failed or timed out. Call `Scripts::fail_start`.
     Failed(StartError),
     /// The process of an abandoned launch has appeared. Kill it.
     Unwanted(P),
 }
 
-/// Launches that have not ended. `T` is the handle from which the owner gets the process.
+/// Pending launches. `T` is the handle from which the caller obtains the process once it has been created.
 #[derive(Debug)]
 pub struct Launches<T>(Vec<PendingLaunch<T>>);
 
@@ -80,7 +80,8 @@ impl<T> Default for Launches<T> {
 }
 
 impl<T> Launches<T> {
-    /// Begins a launch with `begin`. Fails if an earlier launch of the script hangs, because processes would pile up.
+    /// Starts a launch by calling `begin`. Fails if an earlier launch of the same script has timed out and is still
+    /// pending, because hanging launches would pile up.
     pub fn begin(
         &mut self,
         launch: &Launch,
@@ -103,8 +104,8 @@ impl<T> Launches<T> {
         Ok(())
     }
 
-    /// Abandons the launch of a script. Returns whether there was one; the owner then has to report the end of the
-    /// execution.
+    /// Abandons the pending launch of a script. Returns whether the script had such a launch. If so, the caller has to
+    /// report the execution as finished.
     pub fn abandon(&mut self, id: &ScriptId) -> bool {
         let launch = self.0.iter_mut().find(|it| it.id == *id && !it.is_abandoned);
         launch.map(|it| it.is_abandoned = true).is_some()
@@ -124,7 +125,8 @@ impl<T> Launches<T> {
         self.0.iter().filter(|it| !it.is_abandoned).map(|it| it.deadline).fold(Moment::NEVER, Moment::min)
     }
 
-    /// Returns the news since the last call. `take_result` returns `None` until a launch has ended.
+    /// Returns a report for each launch that has finished or timed out since the last call. `take_result` has to return
+    /// `None` while a launch is pending.
     pub fn poll<P>(
         &mut self,
         now: Moment,

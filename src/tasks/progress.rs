@@ -1,4 +1,5 @@
-//! Reports about the user events in the queues of the event handlers, from which the snapshot restores the queues.
+//! Reports to the snapshot which user events are in the queues of the event handlers, so that the queues can be
+//! restored after a restart.
 
 use crate::model::{Event, EventProgress, HandlerKey, Protection, WaitingEvent};
 use std::collections::BTreeMap;
@@ -32,14 +33,16 @@ impl UnreportedEvents {
         self.0.is_empty()
     }
 
-    /// Returns the position of the event of the next report, if that is the first report about the event.
+    /// Returns the sequence number of the next event to report, if that event is newly queued and has not been reported
+    /// before.
     pub(super) fn next_new_event(&self) -> Option<u64> {
         let (position, change) = self.0.first_key_value()?;
         matches!(change, Change::Queued(_)).then_some(*position)
     }
 
-    /// Removes the oldest change, and returns its report. `handlers_at` returns the handlers whose queues contain the
-    /// event at a position. `protection_at` returns whether the agent was protected when that event arrived.
+    /// Removes the oldest change, and returns its report. Both callbacks take an event's sequence number. `handlers_at`
+    /// returns the handlers whose queues contain the event. `protection_at` returns whether only cluster hosts could
+    /// send events when the event arrived.
     pub(super) fn pop_report(
         &mut self,
         handlers_at: impl Fn(u64) -> Vec<HandlerKey>,

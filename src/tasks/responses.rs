@@ -13,9 +13,11 @@ pub(crate) const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 struct PendingQuery {
     key: QueryKey,
-    /// Time from which responses are no longer held back. `None` once it has passed.
+    /// Time at which responses stop waiting for the handlers that precede them in the configuration. `None` once that
+    /// time has passed.
     respond_by: Option<Moment>,
-    /// Queues of the handlers, in the order of the configuration. Each has its response once the handler has one.
+    /// Queue id of each handler that may still respond, in the order of the configuration, with the handler's response
+    /// if it has finished.
     handlers: Vec<(usize, Option<Vec<u8>>)>,
     has_responded: bool,
 }

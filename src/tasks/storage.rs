@@ -45,7 +45,7 @@ impl WriteRetry {
         self.due.is_some()
     }
 
-    /// Makes a pending write due at once. An agent that is about to exit cannot wait for the interval.
+    /// Schedules the retry of a failed write immediately, because an agent that is about to exit cannot wait.
     pub fn make_due_now(&mut self) {
         self.due = self.due.min(Some(Moment::ZERO));
     }
@@ -69,7 +69,7 @@ pub struct DrainWrite {
 /// State of the file with the drains.
 #[derive(Debug)]
 pub struct DrainFile {
-    /// Drains that the file should contain. `None` before the first results of the scripts.
+    /// Drains that the file should contain. `None` until the script executor has sent its first results.
     drains: Option<DrainMap>,
     pub retry: WriteRetry,
 }
@@ -81,7 +81,7 @@ impl Default for DrainFile {
 }
 
 impl DrainFile {
-    /// Returns whether the owner has to write these drains now, and to call [`DrainFile::record`] afterwards.
+    /// Returns whether `drains` has to be written to the file now. After the write, call [`DrainFile::record`].
     pub fn needs_write(&self, drains: &DrainMap, now: Moment) -> bool {
         self.drains.as_ref() != Some(drains) || self.retry.is_due(now)
     }
@@ -91,8 +91,8 @@ impl DrainFile {
         self.retry.record(&write.result, now);
     }
 
-    /// Sets the tag of each stored drain to `drained`. The tags from the scripts do not show a new drain until its
-    /// write has been confirmed to the scripts.
+    /// Sets the tag of each stored drain to `drained`. This is needed because `Scripts::tags` does not include a new
+    /// drain until the script executor has been told that the write succeeded.
     pub fn add_stored_drains(&self, tags: &mut BTreeMap<Text, ResultTag>) {
         if !self.retry.is_pending() {
             for check in self.drains.iter().flat_map(DrainMap::keys) {
@@ -101,7 +101,7 @@ impl DrainFile {
         }
     }
 
-    /// Returns false if the check is known not to be drained.
+    /// Returns whether the check is drained. Also returns true while the drains are not known yet.
     pub fn may_be_drained(&self, check: &Text) -> bool {
         self.drains.as_ref().is_none_or(|drains| drains.contains_key(check))
     }

@@ -1,7 +1,8 @@
 //! This member's tags, which come from the configuration and from changes at run time.
 //!
-//! The changes are stored separately, so that a reload of the configuration does not revert them. The tags file
-//! contains the tags that were set. A configured tag that was deleted returns at the next start.
+//! Run-time changes are kept separately from the configured tags, so that a reload does not revert them. The tags file
+//! stores only the tags that were set, not the deletions. A configured tag that was deleted therefore comes back at the
+//! next start.
 //!
 //! The results of health checks and the roles in elections are tags, too, but they are not written to the file. An
 //! operator can set such a tag to `maintenance`. Until the operator deletes it, this value hides the result of the
@@ -23,12 +24,13 @@ pub struct OwnTags {
     /// Results of the configured health checks, and this member's roles in elections, by tag name. The value is `None`
     /// if a check has no result yet.
     results: BTreeMap<Text, Option<ResultTag>>,
-    /// This member's roles in elections that were removed from the configuration, until their `stop` scripts end.
+    /// This member's roles in elections that were removed from the configuration. Each role is kept until the
+    /// election's `stop` script has ended.
     ending: BTreeMap<Text, ResultTag>,
 }
 
-/// Returns whether an operator requests maintenance with this value. The short form does not count, because only the
-/// agent publishes it.
+/// Returns whether an operator requests maintenance with this tag value. The abbreviated form of `maintenance` is not
+/// accepted, because it is meant only for the agent's own announcements.
 fn requests_maintenance(value: &Text) -> bool {
     *value == ResultTag::Maintenance.as_str()
 }
@@ -142,8 +144,9 @@ impl OwnTags {
     }
 
     /// Returns a copy that uses a new configuration and keeps the run-time changes. Returns an error if the tags exceed
-    /// the size limit. `names` contains the names of all checks and elections. `warn` receives a warning for each
-    /// run-time tag that has one of these names, and for each name that is added during a maintenance of the host.
+    /// the size limit. `names` contains the names of all checks and elections. `warn` is called for each run-time tag
+    /// that has one of these names, and for each check or election that is added while the whole host is in
+    /// maintenance.
     pub fn with_config<'a>(
         &self,
         configured: Tags,
@@ -297,7 +300,7 @@ mod tests {
         (0..512).rev().find(is_accepted).unwrap();
         change(&mut own, &["vip=maintenance"], &[]).unwrap();
         own.update_results(BTreeMap::from([("vip".into(), ResultTag::Maintenance)]));
-        // The role stays the same until the election has learned of the deletion.
+        // The tag keeps its role until the election has processed the deletion.
         let tags = own.set_and_delete(BTreeMap::new(), vec!["vip".into()]).unwrap();
         assert_eq!(tags.encode().err(), None);
     }

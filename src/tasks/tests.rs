@@ -60,11 +60,12 @@ impl Bench {
         self.scripts.configure(&self.config, self.now);
     }
 
-    /// Returns the actions as text: the payload or the command of each started script, and `interrupt`.
+    /// Calls `Scripts::tick`, and returns the actions as text: the payload or the command for each started script, and
+    /// `interrupt` for each interrupted script.
     fn tick(&mut self) -> String {
         let mut actions =
             self.scripts.tick(std::slice::from_ref(&self.election_result), self.now, &mut Rng::with_seed(1));
-        // The votes change nothing about the role in these tests.
+        // These tests have no voting protocol, so copy the role from the candidacy into the election result.
         if let Some(candidacy) =
             self.scripts.candidacies().pop().filter(|it| it.role != self.election_result.role)
         {
@@ -100,23 +101,23 @@ impl Bench {
         text
     }
 
-    /// Reports that the oldest run has a process.
+    /// Confirms the launch of the oldest running script.
     fn confirm_launch(&mut self) {
         self.scripts.confirm_launch(&self.running[0], Duration::ZERO);
     }
 
-    /// Reports that the oldest run could not start.
+    /// Reports that the launch of the oldest running script has failed.
     fn fail_start(&mut self, kind: StartErrorKind) {
         let error = StartError { kind, message: "no process".into() };
         self.scripts.fail_start(&self.running.remove(0), error, self.now);
     }
 
-    /// Ends the oldest run, and returns the following actions.
+    /// Ends the oldest running script with this check state, and returns the resulting actions.
     fn finish(&mut self, state: CheckState) -> String {
         self.exit(state as u8)
     }
 
-    /// Ends the oldest run with an exit status, and returns the following actions.
+    /// Ends the oldest running script with this exit status, and returns the resulting actions.
     fn exit(&mut self, status: u8) -> String {
         let result = if status == 0 { JobResult::Ok } else { JobResult::Failed };
         let outcome = JobOutcome { exit_status: Some(status), ..result.with_message("") };
@@ -344,7 +345,7 @@ fn leader_continues_until_its_new_check_has_a_bad_result_or_is_in_maintenance() 
 #[test]
 fn leader_with_late_votes_steps_down_once_and_then_starts_anyway() {
     let mut bench = Bench::leader();
-    // Lets a tenth of a second pass, while the latest votes are always 0.7 s old.
+    // Advances the clock by 0.1 s, and renews the lease as if the votes always arrived 0.7 s late.
     let step = |bench: &mut Bench| {
         bench.now += MS(100);
         bench.election_result.lease_until = bench.now + MS(1300);

@@ -1,4 +1,5 @@
-//! Decides in which phases of a term this host has the floating addresses, and passes on the ARP requests for them.
+//! Decides in which phases of a term this host holds the floating addresses, and drives the ARP requests that test
+//! them.
 
 use super::{ElectionSchedule, TermPhase};
 use crate::election::{LapseCause, Readiness, Reason, Voters};
@@ -9,8 +10,9 @@ use crate::tasks::floating::{
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 
 impl ElectionSchedule {
-    /// Returns the task that closes the local connections to removed addresses, once these are gone for good. After a
-    /// lapse or a restart, the addresses may return to this host, and the connections would then go on.
+    /// Returns a task that closes local connections to the removed floating addresses, once it is clear that the
+    /// addresses will not return to this host. After a brief loss or a restart they may return, so the connections are
+    /// left open.
     pub(super) fn next_disconnection(&mut self) -> Option<AddressTask> {
         let has_withdrawn = matches!(
             self.condition.readiness,
@@ -18,7 +20,7 @@ impl ElectionSchedule {
         );
         let is_final = match self.phase {
             TermPhase::Idle | TermPhase::LateStop => has_withdrawn || self.election_result.has_other_leader,
-            // A reload may have dropped some of the addresses.
+            // An active leader has removed addresses if a reload took them out of the configuration.
             TermPhase::Active => self.address.holds_addresses(self.config.address.as_ref()),
             TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
         };
@@ -34,7 +36,8 @@ impl ElectionSchedule {
             {
                 (self.address.present.clone(), true)
             }
-            // The old `start` script may have added the very address that a reload has configured.
+            // Add no address until the `stop` script from before the reload has run. The old `start` script may have
+            // added the same address that the reload has configured, and the old `stop` would remove it.
             _ if self.old_stop.is_some() => (None, false),
             phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
         };
@@ -63,7 +66,7 @@ impl ElectionSchedule {
         matches!(self.condition.readiness, Readiness::Excluded(_))
     }
 
-    /// Returns what keeps another member from taking the addresses while they are on this host.
+    /// Returns the mechanism that prevents another member from taking the addresses while this host has them.
     fn safeguard(&self) -> Safeguard {
         let is_alone = self.election_result.reach.is_some_and(|reach| reach.is_isolated);
         let is_tested = |it: &Segments| it.is_asked_by_others() || is_alone && it.can_ask();
@@ -74,9 +77,11 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns the time and the cause of the loss, if the lifetime of the addresses or the term has just ended.
+    /// Returns the time and the cause to record if the addresses are lost now, because their lifetime or the term has
+    /// ended.
     fn explain_expiry(&self, now: Moment) -> Loss {
-        // The leader of a pair needs only its own vote, which is late only if the thread for the votes stands still.
+        // In a pair, a loss is always attributed to a stall of the agent. The leader needs only its own vote, and that
+        // vote is late only if the election thread has stalled.
         let is_stall = self.address.has_just_stalled(now) || self.config.rules.voters == Voters::Pair;
         let cause = if is_stall { LapseCause::Stall } else { LapseCause::LateVotes };
         Loss { at: self.address.expires.map_or(now, |at| at.min(now)), cause }

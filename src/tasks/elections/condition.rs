@@ -5,7 +5,8 @@ use crate::election::{Cause, Readiness, Reason};
 use crate::model::{Moment, Role};
 
 impl ElectionSchedule {
-    /// Returns the cause for the history, if an operator or the check keeps this member from leading.
+    /// Returns the reason why an operator or the health check keeps this member from leading, if there is one. The
+    /// reason is recorded in the election's history.
     pub(super) fn find_exclusion(&self, host: HostState) -> Option<Cause> {
         let check = || self.config.check.clone().unwrap_or_default();
         match host.check {

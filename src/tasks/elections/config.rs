@@ -1,4 +1,4 @@
-//! Settings of an election, as the scripts need them. `config/leader.rs` reads them from the files.
+//! Settings of an election that control its scripts. `config/leader.rs` parses them from the configuration files.
 
 use crate::election::VotingRules;
 use crate::model::Text;
@@ -28,8 +28,9 @@ pub struct ElectionConfig {
 }
 
 impl ElectionConfig {
-    /// Returns a warning if the check of this election names one of its floating addresses. Such a check tests the
-    /// leader instead of this host, and cannot pass again once no host has the address.
+    /// Returns a warning if the election's health check refers to one of the election's floating addresses. Such a
+    /// check tests the current leader instead of this host. Once no host has the address, the check can never pass
+    /// again.
     pub(crate) fn find_circular_check(&self, checks: &[Check]) -> Option<String> {
         let check = checks.iter().find(|check| Some(&check.name) == self.check.as_ref())?;
         let text = match &check.method {
@@ -51,11 +52,11 @@ fn names_address(text: &str, ip: IpAddr) -> bool {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != separator).any(|word| word.parse() == Ok(ip))
 }
 
-/// Consequence of a failed check for this member: the setting `last_resort`.
+/// What this member does when the election's health check fails. Configured by the setting `last_resort`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfCheckFails {
     Withdraw,
-    /// The member leads only while no member with a passing check can.
+    /// The member may still lead, but only if no member with a passing check is available.
     LeadAsLastResort,
 }
 

@@ -1,5 +1,5 @@
-//! Tracks whether the task of a leader may be active on this host. That decides whether a failed `stop` script is
-//! reported, and whether a postponed one still has to run.
+//! Tracks whether the effects of an election's `start` script may be present on this host. This determines whether a
+//! failure of the `stop` script is reported, and whether a postponed `stop` still has to run.
 
 use crate::model::JobResult;
 use crate::tasks::execution::ExecutionEnd;
@@ -11,7 +11,8 @@ pub(super) enum StopOutcome {
     Succeeded,
     /// The script has failed, possibly because it had nothing to undo.
     Failed,
-    /// The script has timed out, or lacks a program, a permission or resources.
+    /// The script has timed out, or has failed because of a missing program, missing permissions or exhausted
+    /// resources.
     Broken,
 }
 
@@ -25,13 +26,14 @@ impl From<&ExecutionEnd> for StopOutcome {
     }
 }
 
-/// State of the `stop` that a candidate runs before its first term. If the service is still starting then, the script
-/// fails, and the service may come up in the role of the leader.
+/// State of the initial `stop` script, which a candidate runs before its first term. If the managed service is still
+/// starting at that time, the script fails, and the service may then come up in the leader's role. The script is
+/// therefore retried once the health check passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FirstStop {
-    /// The script has not ended, and the election's check had not passed at its launch.
+    /// The initial `stop` has not finished yet, and the election's check had not passed when it was launched.
     Early,
-    /// The early script has failed, and runs once more when the check passes.
+    /// The initial `stop` failed before the check passed. It is retried once, when the check passes.
     Owed,
     Settled,
 }
@@ -52,19 +54,20 @@ pub(super) enum StartEffect {
     /// No `start` has succeeded since the last `stop`.
     #[default]
     Absent,
-    /// The first `stop` has been postponed, because another program had the address. That program may have started the
-    /// task, and leaves it running when it ends.
+    /// The initial `stop` has been postponed, because another program, such as keepalived, had the floating address.
+    /// That program may have started the leader's service, and does not stop the service when it exits.
     Foreign,
     Present,
-    /// The `stop` script has failed after a `start`, so this host may act as the leader beside another one.
+    /// The `stop` script has failed after a successful `start`, so this host may still act as the leader while another
+    /// member leads.
     Stuck,
-    /// The `stop` script is broken, and no earlier `start` is known.
+    /// The `stop` script could not do its work (`StopOutcome::Broken`), and no earlier `start` is on record.
     Unknown,
 }
 
 impl StartEffect {
-    /// Returns the state after a `stop` script. Many scripts fail if they have nothing to undo, so without an earlier
-    /// `start`, only a broken script counts.
+    /// Returns the state after a `stop` script has ended. An ordinary failure is ignored if no `start` came before,
+    /// because many scripts fail when they have nothing to undo. `StopOutcome::Broken` is never ignored.
     pub(super) fn after_stop(self, outcome: StopOutcome) -> StartEffect {
         match (outcome, self) {
             (StopOutcome::Succeeded, _) => StartEffect::Absent,
@@ -78,7 +81,8 @@ impl StartEffect {
         matches!(self, StartEffect::Stuck | StartEffect::Unknown)
     }
 
-    /// Returns the state after a reload, with which the operator confirms that a failed `stop` has been dealt with.
+    /// Returns the state after a reload. A reload clears a failed `stop`, because it is the operator's way to
+    /// acknowledge the failure.
     pub(super) fn after_reload(self) -> StartEffect {
         if self.needs_attention() { StartEffect::Absent } else { self }
     }

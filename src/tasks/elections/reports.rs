@@ -1,4 +1,4 @@
-//! Describes the state of this member for the votes, for rollouts, and for the tag of the election.
+//! Reports this member's state in an election to the voting protocol, to rollouts, and in the election's tag.
 
 use super::{Condition, ElectionConfig, ElectionSchedule, TermPhase};
 use crate::election::{Candidacy, CandidacyDetails, IfStalled, Voters};
@@ -53,9 +53,9 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns this member's state in the election for a rollout, or `None` if the election was removed. Unlike the
-    /// tag, the result is `starting` or `isolated` whenever the member's votes are not known to get through, even in
-    /// maintenance or after a failure.
+    /// Returns this member's state in the election as reported to a rollout, or `None` if the election was removed. The
+    /// role is `starting` or `isolated` until this member is known to exchange votes with the others. This differs from
+    /// the election's tag, which would show maintenance or a failure instead.
     pub(in crate::tasks) fn voter_state(&self) -> Option<VoterState> {
         let result = &self.election_result;
         let role = match result.reach.filter(|reach| reach.since == self.retest_from && result.grants_votes) {

@@ -1,4 +1,4 @@
-//! Decides when `start` and `stop` run, and what follows from their ends.
+//! Decides when an election's `start` and `stop` scripts run, and handles their results.
 
 use super::effect::{FirstStop, StartEffect, StopOutcome};
 use super::{ElectionSchedule, HostState, RequiredCheck, TermPhase, UnlaunchedStop};
@@ -46,13 +46,15 @@ impl ElectionSchedule {
         Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
     }
 
-    /// Repeats a first `stop` that has failed before the check passed, once the check passes.
+    /// Retries the initial `stop` script once the health check passes, if the script failed while the service was
+    /// starting.
     pub(super) fn settle_first_stop(&mut self, host: HostState) {
         if host.check != RequiredCheck::Passing || self.execution != ExecutionState::None {
             return;
         }
         if self.first_stop == FirstStop::Owed {
-            // With `last_resort`, this member may have won already, and its `start` then sets the role of the service.
+            // Do not retry if this member has already won the election, which `last_resort` allows before the check
+            // passes. The `start` script then sets the role of the service.
             let has_won = self.election_result.term > self.finished_term;
             if self.phase != TermPhase::Idle || has_won || self.is_removed || host.is_stopping {
                 return;
@@ -63,14 +65,14 @@ impl ElectionSchedule {
         self.first_stop = FirstStop::Settled;
     }
 
-    /// Returns whether the `start` script is due and may begin. Also records whether the script or the address waits
-    /// for more recent votes.
+    /// Returns whether the `start` script is due and may begin. Also records whether the script or the floating address
+    /// is waiting for a renewal of the lease.
     fn may_start(&mut self, now: Moment) -> bool {
         let votes = &self.election_result;
         let leads = matches!(self.phase, TermPhase::Starting | TermPhase::Active);
         let is_due = leads && self.execution == ExecutionState::None && now >= self.due;
-        // If the agent is killed, the effects of the script must have this much time to expire before the next leader
-        // begins.
+        // Run `start` only if the votes stay valid for long enough. If the agent is killed, the effects of the script
+        // need this time to expire before another member can become the leader.
         let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
         let has_time = has_time || self.accepts_late_votes || self.config.start.is_empty();
         let has_address = self.address.holds_addresses(self.config.address.as_ref());
@@ -125,7 +127,7 @@ impl ElectionSchedule {
         }
     }
 
-    /// Makes `start` due. This has no effect unless this member leads.
+    /// Schedules the `start` script to run again immediately. Has no effect unless this member is the leader.
     pub(in crate::tasks) fn repeat_start(&mut self, now: Moment) {
         self.due = now;
     }
@@ -143,7 +145,8 @@ impl ElectionSchedule {
         }
     }
 
-    /// Records the end of `stop`. The other members wait until then, whether the script succeeds or not.
+    /// Records that the `stop` script has ended. The handover to another member can then proceed, even if the script
+    /// has failed.
     fn finish_stop(&mut self, outcome: StopOutcome, now: Moment) {
         self.effect = self.effect.after_stop(outcome);
         self.first_stop = self.first_stop.after_stop(outcome);

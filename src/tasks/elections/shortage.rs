@@ -1,10 +1,12 @@
-//! Decides what follows if `start` or `stop` cannot be launched, as when the process table is full.
+//! Handles a `start` or `stop` script that cannot be launched, for example because the process table is full.
 //!
-//! **A repeated `start` is tried again every second, and ends the term after ten seconds.** The service may need no new
-//! process, so the shortage alone does not turn the priority off. A first `start` fails at once.
+//! **The periodic `start` of an active leader is retried every second, and the leader steps down after ten seconds.**
+//! The member keeps its priority, because its service may still work without new processes. The first `start` of a term
+//! is not retried.
 //!
-//! **A `stop` is tried until it runs, and the leader keeps its votes meanwhile.** Only the leader of a pair hands over
-//! after `timeout`, if the other host is ready; it is no candidate until its `stop` has run.
+//! **A `stop` is retried until it runs, and the leader keeps its votes meanwhile.** The exception is the leader of a
+//! pair, which hands over after `timeout` if the other host is ready. The former leader cannot be elected again until
+//! its `stop` has run.
 
 use super::{ElectionSchedule, TermPhase};
 use crate::election::Reason;
@@ -14,7 +16,7 @@ use crate::tasks::launches::SLOW_LAUNCH;
 use std::time::Duration;
 
 const START_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum time for which a repeated `start` is tried again.
+/// Maximum time for which the leader retries launching its periodic `start` script before it steps down.
 const START_PATIENCE: Duration = Duration::from_secs(10);
 const STOP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -64,7 +66,8 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns the time at which a hanging first launch of `stop` is reported. The launch itself goes on.
+    /// Returns the time at which the first attempt to launch `stop` is reported as hanging. The attempt is not
+    /// cancelled.
     pub(super) fn stop_launch_limit(&self) -> Option<Moment> {
         Some(self.unlaunched_stop.filter(|stop| stop.retry.is_none())?.since + self.rules().timeout)
     }
@@ -75,13 +78,14 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns the earliest time of the next attempt to launch `stop`, if one has failed.
+    /// Returns the earliest time at which the launch of `stop` is retried. Returns `None` if no attempt has failed.
     pub(super) fn stop_retry(&self) -> Option<Moment> {
         self.unlaunched_stop?.retry
     }
 
-    /// Returns the time at which this member hands over although its `stop` has not been launched. Without a successor,
-    /// that would only take the address away from a service that may still work.
+    /// Returns the time at which the leader of a pair hands over even though its `stop` script has not been launched.
+    /// Returns `None` unless the other host is ready to lead, because stepping down without a successor would only take
+    /// the address away from a service that may still work.
     pub(super) fn forced_handover_time(&self) -> Option<Moment> {
         let may_hand_over =
             matches!(self.phase, TermPhase::Stopping(_)) && self.election_result.has_ready_partner;

@@ -1,10 +1,11 @@
 //! Decides when the floating addresses of an election are added, renewed, announced and removed.
 //!
-//! The leader adds them with a lifetime that ends before its votes do. So the kernel removes them before another member
-//! can take over, even if the agent is killed or frozen. Only in a pair can the lifetime be longer: see [`Safeguard`].
+//! The leader adds the addresses with a lifetime that ends before its votes expire. The kernel therefore removes them
+//! before another member can take over, even if the agent is killed or frozen. The lifetime can be longer only in a
+//! two-host election (`pair`): see [`Safeguard`].
 //!
-//! The leader checks the addresses often, but renews them only as often as their lifetime demands. Each renewal is a
-//! change of an address for the other programs on the host, and some of them wait until such changes have ceased.
+//! The leader checks the addresses often, but renews them only as often as their lifetime requires. Other programs on
+//! the host see each renewal as an address change, and some of them react only after the changes have stopped.
 
 use super::budget::ArpBudget;
 use super::window::Window;
@@ -16,41 +17,45 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval at which the leader checks the addresses, and thereby notices a lost link or a missing address.
+/// Interval at which the leader checks the addresses, in order to detect a lost link or a missing address.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval at which the leader renews addresses with a long lifetime. ntpd looks for new addresses only after two
-/// seconds without a change.
+/// Interval at which the leader renews addresses with a long lifetime. It is longer than two seconds, because ntpd
+/// picks up new addresses only after two seconds without any address change.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 /// Remaining lifetime below which the leader renews the addresses at every check, so that they survive a short stall of
 /// the agent.
 const LIFETIME_RESERVE: Duration = Duration::from_secs(2);
-/// Maximum lifetime of an address. A timer of Linux can be late by an eighth of its duration, and for longer lifetimes
-/// that can exceed [`ADDRESS_EXPIRY_DELAY`].
+/// Maximum lifetime of an address. A Linux timer can fire late by an eighth of its duration. With a longer lifetime,
+/// the kernel could remove the address later than [`ADDRESS_EXPIRY_DELAY`] allows for.
 pub(crate) const MAX_ADDRESS_LIFETIME: Duration = Duration::from_secs(10);
 /// Time allowed for a renewal to reach the kernel. The last renewal before the votes expire is scheduled this much
 /// earlier.
 const LAST_RENEWAL_MARGIN: Duration = Duration::from_millis(25);
-/// Interval at which the other members check that they could hold the addresses.
+/// Interval at which a member that is not the leader checks whether it could hold the addresses.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between the removal of an address that another program has added too, and the next inspection. keepalived takes
-/// the removal for that of its own address, and gives the address up for almost a second.
+/// Delay before the next inspection after the agent has removed an address that another program had also added.
+/// keepalived reacts as if its own address had been removed, and gives the address up for almost a second.
 const OTHER_PROGRAM_DELAY: Duration = Duration::from_secs(2);
-/// Maximum interval between two announcements. After a takeover, the interval doubles until it reaches this value.
+/// Maximum interval between two announcements (gratuitous ARP). After a takeover, the interval doubles until it reaches
+/// this value.
 const MAX_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Minimum delay of a step that counts as a stall of the agent.
+/// Minimum time by which a scheduled step must be late for the agent to be considered stalled.
 const MIN_STALL: Duration = Duration::from_millis(500);
-/// Time after a stall in which it counts as the cause of a loss. The `stop` script may run in between.
+/// Time after a stall of the agent during which a loss of the addresses is attributed to that stall. The loss can come
+/// later than the stall, because the `stop` script may run in between.
 const STALL_AFTERMATH: Duration = Duration::from_secs(5);
-/// Maximum time by which Linux removes an address before the end of its lifetime, as this thread has measured it.
+/// Tolerance for an address that Linux expires earlier than the agent has calculated. An address that disappears within
+/// this time before its expiry is treated as expired, not as removed by another program.
 const EARLY_EXPIRY: Duration = Duration::from_millis(100);
 
-/// Means by which other members are kept from taking the addresses while they are on this host.
+/// Mechanism that prevents other members from taking the addresses while this host has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Safeguard {
     Votes,
-    /// In addition, the other host of a pair waits while the addresses answer its ARP requests. They therefore get a
-    /// lifetime of two seconds where the votes allow only one, so that they outlast a longer stall of the agent.
+    /// The votes protect the addresses, and the other host of a pair also waits as long as its ARP requests for them
+    /// get replies. If the votes would allow a lifetime of only one second, the addresses therefore get two seconds, so
+    /// that they survive a longer stall of the agent.
     VotesAndArp,
 }
 
@@ -78,15 +83,15 @@ pub(crate) struct Loss {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressConfig {
     pub addresses: Vec<Network>,
-    /// Name of the network interface for the addresses that name none. If `None`, each of these goes to the interface
-    /// that is in its network.
+    /// Default network interface for addresses that do not specify their own. If `None`, each such address is added to
+    /// the interface that is in the same subnet.
     pub interface: Option<String>,
-    /// Addresses that name an interface of their own, each with that name.
+    /// Addresses that specify their own interface, each with the name of that interface.
     pub own_interfaces: Vec<(IpAddr, String)>,
 }
 
 impl AddressConfig {
-    /// Returns the name of the interface that an address names itself.
+    /// Returns the interface that is specified for this particular address, ignoring the default `interface`.
     pub(crate) fn own_interface(&self, ip: IpAddr) -> Option<&str> {
         self.own_interfaces.iter().find(|(address, _)| *address == ip).map(|(_, name)| name.as_str())
     }
@@ -102,7 +107,8 @@ impl AddressConfig {
         self.addresses.iter().map(hash).fold(0, u32::wrapping_add)
     }
 
-    /// Returns the addresses that `other` lacks or puts on another interface, or `None` if there are none.
+    /// Returns the addresses that are missing from `other`, or are on a different interface in `other`. Returns `None`
+    /// if there are no such addresses.
     fn without(&self, other: &AddressConfig) -> Option<Arc<AddressConfig>> {
         let is_kept = |address: &Network| {
             self.named_interface(address.ip) == other.named_interface(address.ip)
@@ -114,10 +120,10 @@ impl AddressConfig {
     }
 }
 
-/// Action that the owner has to perform on the addresses.
+/// Operation on the floating addresses that the caller has to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressStep {
-    /// Check that this host could hold them.
+    /// Check whether this host could hold the addresses.
     Inspect,
     /// Check that this host still holds the addresses. If `renews` is set, set their lifetime to the
     /// [`address_lifetime`] for `gone_by`. If `announces` is set, announce them. Do both if an address was missing.
@@ -127,12 +133,14 @@ pub enum AddressStep {
         announces: bool,
     },
     Remove,
-    /// Close the connections that have one of the addresses at both ends, unless this host still has that address. Such
-    /// a connection cannot send without its source address, so its program would wait for a quarter of an hour.
+    /// Close the local connections that have one of the addresses at both ends, unless this host still has that
+    /// address. Such a connection cannot send once its source address is gone, so the program that uses it would hang
+    /// for about 15 minutes.
     Disconnect,
 }
 
-/// Request to the owner, who has to execute it at once and pass the result to `Scripts::finish_address_step`.
+/// Operation on the floating addresses of an election. The caller has to execute it immediately, and pass the result to
+/// `Scripts::finish_address_step`.
 #[derive(Debug)]
 pub struct AddressTask {
     pub election: Text,
@@ -143,8 +151,8 @@ pub struct AddressTask {
 /// Result of an [`AddressTask`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressResult {
-    /// The step has succeeded without a renewal of the addresses. After [`AddressStep::Hold`], no renewal was needed,
-    /// or the votes expire too soon.
+    /// The step has succeeded, and has not renewed the addresses. For [`AddressStep::Hold`], this means that no renewal
+    /// was needed, or that the votes expire too soon for a renewal.
     Done,
     Held {
         lifetime: Duration,
@@ -152,7 +160,7 @@ pub enum AddressResult {
     },
     /// This host cannot hold the addresses, for this reason.
     Unfit(AddressObstacle),
-    /// The kernel has refused a change for a reason that an inspection would not find.
+    /// The kernel has rejected the change, for a reason that `AddressStep::Inspect` cannot detect in advance.
     Refused,
 }
 
@@ -173,9 +181,9 @@ fn last_renewal_time(held_until: Moment) -> Moment {
 pub(crate) struct AddressSchedule {
     /// Addresses that may be on this host, and have to be removed before the votes are released.
     pub(crate) present: Option<Arc<AddressConfig>>,
-    /// Addresses of the last removal, until their connections have been closed.
+    /// Addresses that were removed last. They are kept here until the local connections to them have been closed.
     pub(crate) removed: Option<Arc<AddressConfig>>,
-    /// Time by which the kernel has removed the present addresses, even if the agent cannot.
+    /// Time by which the kernel will have expired the addresses in `present`, even if the agent fails to remove them.
     gone_at: Moment,
     /// End of the lifetime of the addresses. `None` unless the last renewal has succeeded.
     pub(crate) expires: Option<Moment>,
@@ -196,7 +204,7 @@ pub(crate) struct AddressSchedule {
     pub(crate) deadline: Moment,
     /// Time of the last call of [`AddressSchedule::record_run`].
     last_run: Moment,
-    /// Time at which the latest stall of the agent has ended, if this host had the addresses then.
+    /// Time at which the agent last resumed after a stall. Only stalls while this host had the addresses are recorded.
     stalled_until: Option<Moment>,
     /// Reason why this host cannot hold the addresses.
     pub(crate) obstacle: Option<AddressObstacle>,
@@ -208,7 +216,8 @@ impl AddressSchedule {
         AddressSchedule { present: config, ..AddressSchedule::default() }
     }
 
-    /// Returns whether exactly these addresses are on this host. Without any addresses, that is always true.
+    /// Returns whether this host holds exactly the addresses in `config`. If `config` is `None`, returns whether it
+    /// holds none.
     pub(crate) fn holds_addresses(&self, config: Option<&Arc<AddressConfig>>) -> bool {
         self.present.as_ref() == config && self.expires.is_some() == config.is_some()
     }
@@ -232,7 +241,8 @@ impl AddressSchedule {
         self.announcements = (now, now);
     }
 
-    /// Records that the agent runs, and whether it is late. Call this before each tick, and before the result of a step.
+    /// Detects a stall of the agent by comparing `now` with the time at which this schedule was due to run. Call this
+    /// before each tick, and before handling the result of a step.
     pub(crate) fn record_run(&mut self, now: Moment) {
         let expected = self.deadline.max(std::mem::replace(&mut self.last_run, now));
         if self.expires.is_some() && now >= expected + MIN_STALL {
@@ -244,8 +254,9 @@ impl AddressSchedule {
         self.stalled_until.is_some_and(|at| now < at + STALL_AFTERMATH)
     }
 
-    /// Returns the loss of an address that an [`AddressStep::Hold`] has found missing. Late votes cannot be its cause,
-    /// because a punctual tick would then have removed the addresses instead.
+    /// Returns the time and the cause of the loss when an [`AddressStep::Hold`] finds an address missing. The cause is
+    /// another program or a stall of the agent. It cannot be late votes, because in that case a tick would already have
+    /// removed the addresses.
     pub(crate) fn explain_missing_address(&self, now: Moment) -> Loss {
         let expires = self.expires.unwrap_or(now);
         if now + EARLY_EXPIRY < expires {
@@ -291,7 +302,7 @@ impl AddressSchedule {
         }
         let unwanted =
             self.present.as_ref().and_then(|present| match config.filter(|_| is_wanted && !has_lapsed) {
-                // A reload must not interrupt the addresses that stay.
+                // After a reload, remove only the addresses that are no longer configured, so that the others stay up.
                 Some(config) => present.without(config),
                 None => {
                     self.expires = None;
@@ -308,14 +319,15 @@ impl AddressSchedule {
             return None;
         };
         if std::mem::replace(&mut self.reunions, votes.reunions) != votes.reunions {
-            // Hosts on the other side of a partition have missed the announcements.
+            // A voter is reachable again, so a partition may have healed. Announce the addresses again, because the
+            // hosts on the other side have missed the earlier announcements.
             self.restart_announcements(now);
         }
         let held_until = votes.held_until;
         let is_new = self.present.as_ref() != Some(config);
         let gone_by = safeguard.map_or(held_until, |it| it.gone_by(held_until, now));
-        // After a reload has lowered `stop_time` or ended a pair, the addresses could outlive the votes, so their lifetime
-        // has to be shortened.
+        // Shorten the lifetime if the addresses would outlive the votes. This happens after a reload has lowered
+        // `stop_time` or turned `pair` off.
         let is_too_long = gone_by < self.gone_at;
         if may_renew && (is_new || is_too_long || self.next_check_time(held_until).is_open(now)) {
             let renews = is_new || is_too_long || self.needs_renewal(gone_by, now);

@@ -9,8 +9,8 @@ use crate::model::Moment;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Maximum number of ARP packets per second, for up to eight addresses. It leaves one of the 15 packets that switches
-/// allow for the kernel's own requests.
+/// Maximum number of ARP packets per second, for up to eight addresses. Switches allow 15, and one of those is left for
+/// the kernel's own requests.
 const MAX_PACKETS: u32 = 14;
 
 /// Priority of an ARP request within the rate limit.
@@ -18,7 +18,7 @@ const MAX_PACKETS: u32 = 14;
 pub(super) enum Urgency {
     /// A periodic request, to which the leader is expected to reply.
     Regular,
-    /// A quick retry, because the leader has just stopped replying, or before a takeover in a pair.
+    /// A fast retry. It is sent when the leader has just stopped replying, and before a takeover in a pair.
     Repetition,
 }
 
@@ -31,8 +31,9 @@ pub(crate) struct ArpBudget {
 }
 
 impl ArpBudget {
-    /// Returns the minimum interval between two announcements of the same address. It limits the total to six
-    /// announcements per second, or to one per address if there are more addresses.
+    /// Returns the minimum interval between two announcements of the same address. The interval limits all addresses
+    /// together to six announcements per second. With more than six addresses, each is announced at most once per
+    /// second.
     pub(crate) fn announcement_interval(&self) -> Duration {
         SECOND.min(SECOND * self.addresses / 4)
     }
@@ -48,8 +49,8 @@ impl ArpBudget {
         SECOND.max(SECOND * candidates.saturating_sub(1) / self.max_requests_per_second())
     }
 
-    /// Returns the time of a candidate's first ARP request to a new leader. All candidates see that leader at the same
-    /// time, so each one waits for a part of the interval that depends on its rank.
+    /// Returns the time of a candidate's first ARP request to a new leader. All candidates learn of the new leader at
+    /// the same time, so their requests are staggered over the interval by rank.
     pub(super) fn first_request_time(&self, rank: u32, candidates: u32, now: Moment) -> Moment {
         let interval = self.regular_request_interval(candidates);
         let turn = now + interval * rank / candidates;

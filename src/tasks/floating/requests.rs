@@ -4,7 +4,8 @@
 //!
 //! A broken switch port affects all addresses of the segment, so a candidate tests only the first address that it can
 //! test. The leader tests each address in rotation and expects no reply: a reply means that another host also has the
-//! address. In a pair, the candidates also ask while they hear no leader, and `election/pair.rs` evaluates the result.
+//! address. In a pair, the candidates also send requests while no leader is known, and `election/pair.rs` evaluates the
+//! result.
 
 use super::addresses::AddressConfig;
 use super::budget::Urgency;
@@ -16,17 +17,18 @@ use std::time::Duration;
 
 /// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a candidate waits for the leader's reply to a regular ARP request. The network can span distant sites,
-/// and a candidate that misses the replies is passed over, or in a pair takes the address too.
+/// Timeout for the leader's reply to a regular ARP request. It is generous, because the network can span distant sites.
+/// A candidate that misses the replies is not chosen as the next leader or, in a pair, takes the address while the
+/// leader still has it.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time for which a candidate waits for the reply to any other ARP request. It is shorter, because a takeover waits for
-/// several of them.
+/// Timeout for the reply to an ARP request that is not a regular test of the leader. It is shorter than
+/// `LEADER_REPLY_TIMEOUT`, because a takeover has to wait for several of these timeouts in a row.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// Number of recent ARP requests that are evaluated. In a working network, at least one of them gets a reply, even if
 /// many frames are lost.
 const RECENT_REQUESTS: usize = 12;
-/// Minimum number of rounds with a reply, or with an ARP request from another candidate, for a connection to count as
-/// working.
+/// Minimum number of rounds in which a host's ARP replies or requests must arrive before the link to that host is
+/// considered working. A round is one ARP request and the wait for its replies.
 const STEADY_ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,10 +52,10 @@ pub struct ArpTask {
     pub step: ArpStep,
 }
 
-/// Result of a [`ArpTask`].
+/// Result of an [`ArpTask`].
 #[derive(Debug)]
 pub enum ArpResult {
-    /// The ARP request has been sent, unless `ArpSender::asking` gives a reason why this host cannot send it.
+    /// The ARP request has been sent, unless `ArpSender::ability` gives a reason why this host cannot send it.
     Requested(ArpSender),
     Collected(Arrivals),
     /// The ARP request could not be prepared, so the state of the address is unknown.
@@ -84,15 +86,16 @@ pub struct Arrivals {
     pub requesters: Vec<HardwareAddress>,
 }
 
-/// Reason for which this host asks for the addresses.
+/// Reason why this host sends ARP requests for the floating addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// Find out whether the leader answers.
     #[default]
     TestLeader,
-    /// Find out whether the other host of a pair has the addresses, although it is not known to be the leader.
+    /// Before a takeover in a pair, find out whether the other host still has the addresses although no leader is
+    /// known.
     Takeover,
-    /// Find a second host with the addresses, which this host has held since the given time.
+    /// Detect another host that also has the addresses. The field is the time since which this host has held them.
     DetectConflict(Moment),
 }
 
@@ -109,7 +112,8 @@ impl Purpose {
 #[derive(Debug)]
 struct Round {
     asked: Moment,
-    /// Sender of the reply that the [`Purpose`] looks for.
+    /// Hardware address of the host that replied. Only replies that are relevant to the current [`Purpose`] are
+    /// recorded.
     replier: Option<HardwareAddress>,
     requesters: Vec<HardwareAddress>,
 }
@@ -130,9 +134,9 @@ pub(super) struct ArpSchedule {
     /// Number of consecutive steps that have failed.
     failures: usize,
     pub(super) purpose: Purpose,
-    /// Hardware addresses of the other candidates whose ARP requests have arrived last.
+    /// Hardware addresses of the other candidates, from the latest round in which any of their ARP requests arrived.
     candidates: Vec<HardwareAddress>,
-    /// Number of rounds since such a request has arrived.
+    /// Number of rounds since an ARP request from another candidate last arrived.
     rounds_without_requests: usize,
     /// The last [`RECENT_REQUESTS`] rounds, beginning with the oldest.
     rounds: Vec<Round>,
@@ -142,7 +146,7 @@ pub(super) struct ArpSchedule {
     last_answered: Option<Moment>,
     /// Latest ARP reply from each host, the newest first.
     answers: Vec<Answer<Moment>>,
-    /// Summary after the last round. `None` before the first one.
+    /// Summary of the results up to the latest round. `None` before the first round.
     pub(super) observation: Option<Arc<Observation>>,
 }
 
@@ -170,9 +174,9 @@ impl ArpSchedule {
         self.summarize(last_asked);
     }
 
-    /// Returns the urgency of the next ARP request, or `None` if the next step only collects replies. Requests are
-    /// repeated quickly only before a takeover, or if the leader used to reply and has stopped. If no reply has ever
-    /// arrived, the network may be filtering the replies.
+    /// Returns the urgency of the next ARP request, or `None` if the next step only collects replies. Fast retries are
+    /// used only before a takeover, or if the leader has stopped replying. They are not used for a leader that has
+    /// never replied, because the network may be filtering its replies.
     pub(super) fn urgency(&self) -> Option<Urgency> {
         let urgency = if self.is_in_doubt() { Urgency::Repetition } else { Urgency::Regular };
         self.open_since.is_none().then_some(urgency)
@@ -185,8 +189,8 @@ impl ArpSchedule {
         }
     }
 
-    /// Returns the time for which the current round waits for replies. A short wait is enough if a miss causes a quick
-    /// repetition, because a late reply then arrives in the next round.
+    /// Returns the reply timeout for the current round. A short timeout is enough during fast retries, because a late
+    /// reply is picked up by the next round.
     fn reply_timeout(&self) -> Duration {
         match self.purpose {
             Purpose::TestLeader if !self.is_in_doubt() => LEADER_REPLY_TIMEOUT,
@@ -198,9 +202,9 @@ impl ArpSchedule {
     /// Returns the next step and its address.
     pub(super) fn begin_step(&mut self, now: Moment) -> Option<(Network, ArpStep)> {
         self.due = now + REQUEST_INTERVAL;
-        // An interface that was briefly removed has lost its multicast groups, and the socket does not report that.
-        // Rejoining is visible to the switches, so do it rarely, and only while the leader does not reply. Only then
-        // are the requests of the other candidates needed.
+        // Rejoin the multicast groups occasionally, because an interface that was briefly removed loses them without
+        // any error on the socket. The switches see each rejoin, so rejoin rarely, and only while the leader does not
+        // reply. The groups deliver the other candidates' requests, which matter only in that situation.
         let rejoins = self.misses % RECENT_REQUESTS == 2;
         let step = if self.open_since.is_some() { ArpStep::Collect } else { ArpStep::Request { rejoins } };
         Some((*self.addresses.get(self.position)?, step))
@@ -283,22 +287,24 @@ impl ArpSchedule {
         self.summarize(asked);
     }
 
-    /// Returns whether a reply from this hardware address counts for the current purpose.
+    /// Returns whether a reply from this hardware address is relevant to the current purpose of the requests.
     fn counts_as_reply(&self, hardware: HardwareAddress, leader: &LeaderHardware) -> bool {
         match self.purpose {
             Purpose::TestLeader => leader.accepts(hardware),
-            // Once the other host is known, a router with proxy ARP cannot prevent a takeover.
+            // Once the hardware address of the other host is known, ignore replies from all other hosts. Otherwise a
+            // router with proxy ARP could block the takeover.
             Purpose::Takeover => {
                 let is_unknown = self.candidates.is_empty() && *leader == LeaderHardware::default();
                 is_unknown || self.candidates.contains(&hardware) || leader.accepts(hardware)
             }
-            // A switch may answer for a host that has failed, but does not send that host's requests.
+            // Report a conflict only with a host that has also sent ARP requests recently. A switch may reply on behalf
+            // of a failed host, but it does not send requests for that host.
             Purpose::DetectConflict(_) => self.recent_requesters().any(|it| it == hardware),
         }
     }
 
-    /// Returns the senders of the recent ARP requests. The first round is left out, because its requests can be of any
-    /// age.
+    /// Returns the senders of the recently received ARP requests. The first round is skipped, because the requests that
+    /// it collected may have been in the socket's buffer for a long time.
     fn recent_requesters(&self) -> impl Iterator<Item = HardwareAddress> {
         self.rounds.iter().skip(1).flat_map(|round| round.requesters.iter().copied())
     }
@@ -311,17 +317,19 @@ impl ArpSchedule {
         self.can_ask() && !self.candidates.is_empty() && self.rounds_without_requests < RECENT_REQUESTS
     }
 
-    /// Returns the result for a pair.
+    /// Returns what the ARP requests show about the other host of a pair, in particular whether it has the addresses.
     pub(super) fn arp_evidence(&self) -> ArpEvidence {
         let recent = || self.rounds.iter().rev().take(STEADY_ROUNDS);
         let replier = recent().find_map(|round| round.replier);
-        // A round that has ended late, for example after a stall, says nothing about the time since its request.
+        // Date the result by the request's timeout, not by the end of the round. A round can end much later, for
+        // example after a stall of the agent, and its result is then stale.
         let tested = recent().next().map_or(Moment::ZERO, |round| round.asked + REPLY_TIMEOUT);
         let holder = match (self.purpose, replier) {
             _ if self.unsent >= self.addresses.len() || self.failures >= STEADY_ROUNDS => Holder::Untestable,
             (Purpose::Takeover, Some(hardware)) => Holder::Other(hardware),
             (Purpose::Takeover, None) if self.misses >= STEADY_ROUNDS => Holder::Nobody(tested),
-            // A leader gives way only while the other host goes on answering.
+            // Report a conflict only if the other host has replied in both of the last two rounds, so that the leader
+            // does not step down because of a single reply.
             (Purpose::DetectConflict(_), Some(hardware))
                 if recent().take(2).all(|it| it.replier.is_some()) =>
             {
@@ -329,7 +337,8 @@ impl ArpSchedule {
             }
             _ => Holder::Untested,
         };
-        // A request that is collected in one round has arrived after the start of the previous round.
+        // Use the start of the previous round as the time at which the other host was last seen. A request that one
+        // round collects can have arrived at any time since then.
         let previous = self.rounds.iter().rev().skip(1);
         let sign =
             recent().zip(previous).find(|(round, _)| round.replier.is_some() || !round.requesters.is_empty());
@@ -365,8 +374,9 @@ impl ArpSchedule {
         }));
     }
 
-    /// Returns the other candidates whose ARP requests have arrived, limited to the lowest hardware addresses. In a
-    /// large group, all candidates therefore list the same hosts, so that some of them list each other.
+    /// Returns the other candidates whose ARP requests have arrived. If there are too many, keeps those with the lowest
+    /// hardware addresses. All candidates of a large group then list the same hosts, which ensures that some hosts list
+    /// each other.
     fn neighbours(&self) -> Vec<Neighbour> {
         let mut neighbours: Vec<Neighbour> = Vec::new();
         for &hardware in self.rounds.iter().flat_map(|round| &round.requesters) {

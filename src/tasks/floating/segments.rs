@@ -11,7 +11,8 @@ use crate::model::{Moment, Network, Text};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time by which an ARP step of the holder may be early or late, so that it runs with a check of the addresses.
+/// Time by which the leader may advance or delay an ARP step, so that the step shares a thread wake-up with the
+/// periodic check of the addresses.
 const HOLDER_LEEWAY: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -59,7 +60,7 @@ fn next_step_window(schedule: &ArpSchedule, budget: &ArpBudget) -> Window {
     let allowed = |urgency: Option<Urgency>| urgency.map_or(Moment::ZERO, |it| budget.next_request_time(it));
     let due = schedule.due.max(allowed(schedule.urgency()));
     let leeway = if schedule.purpose.held_since().is_some() { HOLDER_LEEWAY } else { Duration::ZERO };
-    // Even an early request keeps to the limit that protects the switch port.
+    // The leeway must not let a request go out before the rate limit allows it, or the switch may disable the port.
     let limit = allowed(schedule.urgency().map(|_| Urgency::Repetition));
     Window { start: due.minus(leeway).max(limit), end: due + leeway }
 }
@@ -95,8 +96,9 @@ impl Segments {
         self.arp_plan = arp_plan.cloned();
     }
 
-    /// Returns the result for a pair. An answer in any segment counts, and a vacancy has to be found in all segments
-    /// that this host can test.
+    /// Combines the ARP results of all segments for a two-host election (`pair`). The other host has the addresses if
+    /// it replies in any segment. The addresses are free only if no reply arrives in any segment that this host can
+    /// test.
     pub(crate) fn arp_evidence(&self) -> ArpEvidence {
         let evidence = self.schedules.iter().map(ArpSchedule::arp_evidence);
         let combine = |first: ArpEvidence, next: ArpEvidence| ArpEvidence {
@@ -106,7 +108,8 @@ impl Segments {
                 _ => Holder::Untested,
             },
             other_seen: first.other_seen.max(next.other_seen),
-            // The order of the hardware addresses can differ between the segments, so only the first one decides.
+            // Take `other_goes_first` from the first segment only. It compares the hardware addresses of the two hosts,
+            // and that comparison can differ between segments.
             ..first
         };
         let testable = evidence.filter(|arp_evidence| arp_evidence.holder != Holder::Untestable);

@@ -1,5 +1,6 @@
-//! Tracks since when this host has held the floating addresses of an election, and records its unintended losses of
-//! them. The metric counts all these losses. A loss is a [`Lapse`] if the addresses return before another member leads.
+//! Tracks how long this host has held the floating addresses of an election, and records when it loses them
+//! unintentionally. Every such loss is counted in a metric. If the addresses return to this host before another member
+//! becomes the leader, the gap is also recorded as a [`Lapse`].
 
 use super::addresses::{AddressConfig, Loss};
 use crate::election::Lapse;
@@ -7,16 +8,16 @@ use crate::model::{Moment, Text};
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 use std::sync::Arc;
 
-/// Maximum number of lapses that are kept for the operator.
+/// Maximum number of lapses (temporary losses of the addresses) that are kept for reports to the operator.
 const MAX_LAPSES: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tenure {
     /// Addresses that this host has, and the time since which it has had all of them without an interruption.
     held: Option<(Arc<AddressConfig>, Moment)>,
-    /// Latest loss, while it can still turn out to be a lapse.
+    /// Latest unintended loss of the addresses. It is recorded in `lapses` if the addresses return to this host.
     loss: Option<Loss>,
-    /// Latest lapses, the oldest first.
+    /// Latest temporary losses of the addresses, the oldest first.
     pub(crate) lapses: Arc<Vec<Lapse>>,
 }
 
@@ -42,8 +43,9 @@ impl Tenure {
         }
     }
 
-    /// Records that the addresses are gone. Counts an unintended loss if this host should still have exactly these
-    /// addresses; after a reload, a missing address can simply be a new one.
+    /// Records that this host no longer has the addresses. The loss is counted as unintended only if `wanted` equals
+    /// the addresses that the host had. If they differ, a reload has changed them, and a missing address may simply be
+    /// new.
     pub(crate) fn record_loss(&mut self, election: &Text, wanted: Option<&Arc<AddressConfig>>, loss: Loss) {
         if self.held.take().is_some_and(|(held, _)| Some(&held) == wanted) {
             ADDRESS_LAPSES.inc(&election.to_lossy());
@@ -51,7 +53,8 @@ impl Tenure {
         }
     }
 
-    /// Records that the latest loss is no lapse, because another member leads, or because this one must not lead.
+    /// Discards the latest loss, so that it is not reported as a temporary gap if the addresses return. Called when
+    /// another member leads, when this member must not lead, or when the configured addresses change.
     pub(crate) fn close_loss(&mut self) {
         self.loss = None;
     }

@@ -1,5 +1,5 @@
-//! Tests of the conclusions from ARP requests, and of the count of lapses. `tests/simulation/leader` tests whole
-//! networks.
+//! Tests of how ARP replies are evaluated, and of how losses of a floating address are counted.
+//! `tests/simulation/leader` tests whole networks.
 
 use super::requests::{ArpSchedule, Purpose};
 use super::tenure::Tenure;
@@ -15,7 +15,8 @@ const OWN: HardwareAddress = HardwareAddress([2; 6]);
 const PARTNER: HardwareAddress = HardwareAddress([4; 6]);
 const ROUTER: HardwareAddress = HardwareAddress([6; 6]);
 
-/// Host of a pair that has never heard a leader, and asks who has the address.
+/// Test fixture: a host in a two-host election that knows of no leader, and sends ARP requests to find out who has the
+/// address.
 struct Standby {
     schedule: ArpSchedule,
     now: Moment,
@@ -64,7 +65,8 @@ fn router_with_proxy_arp_prevents_no_takeover_once_the_other_host_has_sent_a_req
     assert_eq!(standby.schedule.arp_evidence().holder, Holder::Nobody(standby.now + S(1) / 4));
 }
 
-/// The leader would take twelve old requests without an answer for a sign that it has become unreachable.
+/// If the host kept reporting its twelve old unanswered requests, the leader would wrongly conclude that it has become
+/// unreachable.
 #[test]
 fn host_that_can_no_longer_ask_reports_no_old_results() {
     let mut standby = Standby::new();

@@ -1,12 +1,15 @@
-//! Lets a periodic step share a wake-up with other work of its thread, because a wake-up costs more than the step.
+//! Timer coalescing: a periodic step runs when its thread wakes up for other work, because an extra wake-up costs more
+//! than the step itself.
 
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Time by which a step waits for other work with the same interval, whose timer and network add a little to each round.
+/// Time added to the end of a window, so that the step can still share a wake-up with other work that has the same
+/// interval. Timer and network latency make that work slightly late in each round.
 const GRACE: Duration = Duration::from_millis(5);
 
-/// Period in which a step has to run. The step runs at the first wake-up in it, and sets a timer only for its end.
+/// Time span in which a step has to run. The step runs as soon as its thread wakes up within the span. A timer is set
+/// only for the end of the span.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Window {
     pub(super) start: Moment,
@@ -18,8 +21,9 @@ impl Window {
         Window { start: time, end: time }
     }
 
-    /// Returns the window for the next round of a step that has run at `last`. It begins after more than half of the
-    /// interval, so that work with half of the interval does not double the steps.
+    /// Returns the window for the next run of a step that last ran at `last`. The window opens after more than half of
+    /// the interval. Otherwise, other work that wakes the thread twice per interval would make the step run twice as
+    /// often.
     pub(super) fn around(last: Moment, interval: Duration) -> Window {
         Window { start: last + interval * 5 / 8, end: last + interval + GRACE }
     }

@@ -16,8 +16,8 @@ pub const MAX_QUEUED_EVENTS: usize = 1024;
 /// queue is empty.
 pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
 
-/// Maximum time for which the first report about a user event waits for the launches of its handlers. Without the
-/// wait, the snapshot would get a copy of each event, only to mark it as started a millisecond later.
+/// Maximum time for which a new user event is withheld from the snapshot while its handlers are being launched. Without
+/// this delay, every event would be written to the snapshot, only to be marked as started a millisecond later.
 const MAX_REPORT_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub(super) struct QueuedEvent {
     /// Sequence number that orders all events and jobs by their arrival.
     pub(super) position: u64,
     pub(super) event: Arc<Event>,
-    /// Time of the arrival, if the event reports a drain.
+    /// Arrival time of the event, if it reports that a rollout has drained a member (taken it out of service).
     pub(super) drained_at: Option<Moment>,
 }
 
@@ -53,11 +53,12 @@ impl QueuedEvent {
     }
 }
 
-/// State of the event handler that a queue feeds. `since` is the time at which the launch of the script began.
+/// State of the script of one event handler. `since` is the time at which the launch of the script began.
 #[derive(Debug)]
 pub(super) enum Activity {
     Idle,
-    /// The script is being launched. The event still counts as waiting, and returns to the queue if the launch fails.
+    /// The script's process is being created. The event is still treated as queued, and goes back into the queue if the
+    /// launch fails.
     Launching {
         queued: QueuedEvent,
         since: Moment,
@@ -82,11 +83,11 @@ pub(super) struct Queue {
     /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
     bytes: usize,
     pub(super) activity: Activity,
-    /// Start of the handler's current work: the script for one member event, or an unbroken series of user events,
-    /// queries and jobs. `None` if the handler has no work, waits for its turn, or cannot be launched.
+    /// Time at which the handler became busy. Each member event restarts this time, but back-to-back user events,
+    /// queries and jobs do not. `None` if the handler is idle, is waiting for another handler, or cannot be launched.
     pub(super) busy_since: Option<Moment>,
-    /// Position of the latest event for which the script could not start. Further attempts for this event do not count
-    /// as failures.
+    /// Sequence number of the latest event for which the script could not start. It prevents retries for that event
+    /// from being counted as further failures.
     pub(super) last_failed: Option<u64>,
     /// Whether the script was removed from the configuration. The queue is kept until the current run has ended.
     pub(super) is_removed: bool,
@@ -173,7 +174,7 @@ impl Queue {
         launching.into_iter().chain(&self.waiting)
     }
 
-    /// Returns whether the event at this position waits for the script.
+    /// Returns whether the event with this sequence number is queued, or its script is still being launched.
     pub(super) fn contains(&self, position: u64) -> bool {
         matches!(&self.activity, Activity::Launching { queued, .. } if queued.position == position)
             || self.waiting.binary_search_by_key(&position, |queued| queued.position).is_ok()
@@ -230,7 +231,8 @@ impl Queue {
         self.busy_since = is_busy.then(|| self.busy_since.unwrap_or(now));
     }
 
-    /// Returns the time until which the first report about the event at this position waits for this handler.
+    /// Returns the time until which the event at `position` is withheld from the snapshot, because this handler's
+    /// script is being launched for it. Returns `Moment::ZERO` if there is no such launch.
     pub(super) fn report_time(&self, position: u64) -> Moment {
         match &self.activity {
             Activity::Launching { queued, since } if queued.position == position => *since + MAX_REPORT_DELAY,
@@ -238,7 +240,7 @@ impl Queue {
         }
     }
 
-    /// Returns the time of the next attempt to start the script, or the earlier deadline of a query that waits for it.
+    /// Returns the time of the next retry after a failed launch, or the deadline of a queued query if that comes first.
     pub(super) fn next_deadline(&self) -> Moment {
         let Activity::AwaitingRetry(retry_at) = self.activity else { return Moment::NEVER };
         self.waiting.iter().map(QueuedEvent::deadline).fold(retry_at, Moment::min)

@@ -14,31 +14,32 @@ use crate::model::Moment;
 use std::fmt;
 use std::time::Duration;
 
-/// Maximum time for which a script holds up other handlers. An unbroken series of user events, queries and jobs counts
-/// as one script, so that a handler with a long backlog of them does not delay the alerts about failed members.
+/// Maximum time for which a script may block other handlers. Back-to-back user events, queries and jobs share one such
+/// limit, so that a handler with a long backlog of them does not delay alerts about failed members.
 const MAX_HOLD: Duration = Duration::from_secs(30);
 
-/// Maximum time for which a script holds up other handlers while a drain waits. It is long enough that quick scripts,
-/// such as the scripts that edit a pool, keep their order.
+/// Maximum time for which a script may block other handlers while an event about a drained member is queued. It is long
+/// enough for quick scripts, such as those that edit a load balancer's pool, to run in order.
 const MAX_HOLD_BEFORE_DRAIN: Duration = Duration::from_millis(500);
 
-/// Maximum total time for which a drain and the events before it wait for other handlers.
+/// Maximum total time for which an event about a drained member, and the events before it, wait for other handlers.
 const MAX_DRAIN_DELAY: Duration = Duration::from_secs(1);
 
-/// Maximum time for which handlers wait for each other once the agent exits. It is half of the time that the daemon
-/// gives them, which leaves the other half for the handlers of the agent's own leave.
+/// Maximum time for which handlers wait for each other once the agent begins to exit. This is half of the daemon's
+/// grace period for handlers. The other half is left for the handlers of this member's own leave event.
 const MAX_HOLD_AT_EXIT: Duration = Duration::from_millis(2500);
 
 /// Decision about the first event in the queue of an idle handler.
 #[derive(Debug)]
 pub(super) enum Turn<'a> {
     Now,
-    /// The event starts now, although this other handler has not finished an event that comes first.
+    /// The event starts now, out of order: the handler of the given queue has not finished an event that should come
+    /// first, but the wait for it has timed out.
     Overtakes(&'a Queue, Release),
     NotYet,
 }
 
-/// Reason why a wait ends before the other handler has finished.
+/// Reason why a handler stops waiting for another handler that has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Release {
     SlowScript,
@@ -94,11 +95,12 @@ impl Turns {
         self.next_release = releases.filter(|at| now < *at).fold(Moment::NEVER, Moment::min);
     }
 
-    /// Returns the time at which a wait expires, and the reason.
+    /// Returns the time at which a wait for another handler times out, and the reason.
     ///
-    /// A rollout stops a drained host at a fixed time, so a drain shortens the waits. That applies to the earlier events
-    /// of all handlers too. One of them can be the return of the previous host, without which the pool would be empty,
-    /// and that return must not overtake the same host's leave.
+    /// The timeout is shorter while an event about a drained member is queued, because the rollout stops that host
+    /// after a fixed delay. The shorter timeout also applies to all earlier events of all handlers, so that they stay
+    /// in order. For example, the previous host of the rollout has to be back in a load balancer's pool before the
+    /// drained host is removed, and the previous host's leave has to be handled before its return.
     fn first_release(&self, queues: &[Queue], hold: &Hold<'_>) -> (Moment, Release) {
         let later = queues.iter().flat_map(Queue::waiting).filter(|queued| queued.position >= hold.position);
         let release = match later.filter_map(|queued| queued.drained_at).min() {
@@ -111,17 +113,18 @@ impl Turns {
     }
 }
 
-/// Wait of an event for another handler.
+/// Describes a queued event that is blocked by another handler, the `holder`.
 #[derive(Debug)]
 struct Hold<'a> {
     /// Position of the event that waits.
     position: u64,
     holder: &'a Queue,
-    /// Time from which the holder's limit counts. [`Moment::NEVER`] if the holder itself waits.
+    /// Start of the timeout for this wait. [`Moment::NEVER`] if the blocking handler is itself waiting.
     since: Moment,
 }
 
-/// Returns the longest wait of the first event in the queue at `index`. The wait may have expired.
+/// Returns the wait that blocks the first event of the queue at `index` the longest, or `None` if no other handler
+/// blocks that event. The returned wait may already have timed out.
 fn longest_hold(queues: &[Queue], index: usize) -> Option<Hold<'_>> {
     let next = queues[index].waiting().front().filter(|next| !next.is_query())?;
     let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
@@ -132,7 +135,8 @@ fn longest_hold(queues: &[Queue], index: usize) -> Option<Hold<'_>> {
     holds.max_by_key(|hold| hold.since)
 }
 
-/// Returns [`Hold::since`] if the running script of `other` holds up the event `next` of another handler.
+/// Returns the start time of the running script of `other`, if that script blocks the event `next` of another handler.
+/// The result becomes [`Hold::since`].
 fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
     let (Activity::Launching { queued, since } | Activity::Running { queued, since }) = &other.activity
     else {
@@ -143,8 +147,8 @@ fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
     must_not_overlap.then_some(*since)
 }
 
-/// Returns [`Hold::since`] if the queued events of `other` hold up the event `next` of another handler.
-/// `is_listed_first` states whether `other` precedes that handler in the configuration.
+/// Returns the start of the timeout ([`Hold::since`]) if an event in the queue of `other` blocks the event `next` of
+/// another handler. `is_listed_first` is true if `other` precedes that handler in the configuration.
 fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Moment> {
     let comes_first = |queued: &QueuedEvent| {
         if queued.position == next.position {
@@ -157,11 +161,11 @@ fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Op
     let num_ahead = earlier.position(comes_first)?;
     match (other.busy_since, &other.activity) {
         (Some(since), _) => Some(since),
-        // `other` waits for its turn at an unrelated event. If a user event waited too, the script of that unrelated
-        // event would delay it.
+        // `other` is idle because an earlier, unrelated event in its queue is blocked. Do not let a user event wait for
+        // `other`, because it would be delayed by a script that has nothing to do with it.
         (None, Activity::Idle) if num_ahead > 0 && next.is_user_event() => None,
-        // `other` waits for a third handler, whose own limit applies, or for the end of a shortage, during which no
-        // handler can start.
+        // Wait without a timeout. Either `other` is waiting for a third handler, and that wait has its own timeout, or
+        // the host lacks the resources to start any handler.
         (None, _) => Some(Moment::NEVER),
     }
 }

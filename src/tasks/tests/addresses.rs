@@ -1,4 +1,4 @@
-//! Tests of a leader with a floating address, on an imitated host.
+//! Tests of a leader with a floating address, on a simulated host.
 
 use super::*;
 use crate::election::{ArpAbility, ArpPlan};
@@ -17,7 +17,8 @@ struct Host {
 }
 
 impl Host {
-    /// Returns a host that has held the address for so long that it announces it only twice a minute.
+    /// Returns a leader that has held the address long enough for its announcements to back off to one every 30
+    /// seconds.
     fn settled_leader() -> Host {
         let addresses = vec![Network::parse("10.0.0.100/24").unwrap()];
         let election = ElectionConfig {
@@ -50,7 +51,7 @@ impl Host {
         host
     }
 
-    /// Lets the time pass, and returns the number of announcements.
+    /// Advances the clock by `time`, and returns the number of announcements that were sent.
     fn run(&mut self, time: Duration) -> usize {
         let end = self.bench.now + time;
         let mut announcements = 0;
@@ -70,7 +71,7 @@ impl Host {
         announcements
     }
 
-    /// Returns whether the step has announced the address.
+    /// Executes an address task on the simulated host. Returns whether the address was announced.
     fn change_address(&mut self, task: &AddressTask) -> bool {
         let now = self.bench.now;
         let (result, has_announced) = match task.step {
@@ -109,7 +110,7 @@ impl Host {
     }
 }
 
-/// A single announcement can get lost, and the clients would then wait for half a minute.
+/// If the address were announced only once and that packet were lost, clients would wait 30 seconds for the next one.
 #[test]
 fn address_that_another_program_has_removed_is_announced_repeatedly() {
     let mut host = Host::settled_leader();

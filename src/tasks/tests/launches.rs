@@ -1,4 +1,4 @@
-//! Tests of launches that take long.
+//! Tests of scripts whose processes are slow to launch.
 
 use super::*;
 use std::cell::Cell;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Launch whose process appears when the cell is set.
+/// Handle of a fake launch. Setting the cell to true completes the launch.
 type Handle = Rc<Cell<bool>>;
 
 fn begin(launches: &mut Launches<Handle>, id: &ScriptId, now: Moment) -> Result<Handle, StartError> {

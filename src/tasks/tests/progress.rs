@@ -33,7 +33,7 @@ fn deliver(bench: &mut Bench, name: &str) {
         .handle_input(ScriptInput::Event(Arc::new(Event::User(waiting(name, &[]).event))), bench.now);
 }
 
-/// Starts and reports of one tick.
+/// Handlers that were started, and progress reports that were produced, in one tick.
 #[derive(Debug, Default, PartialEq)]
 struct Tick {
     /// Command and event name of each started handler.

@@ -5,7 +5,7 @@ use crate::model::{NodeName, QueryEvent, QueryKey};
 use StartErrorKind::{Permanent, Temporary};
 
 impl Bench {
-    /// Returns a handler that could not start for the event `a`.
+    /// Returns a test bench whose handler has failed to start for the event `a`, and is waiting for a retry.
     fn awaiting_retry() -> Bench {
         let mut bench = Bench::new(add_handler);
         bench.send("a", 0);

@@ -9,14 +9,14 @@ fn is_reported(bench: &Bench) -> bool {
     bench.scripts.failed_stops() == ["vip"]
 }
 
-/// Ends the term of a leader, whose `stop` then exits with this status.
+/// Ends the leader's term, and lets its `stop` script exit with `status`.
 fn end_term(bench: &mut Bench, status: u8) {
     bench.election_result.lease_until = Moment::ZERO;
     assert_eq!(bench.tick(), "stop");
     bench.exit(status);
 }
 
-/// Begins a new term, whose `start` then exits with this status. Returns the following actions.
+/// Begins a new term, and lets the `start` script exit with `status`. Returns the resulting actions.
 fn begin_term(bench: &mut Bench, status: u8) -> String {
     bench.election_result.term += 1;
     bench.election_result.lease_until = bench.now + S(60);
@@ -180,8 +180,8 @@ fn stop_that_cannot_be_launched_is_reported_until_it_runs() {
     assert!(bench.scripts.blocked_stops().is_empty());
 }
 
-/// Lets two seconds pass on a host whose inspections of the address have this result. Returns the number of scripts
-/// that have started.
+/// Advances the clock by two seconds, and answers each address inspection with `result`. Returns the number of scripts
+/// that were started.
 fn inspect(bench: &mut Bench, result: AddressResult) -> usize {
     let mut started = 0;
     for _ in 0..20 {

@@ -1,13 +1,14 @@
-//! Tests of the order in which different handlers run. Each row of a table is a story in virtual time.
+//! Tests of the order in which different handlers run. Each row of a table is a scenario (`Story`) in virtual time.
 
 use super::*;
 use crate::membership::tests::{TestMember, name};
 use crate::model::{Job, JobOptions, MemberEventKind, MemberEvents, QueryEvent, QueryKey, Tags};
 
-/// Time at which every story ends.
+/// Virtual time at which every scenario ends.
 const END: Duration = Duration::from_secs(200);
 
-/// Handlers whose commands are a name and a run time in seconds, as in `add 2`.
+/// Test scenario with fake handlers. The command of a handler consists of a name and a run time in seconds, as in `add
+/// 2`.
 struct Story {
     bench: Bench,
     /// Scripts that run, each with the time of its end.
@@ -81,7 +82,8 @@ impl Story {
         self.bench.scripts.handle_input(ScriptInput::Event(Arc::new(event)), now);
     }
 
-    /// Calls the rules only at their deadlines and when a script ends, so that a missing deadline shows in the log.
+    /// Runs the scenario until `end`. The state machine is ticked only at its own deadlines and when a script ends, so
+    /// a missing deadline shows up as a late start in the log.
     fn run_until(&mut self, end: Moment) {
         while self.bench.now < end {
             let Bench { scripts, now, .. } = &mut self.bench;
@@ -119,7 +121,7 @@ impl Story {
     }
 }
 
-/// Checks rows of handlers, steps and the expected log.
+/// Plays each row, which consists of the handlers, the steps and the expected log, and asserts that the log matches.
 #[track_caller]
 fn assert_stories(stories: &[[&str; 3]]) {
     for [handlers, steps, expected] in stories {
@@ -142,7 +144,7 @@ fn member_events_run_one_at_a_time_and_in_order() {
         ["join=add 1; leave,query:q=rm 5", "0 run:q, 1 leave, 2 join", "0 rm q, 5 rm leave, 10 add join"],
         // A reload replaces a handler whose script runs.
         ["leave=old 5", "0 leave, 1 reload:leave=new 1, 2 leave", "0 old leave, 5 new leave"],
-        // The order outlasts a shortage of any length.
+        // The order is preserved however long the host is unable to create processes.
         ["join=add 1; leave=rm 5", "0 shortage:50, 0.5 leave, 1 join", "50.5 rm leave, 55.5 add join"],
     ]);
 }
@@ -163,13 +165,13 @@ fn queries_and_different_user_events_wait_for_no_other_handler() {
     assert_stories(&[
         ["query:q=a 5; query:q=b 5", "0 query:q", "0 a q, 0 b q"],
         ["user:x=a 5; user:y=b 5; join=c 5", "0 user:x, 1 user:y, 2 join", "0 a x, 1 b y, 2 c join"],
-        // A handler that waits for its turn answers queries. Its other events and its jobs wait.
+        // A handler that is waiting for another handler still responds to queries. Its other events and its jobs wait.
         [
             "join=add 9; *,query:r=all 1",
             "0 join, 1 user:x, 2 run:r, 3 query:q",
             "0 add join, 3 all q, 9 all join, 10 all x, 11 all r",
         ],
-        // Meanwhile, it does not hold up the other handlers of a later user event.
+        // A waiting handler does not block the other handlers of a later user event.
         ["join=add 9; *=all 1; user:x=b 1", "0 join, 1 user:x", "0 add join, 1 b x, 9 all join, 10 all x"],
     ]);
 }
@@ -185,7 +187,7 @@ fn no_script_holds_up_others_for_more_than_thirty_seconds() {
         ["join=add 999; failed=alert 1", "0 join, 1 join, 5 failed", "0 add join, 30 alert failed"],
         ["user:x=a 999; user:x=b 1", "0 user:x", "0 a x, 30 b x"],
         ["failed,query:q=a 999; failed=alert 1", "0 run:q, 5 failed", "0 a q, 30 alert failed"],
-        // Each script for a member event has its own limit, but a series of user events shares one.
+        // The timeout restarts with each member event, but back-to-back user events share one timeout.
         [
             "join=add 20; failed=alert 1",
             "0 join, 0 join, 1 failed",
@@ -213,7 +215,7 @@ fn drain_waits_for_other_handlers_for_at_most_a_second() {
             "0 slow update, 5 pool update, 6 pool update, 20 slow update, 40 slow update, 60 pool update",
         ],
         ["update=slow 20; update=pool 1", "0 drain", "0 slow update, 0.5 pool update"],
-        // The earlier events of all handlers pass the slow script, and keep their order.
+        // When a member is drained, the earlier events of all handlers overtake the slow script, and keep their order.
         [
             "leave=alert 20; join,update=add 0.25; leave=rm 0.25",
             "0 leave, 5 join, 8 drain",
