@@ -1,13 +1,13 @@
-//! The program `serf agent`: a member, and the parts that belong to the process, such as signals, scripts and servers.
-//! The daemon uses the member only through its [`Handle`](crate::agent::Handle).
+//! The `serf agent` program. It runs a cluster member and adds the process-level parts, such as signal handling,
+//! scripts and servers. The daemon accesses the member only through its [`Handle`](crate::agent::Handle).
 //!
 //! | module | threads | contents |
 //! | --- | --- | --- |
 //! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
-//! | `reload`, `changes`, `tags`, `leader` | main | reload of the configuration, changes of tags, the tags file, the end of elections |
-//! | `findings/` | | what is wrong with a configuration on this host, for reloads and for the commands that check or restart |
-//! | `assistants` | | the entry of the processes that outlive the agent: keepers of jobs, and the sweeper of addresses |
+//! | `reload`, `changes`, `tags`, `leader` | main | configuration reloads, tag changes, the tags file, withdrawal from elections |
+//! | `findings/` | | validation of a configuration against this host, for reloads and for the commands that check or restart the agent |
+//! | `assistants` | | entry point of the helper processes that outlive the agent: job keepers and the address sweeper |
 //! | `readiness` | | whether the agent is ready, for `/readyz` and `serf ready` |
 //! | `signals`, `limits` | | signals; warnings about resource limits |
 //! | `dump`, `notify`, `terminal` | | metrics on standard error, notifications to the service manager, messages to the terminal |
@@ -20,8 +20,8 @@
 //! | `http/` | `serf-http` | the HTTP server |
 //! | `dns/` | `serf-dns` | the DNS server |
 //!
-//! `serf-log` writes the log, and `serf-archive` completes the files of jobs that have ended. The threads for metrics,
-//! HTTP, DNS, launches, the history and the archive exist only if their feature is used.
+//! `serf-log` writes the log, and `serf-archive` finalizes the files of finished jobs. The threads for metrics, HTTP,
+//! DNS, process launches, the history and the archive exist only if their feature is used.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod assistants;

@@ -1,5 +1,5 @@
-//! Changes this member's tags, and stores the tags and the drains. These operations run on the main thread, because
-//! they write files, which can be slow.
+//! Changes this member's tags, and writes the tags and the drains (the checks that `serf run -drain` has taken out of
+//! service) to disk. These operations run on the main thread, because writing files can be slow.
 
 use super::executor::JobFiles;
 use super::main_loop::Daemon;
@@ -41,7 +41,7 @@ impl Daemon {
         result
     }
 
-    /// Writes the tags file again if that has failed, and the next attempt is due.
+    /// Retries a failed write of the tags file, if the retry is due.
     pub(super) fn retry_tags_file(&mut self) {
         if self.tags_retry.is_due(self.handle.clock().now()) {
             // The error is ignored, because the RPC client has already received the error of the first attempt.
@@ -49,16 +49,17 @@ impl Daemon {
         }
     }
 
-    /// Returns the time of the next attempt to write the tags, the drains or the failed stops.
+    /// Returns the time of the next retry of a failed write: of the tags file, the drains file or the failed-stops
+    /// file.
     pub(super) fn next_write(&self) -> Moment {
-        // Only the tags can be written before the first results of the scripts. The main thread is woken when these
-        // results arrive.
+        // The drains and the failed stops are part of the script results, so their retries are ignored while no results
+        // are available. The main thread is woken when the results arrive.
         let results = self.services.executor.sender.status().results();
         let due = self.drain_file.retry.next_deadline().min(self.services.failed_stops.retry.next_deadline());
         results.map_or(Moment::NEVER, |_| due).min(self.tags_retry.next_deadline())
     }
 
-    /// Makes a last attempt to write the files whose writes have failed.
+    /// Retries all failed file writes one last time before the agent exits.
     pub(super) fn store_before_exit(&mut self) {
         self.tags_retry.make_due_now();
         self.retry_tags_file();
@@ -67,8 +68,8 @@ impl Daemon {
         self.announce_result_tags();
     }
 
-    /// Stores the drains and the failed stops, and announces the results of health checks and the roles in elections if
-    /// they have changed.
+    /// Publishes changed health check results and election roles as tags. Before that, writes the drained checks and
+    /// the failed `stop` scripts to their files.
     pub(super) fn announce_result_tags(&mut self) {
         let Some(mut results) = self.services.executor.sender.status().results() else { return };
         self.services.failed_stops.store(results.stuck_elections, self.handle.clock().now());
@@ -85,7 +86,8 @@ impl Daemon {
         }
     }
 
-    /// Writes the drains if that is necessary. An agent without a snapshot keeps them only in memory.
+    /// Writes the drained checks to their file, if a write is needed. An agent without a snapshot keeps them only in
+    /// memory.
     fn store_drains(&mut self, drains: DrainMap) -> Option<DrainWrite> {
         let clock = self.handle.clock();
         if !self.drain_file.needs_write(&drains, clock.now()) {

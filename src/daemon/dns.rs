@@ -2,7 +2,7 @@
 //! thread exists only if `dns_addr` is set.
 //!
 //! Architecture invariant: DNS queries cause no work for other threads. This thread locks the membership table only to
-//! fetch pending changes. It does so just before the next reply, so a change does not have to wake the thread.
+//! fetch pending changes. It fetches them just before it builds a reply, so a change does not need to wake the thread.
 
 mod connection;
 mod server;
@@ -38,7 +38,7 @@ const MAX_CONNECTIONS: usize = 64;
 /// Maximum number of datagrams that are handled in a row, before TCP clients are served.
 const DATAGRAMS_PER_TURN: usize = 256;
 
-/// Starts the DNS thread if `dns_addr` is set. `has_seeds` is true if the agent looks for other members.
+/// Starts the DNS thread if `dns_addr` is set. `has_seeds` is true if the agent has addresses of other members to join.
 pub(crate) fn spawn(config: &AgentConfig, has_seeds: bool, handle: Handle) -> io::Result<Option<Thread>> {
     let Some(addr) = config.dns_addr else { return Ok(None) };
     let explain =
@@ -95,8 +95,8 @@ struct DnsActor {
 impl Actor for DnsActor {
     const NAME: &'static str = "serf-dns";
 
-    /// Serves the socket, the listener and each connection in turns, so that a flood on one of them does not block the
-    /// others.
+    /// Serves the UDP socket, the TCP listener and each connection round-robin, so that a flood on one of them does not
+    /// starve the others.
     fn run(mut self: Box<Self>, stop: &StopFlag) {
         let mut events = Events::with_capacity(MAX_CONNECTIONS);
         let mut datagram = vec![0; MAX_QUERY_LEN];

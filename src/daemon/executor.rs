@@ -16,23 +16,23 @@
 //! | --- | --- |
 //! | starting scripts, guards, readers of late output and the sweeper | `daemon/launcher.rs` |
 //! | closing connections, for which the kernel may load a module | `daemon/launcher.rs` |
-//! | reading the files of jobs and drains | the main thread, before this one starts |
-//! | writing them | keepers, `serf-archive` and the main thread |
+//! | reading the files of jobs and drains | the main thread, before `serf-handlers` starts |
+//! | writing the files of jobs and drains | keeper processes, `serf-archive` and the main thread |
 //! | resolving the names in checks | `serf-check-dns` |
 //!
-//! The thread itself reads only `/proc` and, under systemd, `/run`. It still stands still if its own code or memory has
-//! to be read back from the disk, or while a `fork` in `serf-launch` is slow, because musl holds the lock of its
-//! allocator during that call. `election/stall.rs` has the rule for such stalls.
+//! The thread itself reads only `/proc` and, under systemd, `/run`. It can nevertheless stall in two cases: when its
+//! own code or memory must be paged in from disk, and during a slow `fork` in `serf-launch`, because musl holds its
+//! allocator lock during that call. `election/stall.rs` defines how elections react to such a stall.
 //!
-//! [`ExecutorSender`] sends an event to the thread, whose state is [`ExecutorActor`]. [`Scripts`] decides when each
-//! script runs. The thread also holds the floating addresses of elections, through `daemon/floating.rs`.
+//! [`ExecutorSender`] sends events to the thread, and [`ExecutorActor`] is the state of the thread. [`Scripts`] decides
+//! when each script runs. The thread also manages the floating addresses of elections, through `daemon/floating.rs`.
 //!
 //! | file | content |
 //! | --- | --- |
 //! | `sender`, `status` | what other threads send to this one, and the results that they read |
 //! | `kind` | the kinds of executions, and the table of their rules |
 //! | `invocation`, `script_command`, `environment` | the command, the variables and the input of a script |
-//! | `launching` | the beginning and the end of a launch |
+//! | `launching` | starts the launch of a script, and handles the result |
 //! | `running`, `orphans`, `late_output` | all child processes, and the processes that scripts leave behind |
 //! | `execution`, `pipes`, `output`, `guard` | one process, from its start to its outcome |
 //! | `network_checks` | the checks `http` and `tcp`, which need no process |
@@ -114,10 +114,11 @@ const INTERRUPT_GRACE: Duration = Duration::from_millis(100);
 /// Minimum interval between two warnings of the same type about a script.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// File in memory that exists while systemd has a shutdown scheduled, as after `shutdown -r +1`.
+/// File (on a tmpfs) that exists while systemd has a shutdown scheduled, for example after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
-/// Folder that exists if systemd has booted the host. Without systemd, `/run` can be on a disk.
+/// Folder that exists only if the host was booted with systemd. On other hosts the agent does not poll `/run`, because
+/// it may be on a disk and block the thread.
 const SYSTEMD_MARK: &str = "/run/systemd/system";
 
 const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
@@ -125,26 +126,26 @@ const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
 const ALL_HANDLERS: usize = 0;
 
 pub(crate) struct ExecutorSettings {
-    /// Maximum run time of an event handler. After that, its process group is terminated. If this is `None` or zero,
-    /// handlers of queries may run until the deadline of the query, and others have no limit.
+    /// Maximum run time of an event handler, after which its process group is terminated. With `None` or zero, query
+    /// handlers may run until the deadline of the query, and other handlers have no limit.
     pub(crate) timeout: Option<Duration>,
-    /// Maximum size of a query response, in bytes. The output of a script is kept up to this size, but at least
-    /// [`output::MAX_OUTPUT`].
+    /// Maximum size of a query response, in bytes. The agent keeps this much of a script's output, or
+    /// [`output::MAX_OUTPUT`] bytes if that is more.
     pub(crate) response_limit: usize,
-    /// Receives the results of checks and the roles in elections.
+    /// Shared state in which the thread publishes check results and election roles.
     pub(crate) status: ScriptStatus,
     /// Called when [`ScriptStatus::results`] has changed.
     pub(crate) on_results: Box<dyn Fn() + Send>,
     pub(crate) elections: SharedElections,
-    /// Called when this member's candidacies in elections have changed, to wake the thread that advances the elections.
+    /// Callback that wakes the election thread. It is called when this member's status as a candidate has changed.
     pub(crate) on_candidacies: Box<dyn Fn() + Send>,
     pub(crate) is_member_address: IsMemberAddress,
     pub(crate) on_job_update: Box<dyn Fn(JobUpdate) + Send>,
     /// Boot id of the host: a number that changes with each boot.
     pub(crate) boot: Option<u64>,
-    /// Folder in which jobs and drains are stored for the next agent process. `None` without a snapshot.
+    /// Folder in which jobs and drained checks are stored across agent restarts. `None` without a snapshot.
     pub(crate) job_files: Option<JobFiles>,
-    /// Elections whose `stop` script has failed under the previous agent.
+    /// Elections whose `stop` script failed before the agent was restarted.
     pub(crate) stuck_elections: Vec<Text>,
     /// Store for the user events that wait for handlers. `None` without a snapshot.
     pub(crate) event_store: Option<EventStore>,
@@ -154,11 +155,12 @@ pub(crate) struct ExecutorSettings {
     pub(crate) on_response: ResponseFn,
 }
 
-/// Access to the snapshot, in which user events that wait for handlers survive a restart.
+/// Interface to the snapshot, which stores the user events that are waiting for a handler, so that they survive a
+/// restart.
 pub(crate) struct EventStore {
     /// Events that the previous process left in the snapshot, and that have not been queued again yet.
     pub(crate) stored: Vec<WaitingEvent>,
-    /// Callback that reports to the snapshot which handlers a user event still waits for. It is called after the
+    /// Callback that records in the snapshot which handlers have yet to run for each user event. It is called after
     /// handlers have started, and must not block.
     pub(crate) on_progress: Box<dyn Fn(Vec<EventProgress>) + Send>,
 }
@@ -167,9 +169,9 @@ pub(crate) struct EventStore {
 /// It may be called several times for one query. It runs on `serf-handlers` and must not block.
 pub(crate) type ResponseFn = Box<dyn Fn(QueryKey, Option<Vec<u8>>) + Send>;
 
-/// Starts the thread with the initial configuration `scripts`. When the thread is stopped, it gives scripts time to
-/// finish, drops the remaining events unless the snapshot keeps them, and then ends the running scripts or leaves them
-/// running.
+/// Starts the `serf-handlers` thread with `scripts` as its initial configuration. When the thread is stopped, it first
+/// gives the scripts time to finish. It then drops the queued events that the snapshot does not store, and terminates
+/// or detaches each script that is still running.
 pub(crate) fn spawn(
     scripts: ScriptConfig,
     settings: ExecutorSettings,
@@ -205,7 +207,8 @@ pub(crate) fn spawn(
         clock,
         rng: Rng::with_seed(getrandom::u64().unwrap_or_default()),
     };
-    // The member has to know the recovered jobs and the checks before it receives the first request of `serf run`.
+    // Recover the jobs and apply the configuration before the thread starts. The member needs both to handle its first
+    // `serf run` request.
     actor.recover_jobs();
     actor.scripts.recover_stuck_elections(std::mem::take(&mut actor.settings.stuck_elections));
     actor.update_config();
@@ -229,7 +232,8 @@ pub(crate) struct ExecutorActor {
     network_checks: NetworkChecks,
     archive: Archive,
     addresses: FloatingAddresses,
-    /// Whether `scripts` or `settings.elections` had an election after the last call of `advance_scripts`.
+    /// Whether any election was active, in `scripts` or in `settings.elections`, after the last call of
+    /// `advance_scripts`.
     has_elections: bool,
     /// Latest value that was reported as [`JobUpdate::ShutdownScheduled`]. `None` on a host without systemd.
     is_shutdown_scheduled: Option<bool>,
@@ -257,10 +261,11 @@ impl Actor for ExecutorActor {
         let mut busy = false;
         loop {
             let keep_running = self.wait_for_work(&mut polled, busy, Moment::NEVER) && !stop.is_raised();
-            // Take the finish request before reading the channel, so that all events that were sent before the request
-            // are queued when the request is handled.
+            // Take the request from `finish_user_events` before reading the channel. This guarantees that all events
+            // sent before the request are already queued when the request is handled.
             let finish_request = self.sender.take_finish_request();
-            // A reload must not abandon a launch that has already ended.
+            // Collect completed launches before applying a new configuration. Otherwise a reload could cancel the
+            // launch of a script that has in fact already started.
             self.finish_launches();
             self.update_config();
             self.enqueue_events();
@@ -273,7 +278,7 @@ impl Actor for ExecutorActor {
             if let Some(request) = finish_request {
                 self.finish_user_events(&mut polled);
                 drop(request);
-                // The wait for the handlers may have consumed a wake-up.
+                // `finish_user_events` polls too and may have consumed a wake-up, so the next iteration must not sleep.
                 busy = true;
             }
         }
@@ -302,8 +307,8 @@ impl ExecutorActor {
         self.running.poll(&mut self.scripts, status, &mut self.launcher, registry, self.clock.now())
     }
 
-    /// Takes over the drains and the jobs of earlier agents. For a job that is still running, starts a process that
-    /// waits for its outcome.
+    /// Restores the drained checks and the jobs that were stored before the agent restarted. For each job that is still
+    /// running, starts a process that waits for its outcome.
     fn recover_jobs(&mut self) {
         let Some(files) = &self.settings.job_files else { return };
         let jobs = files.read_jobs();
@@ -338,7 +343,8 @@ impl ExecutorActor {
             self.network_checks.configure(&config.checks);
             self.has_elections |= !config.elections.is_empty();
             if config.needs_processes() {
-                // After an error, each launch tries again, and reports its error.
+                // Start the launcher thread in advance. An error can be ignored here, because every launch retries the
+                // start and reports the error.
                 let _ = self.launcher.prepare();
             }
             self.config = config;
@@ -364,11 +370,11 @@ impl ExecutorActor {
                 );
             }
         }
-        // Take a limited number of events. The sender of any further event has woken the poll again, so the next
-        // iteration of the main loop handles that event.
+        // Read a bounded number of events per call. No event is stranded: the sender of any event beyond this bound has
+        // woken the poll again, so the next iteration of the main loop handles it.
         for _ in 0..2 * EVENTS_CAPACITY {
             let Ok(input) = self.events.try_recv() else { return };
-            // An event that was sent after a configuration change belongs to the new scripts.
+            // Check for a new configuration first, so that an event sent after a reload goes to the new scripts.
             self.update_config();
             self.scripts.handle_input(input, self.clock.now());
         }
@@ -425,7 +431,8 @@ impl ExecutorActor {
             }
         }
         if !is_busy {
-            // Only now is it certain that the term of a `start` script has outlasted its launch.
+            // Let newly launched `start` scripts proceed. This is safe only after a tick without actions: if the
+            // leadership had ended during the launch, the tick would have interrupted the script.
             self.running.release_guarded_scripts();
         }
         let reports = self.scripts.take_progress(self.clock.now());

@@ -1,5 +1,6 @@
-//! The file `SNAPSHOT.failed-stops`, from which the next agent learns that this host may still act as a leader. It exists
-//! only after a `stop` script has failed, and is valid until the next boot.
+//! The file `SNAPSHOT.failed-stops`, which lists the elections whose `stop` script has failed. It tells a restarted
+//! agent that the leader's service may still be running on this host. The file exists only after such a failure, and is
+//! ignored after a reboot.
 
 use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{Moment, Text, problem};
@@ -17,7 +18,7 @@ struct Content {
 }
 
 pub(super) struct FailedStopsFile {
-    /// `None` without a snapshot.
+    /// Path of the file. `None` if the agent has no snapshot.
     path: Option<PathBuf>,
     content: Content,
     pub(super) retry: WriteRetry,
@@ -32,7 +33,8 @@ impl FailedStopsFile {
         if let Some(path) = path.as_ref().filter(|path| path.exists()) {
             match links::read(path).and_then(|text| Ok(serde_json::from_slice::<Content>(&text)?)) {
                 Ok(stored) if stored.boot == boot => elections = stored.elections,
-                // If the file cannot be removed, the next agent ignores it too.
+                // The file is from an earlier boot. A failure to remove it is harmless, because its boot id never
+                // matches again.
                 Ok(_) => links::remove_file(path).unwrap_or_default(),
                 Err(why) => {
                     log::warn!(target: "agent", "Ignoring the failed stops in {}: {why}", path.display())
@@ -46,7 +48,7 @@ impl FailedStopsFile {
         &self.content.elections
     }
 
-    /// Writes the file if the elections have changed, or if a failed write is due again.
+    /// Writes the file if the list of elections has changed, or if the retry of a failed write is due.
     pub(super) fn store(&mut self, elections: Vec<Text>, now: Moment) {
         let Some(path) = &self.path else { return };
         if elections != self.content.elections || self.retry.is_due(now) {

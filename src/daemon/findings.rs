@@ -1,9 +1,10 @@
-//! Finds out what is wrong with a configuration on this host. Every entrance calls [`examine`], and
-//! [`Entrance::refuses`] decides which findings are errors there. All other findings are warnings.
+//! Validates a configuration against this host. Every operation that validates (an `Entrance`, such as a reload or
+//! `serf init`) calls [`examine`] to get a list of findings. [`Entrance::refuses`] decides which findings are errors
+//! for that operation. The rest are warnings.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `verdict` | the kinds of findings, and which entrance refuses which |
+//! | `verdict` | the kinds of findings, and which of them are errors for each operation |
 //! | `files` | the keyring, the tags file and the snapshot |
 //! | `listeners` | addresses, interfaces and ports |
 //! | `service_access` | what the user of the service may do, for commands that run as root |
@@ -27,7 +28,7 @@ use std::fmt;
 use std::net::IpAddr;
 pub(crate) use verdict::{Entrance, FindingKind, Findings, RunningConfig};
 
-/// Examines a configuration that has been loaded. Changes no file, and sends nothing.
+/// Validates a loaded configuration and returns the problems found. Does not modify files or send anything.
 pub(crate) fn examine<'a>(
     config: &AgentConfig,
     sources: &ConfigSources,
@@ -63,7 +64,8 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
         else {
             continue;
         };
-        // After a typing error, each reloaded host would drop the addresses that work.
+        // Refuse a reload that changes an election's addresses to unusable ones. The cause is probably a typo, and
+        // every host that reloaded would drop the working addresses.
         let is_changed =
             running.iter().any(|old| old.name == election.name && old.address != election.address);
         let kind = if is_changed { FindingKind::LossOfService } else { FindingKind::Remark };
@@ -72,7 +74,8 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
     }
 }
 
-/// Fails if a reload adds the address of a running member. No candidate would then hold any address of the list.
+/// Fails if a reload adds a floating address that is already the address of a running member. Candidates would refuse
+/// that address, and with it all other addresses of the election.
 fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(), Problem> {
     let Some(running) = entrance.running_config() else { return Ok(()) };
     let known = list_duties(running.config);
@@ -86,8 +89,9 @@ fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(),
     Ok(())
 }
 
-/// Fails if the files have newly ignored text, and lack an election, a check or a floating address of the running agent.
-/// Also fails if new text after the JSON object has any setting, which could be `rpc_auth`.
+/// Guards a reload against typos that make the parser ignore part of a file, such as a surplus brace. Fails if the
+/// files contain newly ignored text and the reload would drop an election, a check or a floating address. Also fails if
+/// newly ignored text after the JSON object contains any setting, because that setting could be `rpc_auth`.
 fn check_nothing_is_dropped(
     config: &AgentConfig,
     sources: &ConfigSources,
@@ -112,7 +116,7 @@ fn check_nothing_is_dropped(
     Ok(())
 }
 
-/// Part of a configuration on which the clients of a service depend.
+/// A configured item that a reload must not drop by accident, because clients of a service depend on it.
 #[derive(PartialEq)]
 enum Duty<'a> {
     Election(&'a Text),

@@ -1,4 +1,5 @@
-//! Executes the steps for the floating addresses of elections (`tasks/floating/`) on this host's interfaces.
+//! Adds, renews, announces and removes the floating addresses of elections on this host's interfaces. `tasks/floating/`
+//! decides which step to run and when.
 
 mod address_list;
 mod announcer;
@@ -38,10 +39,11 @@ pub(super) use sweeper::{SWEEPER_FLAG, run_sweeper};
 /// Minimum interval between two errors of the same kind in the log.
 const ERROR_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Function that returns whether a running member has this address.
+/// Callback that returns whether an IP address belongs to a running member.
 pub(crate) type IsMemberAddress = Box<dyn Fn(IpAddr) -> bool + Send>;
 
-/// Sockets for floating addresses. They are opened on first use, and stay open in case file descriptors run out.
+/// Sockets and state for managing floating addresses. The sockets are opened on first use and then kept open, so that
+/// they still work if the process runs out of file descriptors.
 pub(super) struct FloatingAddresses {
     netlink: Option<Netlink>,
     address_list: AddressList,
@@ -49,9 +51,10 @@ pub(super) struct FloatingAddresses {
     sweeper: Sweeper,
     link_local: LinkLocalPlaces,
     routes: Routes,
-    /// Interfaces that were last found for the addresses of each election.
+    /// For each election, the indexes of the interfaces that were last selected for its addresses.
     last_interfaces: BTreeMap<Text, Vec<u32>>,
-    /// Elections whose local connections are being closed, each with the number of closed connections.
+    /// Pending tasks that close local connections to an election's former addresses. Each yields the number of
+    /// connections that it has closed.
     disconnections: Vec<(Text, Pending<io::Result<usize>>)>,
     error_limit: RateLimit<usize>,
     clock: Clock,
@@ -124,26 +127,27 @@ impl FloatingAddresses {
         })
     }
 
-    /// Begins to close the local connections to those addresses of the task that this host does not have.
+    /// Starts a background task that closes this host's connections to floating addresses that are no longer on this
+    /// host.
     fn disconnect(
         &mut self,
         AddressTask { election, config, .. }: &AddressTask,
         launcher: &mut Launcher,
     ) -> io::Result<()> {
-        // An agent that could not open this socket has never had the addresses.
+        // Without a netlink socket, this agent has never held the addresses, so there is nothing to close.
         let Some(netlink) = &mut self.netlink else { return Ok(()) };
         let all = netlink.addresses()?;
         let addresses = config.addresses.iter().map(|address| address.ip);
         let gone: Vec<_> = addresses.filter(|ip| all.iter().all(|own| own.network.ip != *ip)).collect();
         if !gone.is_empty() {
-            // The kernel may first have to load its module for this request from the disk.
+            // Run the request on the launcher thread, because it can block while the kernel loads a module from disk.
             let closed = launcher.submit(move || close_local_connections(&gone))?;
             self.disconnections.push((election.clone(), closed));
         }
         Ok(())
     }
 
-    /// Logs the results of the disconnections that have ended.
+    /// Logs the results of the `disconnect` tasks that have finished.
     pub(super) fn finish_disconnections(&mut self) {
         for (election, closed) in std::mem::take(&mut self.disconnections) {
             match closed.take() {
@@ -163,7 +167,8 @@ impl FloatingAddresses {
         }
     }
 
-    /// Makes sure that IPv6 addresses are removed in time if the agent is killed or frozen after this task.
+    /// Starts or activates the sweeper process if the task involves IPv6 addresses. The sweeper removes expired
+    /// addresses on time even if the agent is killed or frozen.
     fn prepare_sweeper(&mut self, task: &AddressTask, launcher: &mut Launcher) -> io::Result<()> {
         match task.step {
             _ if task.config.addresses.iter().all(|address| address.ip.is_ipv4()) => Ok(()),
@@ -200,7 +205,8 @@ impl FloatingAddresses {
             self.routes.remove(election, config, &all, netlink);
             return Ok(AddressResult::Done);
         }
-        // Even an agent without rights has to notice another program's address, so that it abstains in a pair.
+        // Check for conflicts before checking privileges. In a two-host election, even an unprivileged agent must
+        // withhold its vote if another program has put the address on this host.
         if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
             return Ok(AddressResult::Unfit(obstacle));
         }
@@ -210,7 +216,8 @@ impl FloatingAddresses {
         let placements = match place_addresses(config, &all, netlink) {
             Ok(placements) => placements,
             Err(obstacle) => {
-                // systemd-networkd removes the addresses of an interface that has lost its link.
+                // systemd-networkd removes the addresses of an interface whose link goes down, which looks like a
+                // missing network. If an interface that was used before has no link, report that as the cause.
                 let mut last = self.last_interfaces.get(election).into_iter().flatten();
                 let is_down = obstacle == AddressObstacle::NoNetwork
                     && last.any(|interface| matches!(netlink.has_link(*interface), Ok(false)));
@@ -234,7 +241,8 @@ impl FloatingAddresses {
         };
         let was_missing = !placements.iter().all(is_present);
         if was_missing {
-            // An address is added only on the basis of a new list, and that list is outdated afterwards.
+            // Never add an address based on the cached address list: if the list was not read just now, retry with a
+            // fresh one. The cache is discarded in either case, because adding the address makes it stale.
             self.address_list.discard();
             if listed < now {
                 return self.try_execute(task, is_member_address);
@@ -246,7 +254,8 @@ impl FloatingAddresses {
             if placement.routing == Routing::Prefix && netlink.enable_promote_secondaries(*interface)? {
                 log::info!(target: "agent", "Election '{election}': turned on promote_secondaries on the interface of {address}");
             }
-            // Read the clock as late as possible, because the lifetime counts from the request.
+            // Read the clock as late as possible, because the kernel starts counting the lifetime when it gets the
+            // request.
             lifetime = address_lifetime(gone_by, self.clock.now());
             if lifetime.is_zero() {
                 return Ok(AddressResult::Done);
@@ -260,7 +269,8 @@ impl FloatingAddresses {
         }
         let places: Vec<_> =
             placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
-        // Announcements are repeated, so an error is only logged. A typical cause is a full queue of the interface.
+        // A failed announcement is only logged, because announcements are repeated. The typical cause is a full
+        // transmit queue.
         if (announces || was_missing)
             && let Err(why) = announcer.announce(&places, listed)
         {
@@ -270,8 +280,8 @@ impl FloatingAddresses {
     }
 }
 
-/// Adds or renews an address. If it is `present` with another prefix, that entry is removed afterwards, so that the
-/// host has the address all the time.
+/// Adds an address or renews its lifetime. If `present` has the same address with a different prefix length, the old
+/// entry is removed only after the new one has been added, so that the host never loses the address.
 fn assign_address(
     placement: &Placement,
     lifetime: Duration,
@@ -303,7 +313,8 @@ fn open_announcer<'a>(
     Ok(slot.as_mut())
 }
 
-/// Returns the addresses of this host that belong to `config`, whichever program has added them.
+/// Returns the entries of `all` (this host's addresses) that match a floating address in `config`, including those that
+/// another program has added.
 fn find_configured<'a>(
     config: &AddressConfig,
     all: &'a [InterfaceAddress],
@@ -323,15 +334,15 @@ fn find_configured<'a>(
         .collect()
 }
 
-/// Returns a reason, other than the state of the links, why the addresses must not be added. `present` contains the
-/// addresses that this host already has.
+/// Returns the reason why the floating addresses must not be added, if any. Link state is checked elsewhere. `present`
+/// lists the configured addresses that this host already has.
 fn find_obstacle(
     config: &AddressConfig,
     present: &[&InterfaceAddress],
     is_member_address: &IsMemberAddress,
 ) -> Option<AddressObstacle> {
-    // Refuse an address that the agent has not added itself. The user may have configured the host's own address by
-    // mistake, and the host would be cut off when that address expired.
+    // Refuse an address that the agent did not add itself. The user may have configured the host's own address by
+    // mistake. Taking it over would give it a limited lifetime, and the host would be cut off when it expired.
     if present.iter().any(|found| !found.is_floating) {
         return Some(AddressObstacle::TakenByProgram);
     }
@@ -339,8 +350,8 @@ fn find_obstacle(
     if config.addresses.iter().filter(is_missing).any(|address| is_member_address(address.ip)) {
         return Some(AddressObstacle::TakenByMember);
     }
-    // This check is needed only for a named interface. Otherwise the host must already have an address in the same IPv6
-    // network, which shows that IPv6 is enabled.
+    // Check `disable_ipv6` only for explicitly configured interfaces. An automatically selected interface already has
+    // an address in the same IPv6 network, so IPv6 must be enabled on it.
     let lacks_ipv6 = |name| {
         std::fs::read(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6")).is_ok_and(|it| it != b"0\n")
     };

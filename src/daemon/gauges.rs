@@ -1,5 +1,5 @@
 //! Gauges for the membership table and the process, which are updated each time metrics are reported. The gauges for
-//! checks and concerns are updated only for a scrape of Prometheus.
+//! health checks and for the problems that `serf status` reports (concerns) are updated only on a Prometheus scrape.
 
 use crate::agent::Handle;
 use crate::model::{ResultTag, Role};

@@ -1,11 +1,11 @@
 //! The file `SNAPSHOT.history`, which keeps the history for `serf jobs` across restarts, and the thread `serf-history`,
 //! which writes it.
 //!
-//! The thread starts with the first run. Only the latest content is queued for it, and no other thread waits for a
-//! write, so a blocked disk delays nothing else.
+//! The thread is started when the first `serf run` job is recorded. Only the latest content is queued for writing, and
+//! no other thread waits for a write, so a blocked disk delays nothing else.
 //!
-//! A failed write is reported to the member. It also leaves an empty marker file, from which the next agent process
-//! learns that the history is outdated. An empty file needs no block, so it can usually be created on a full disk.
+//! A failed write is reported to the member. It also creates an empty marker file, which tells the agent after a
+//! restart that the history is stale. An empty file needs no data block, so it can usually be created on a full disk.
 
 use crate::agent::Handle;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
@@ -21,13 +21,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// Minimum space that a write leaves free on the disk, in bytes. The history must not take the last blocks, because a
-/// run is refused if its drain or its job cannot be stored.
+/// Minimum free disk space that must remain after the history is written, in bytes. The last free blocks are reserved
+/// for job and drain files, because `serf run` is refused if those cannot be stored.
 const DISK_RESERVE_BYTES: u64 = 64 * 1024;
 /// Maximum size of the file, in bytes. Only a damaged file exceeds it.
 const MAX_FILE_BYTES: u64 = 2 * MAX_HISTORY_BYTES as u64;
 
-/// Handle of the file. All clones share the thread.
+/// Handle to the history file. All clones share one writer thread.
 #[derive(Clone)]
 pub(super) struct HistoryFile {
     path: PathBuf,
@@ -45,7 +45,7 @@ struct Shared {
 }
 
 impl HistoryFile {
-    /// Returns the file that belongs to the snapshot of the agent, if it has one.
+    /// Returns the history file next to the agent's snapshot, or `None` if the agent has no snapshot.
     pub(super) fn beside_snapshot(config: &AgentConfig, member: &Handle) -> Option<HistoryFile> {
         let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
         Some(HistoryFile {
@@ -70,7 +70,7 @@ impl HistoryFile {
         history
     }
 
-    /// Requests that the file is replaced with this content. Does not wait for the disk.
+    /// Queues `content` to replace the history file. Returns without waiting for the write.
     pub(super) fn store(&self, content: Vec<u8>) {
         let mut shared = self.shared.lock();
         shared.content = Some(content);
@@ -119,7 +119,8 @@ impl Actor for HistoryActor {
             unwritten = self.file.shared.lock().content.take().or(unwritten);
             if let Some(content) = unwritten.take() {
                 let result = write_file(path, &content).map_err(|why| problem!("{}: {why}", path.display()));
-                // An error of the marker file is ignored, because a failed write of the history is logged anyway.
+                // Errors from creating or removing the marker file are ignored. A failed write of the history is logged
+                // anyway.
                 let _ = if result.is_ok() {
                     links::remove_file(mark)
                 } else {
@@ -153,7 +154,7 @@ fn read_file(path: &Path) -> Result<MemberHistory, Problem> {
 
 fn write_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // Some file systems report no size at all. The write itself then shows whether there is room.
+    // Skip the free-space check on file systems that report a size of zero. If they are full, the write itself fails.
     if let Ok(disk) = rustix::fs::statvfs(folder)
         && disk.f_blocks > 0
         && disk.f_bavail.saturating_mul(disk.f_frsize) < content.len() as u64 + DISK_RESERVE_BYTES

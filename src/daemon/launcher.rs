@@ -1,8 +1,9 @@
-//! The threads `serf-launch`, which start processes for `serf-handlers`, because `execve` waits for the disk.
+//! The `serf-launch` threads, which spawn processes on behalf of `serf-handlers`, because `execve` can block on the
+//! disk.
 //!
-//! One thread does the tasks in their order. It starts with the first script in the configuration, so that a launch
-//! needs only one free entry in the process table. If a task hangs, further threads take over the waiting tasks. The
-//! queue needs no limit, because each caller has only one unfinished task for each of its scripts.
+//! Normally a single thread runs the tasks in order. It is started as soon as a script is configured, so that a later
+//! launch needs only one free slot in the process table. If a task hangs, extra threads take over the queued tasks. The
+//! queue can be unbounded, because each caller has at most one unfinished task per script.
 //!
 //! A further thread stays, asleep between its tasks, until all its child processes have ended. If the thread ended
 //! earlier, Linux would send the children their parent-death signal (`setpriv --pdeathsig`, `bwrap --die-with-parent`).
@@ -19,16 +20,17 @@ use std::time::Duration;
 
 const THREAD_NAME: &str = "serf-launch";
 
-/// Name of a thread while it launches a script, and therefore of the script's process until its `execve` has succeeded.
+/// Name that a thread takes while it launches a script. The child process inherits the name until its `execve`
+/// succeeds.
 const SCRIPT_NAME: &str = "serf-script";
 
-/// Time for which tasks wait before a further thread takes them.
+/// Maximum time that a task stays queued before an extra thread is brought in to run it.
 ///
-/// A new process has copies of all the agent's files until its `execve` has succeeded. If launches ran in parallel from
-/// the start, a hanging launch would often keep the pipes of another script open.
+/// Launches are not parallel by default, because a new process holds copies of all the agent's file descriptors until
+/// its `execve` succeeds. A hanging launch would then often keep the pipes of another script open.
 const MAX_WAIT: Duration = Duration::from_millis(10);
 
-/// Delay of the next attempt if a further thread cannot start.
+/// Delay before retrying after an extra thread could not be started.
 const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Interval at which a sleeping thread checks whether it can end. Idle threads count against the limit on processes.
@@ -36,17 +38,17 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 type Task = Box<dyn FnOnce() + Send>;
 
-/// Result of a task, which arrives later.
+/// Handle to the future result of a task.
 pub(super) struct Pending<T>(Arc<Lock<Option<T>>>);
 
 impl<T> Pending<T> {
-    /// Returns the result once, after the task has finished.
+    /// Takes the result. Returns `None` if the task has not finished yet, or if the result has already been taken.
     pub(super) fn take(&self) -> Option<T> {
         self.0.lock().take()
     }
 }
 
-/// State that the threads share with their owner.
+/// State shared between the launcher threads and the `Launcher` that owns them.
 struct Progress {
     num_unfinished: AtomicUsize,
     wake_owner: Box<dyn Fn() + Send + Sync>,
@@ -60,21 +62,21 @@ impl Progress {
     }
 }
 
-/// Handle of the threads, which end after it has been dropped.
+/// Handle to the launcher threads. The threads exit when it is dropped.
 pub(super) struct Launcher {
     tasks: Sender<Task>,
     waiting: Receiver<Task>,
     progress: Arc<Progress>,
     has_first_thread: bool,
-    /// Channel on which the further threads sleep. It has no buffer, so sending succeeds only if a thread is asleep.
+    /// Channel on which idle extra threads wait. It is unbuffered, so a send succeeds only if a thread is waiting.
     wake_ups: (Sender<()>, Receiver<()>),
-    /// Time at which a further thread is woken or started, if tasks are still waiting.
+    /// Time at which an extra thread is woken or started, if tasks are still queued.
     next_thread: Moment,
     clock: Clock,
 }
 
 impl Launcher {
-    /// `wake_owner` is called after each task.
+    /// Creates a launcher, without starting a thread yet. `wake_owner` is called after each finished task.
     pub(super) fn new(wake_owner: impl Fn() + Send + Sync + 'static, clock: Clock) -> Launcher {
         let (tasks, waiting) = crossbeam_channel::unbounded();
         let progress = Progress { num_unfinished: AtomicUsize::new(0), wake_owner: Box::new(wake_owner) };
@@ -98,7 +100,7 @@ impl Launcher {
         Ok(())
     }
 
-    /// Queues a task. Fails if there is no thread, and none can start.
+    /// Queues a task. Fails if no launcher thread is running and none can be started.
     pub(super) fn submit<T: Send + 'static>(
         &mut self,
         task: impl FnOnce() -> T + Send + 'static,
@@ -116,7 +118,8 @@ impl Launcher {
         Ok(pending)
     }
 
-    /// Works like [`Launcher::submit`] for a task that starts a script.
+    /// Like [`Launcher::submit`], for a task that starts a script. The thread is renamed during the task, so that
+    /// `kill_unlaunched_scripts` can find the child process.
     pub(super) fn submit_script<T: Send + 'static>(
         &mut self,
         task: impl FnOnce() -> T + Send + 'static,
@@ -134,8 +137,9 @@ impl Launcher {
         self.progress.num_unfinished.load(Ordering::Acquire) == 0
     }
 
-    /// Kills the scripts that still wait in their `execve`. Their ids are unknown until then, so they are found by name.
-    /// Other processes go on, because a script that outlives the agent needs the reader of its output.
+    /// Kills the script processes that are still blocked in `execve`. They are found by name, because their process ids
+    /// are not known until `execve` returns. Other launches are left alone, because a script that outlives the agent
+    /// needs the process that reads its output.
     pub(super) fn kill_unlaunched_scripts(&self) {
         if !self.is_idle() {
             kill_children_named(SCRIPT_NAME);
@@ -147,7 +151,7 @@ impl Launcher {
         self.next_thread
     }
 
-    /// Wakes or starts a further thread if tasks have been waiting for too long.
+    /// Wakes or starts an extra thread if tasks have been queued for too long.
     pub(super) fn poll(&mut self, now: Moment) {
         if self.waiting.is_empty() {
             self.next_thread = Moment::NEVER;
@@ -157,7 +161,7 @@ impl Launcher {
         }
     }
 
-    /// Starts a thread that does all waiting tasks, now and after each wake-up.
+    /// Starts an extra thread, which runs all queued tasks and then sleeps until the next wake-up.
     fn spawn_further_thread(&self) -> io::Result<()> {
         let wake_ups = self.wake_ups.1.clone();
         self.spawn_thread(move |waiting| {
@@ -170,7 +174,7 @@ impl Launcher {
         })
     }
 
-    /// Starts a thread that does tasks for as long as `next_task` returns one.
+    /// Starts a thread that runs tasks until `next_task` returns `None`.
     fn spawn_thread(
         &self,
         next_task: impl Fn(&Receiver<Task>) -> Option<Task> + Send + 'static,

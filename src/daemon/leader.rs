@@ -1,4 +1,4 @@
-//! Ends this member's part in elections before the agent stops.
+//! Withdraws this member from its elections before the agent stops.
 //!
 //! The `serf-probe` thread counts the votes, and the `serf-handlers` thread runs the scripts. The main thread only
 //! announces the tags. The other two threads never wait for the main thread, which may be blocked on disk I/O.
@@ -11,9 +11,9 @@ use std::time::Duration;
 const STOP_SCRIPT_MARGIN: Duration = Duration::from_secs(3);
 
 impl Daemon {
-    /// Withdraws from all elections before this agent leaves or stops. Waits until the `stop` scripts have ended.
-    /// Otherwise a new leader could start the service while it is still running here. Jobs that have not started end
-    /// too.
+    /// Withdraws from all elections before this agent leaves or stops, and cancels the jobs that have not started yet.
+    /// Waits for the `stop` scripts to finish, so that a new leader does not start the service while it is still
+    /// running here.
     pub(super) fn withdraw_from_elections(&mut self) {
         let status = self.services.executor.sender.status().clone();
         let have_ended = || status.results().is_some_and(|results| !results.has_elections);
@@ -30,8 +30,8 @@ impl Daemon {
             self.announce_result_tags();
             while let Ok(message) = self.messages.try_recv() {
                 match message {
-                    // Handle tag changes at once: the request may come from a `stop` script, which would wait for the
-                    // reply.
+                    // Handle tag changes immediately. The request may come from a `stop` script that is blocked on the
+                    // reply, while this loop is waiting for that script.
                     ToMain::ChangeTags(call, call_id) => self.change_tags(call, call_id),
                     message => postponed.push(message),
                 }

@@ -44,9 +44,10 @@ enum Exit {
 pub(super) struct Daemon {
     /// Current settings.
     pub(super) config: AgentConfig,
-    /// Flags of the command line. They name the configuration files that a reload reads.
+    /// Command-line flags. A reload uses them to find the configuration files.
     pub(super) flags: Flags,
-    /// Text that had no effect in the files from which the current settings were read.
+    /// Parts of the current configuration files that the parser has ignored, such as repeated keys or text after the
+    /// JSON object.
     pub(super) ignored_texts: Vec<IgnoredText>,
     pub(super) tags: OwnTags,
     pub(super) keys: Option<KeyringStore>,
@@ -68,9 +69,10 @@ pub(super) struct Daemon {
     /// Whether the agent has begun to leave or to stop.
     pub(super) is_stopping: bool,
     pub(super) drain_file: DrainFile,
-    /// Next attempt to write the tags file.
+    /// Retry state for a failed write of the tags file.
     pub(super) tags_retry: WriteRetry,
-    /// Longest script timeout of any election. Removed elections count too, because their `stop` script may still run.
+    /// Longest script timeout of any election. This includes elections that a reload has removed, because their `stop`
+    /// scripts may still be running.
     pub(super) election_timeout: Duration,
     pub(super) dump: MetricsDump,
 }
@@ -104,9 +106,9 @@ impl Daemon {
             self.services.executor.thread.stop();
             self.running.announce_shutdown();
         } else if self.running.has_snapshot() {
-            // Start the remaining handlers now, while the snapshot can still record each start. The snapshot has to be
-            // unlocked before the reply to `serf leave`. Running handlers are ended only after that reply, because one
-            // of them may be waiting for it.
+            // The order matters here. Start the remaining handlers first, while the snapshot can still record that they
+            // have started. Then close the snapshot, whose lock must be released before the reply to `serf leave`.
+            // Terminate running handlers only after that reply, because one of them may be waiting for it.
             self.services.set_serving(false);
             self.running.stop_protocols();
             self.services.executor.sender.finish_user_events();
@@ -201,7 +203,7 @@ impl Daemon {
         self.handle.start_retry_join();
     }
 
-    /// Passes the phase of the daemon and the configured elections to the check of readiness.
+    /// Publishes the daemon's phase and the names of the configured elections to the readiness check.
     pub(super) fn publish_stage(&self) {
         self.services.readiness.set_stage(match self.phase {
             DaemonPhase::Joining { .. } => Stage::Starting,

@@ -11,8 +11,8 @@ use crate::rpc::server::CallId;
 pub(super) enum ToMain {
     /// The initial join (`start_join`) has finished.
     StartJoinFinished(Result<usize, JoinError>),
-    /// A signal that was postponed because it arrived while the main thread was waiting for elections' `stop` scripts,
-    /// or an RPC request with the effect of that signal.
+    /// A signal to handle. Either it arrived while the main thread was waiting for the elections' `stop` scripts and
+    /// was postponed, or an RPC client has requested the same effect.
     Signal(Signal),
     Ended(EndReason),
     Leave(CallId),

@@ -22,7 +22,7 @@ const LEAVE_TIME: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(crate) struct Notifier {
     socket: Option<(UnixDatagram, SocketAddr)>,
-    /// File descriptor from `SERF_READY_FD`. Once the agent is ready, it writes a newline to this descriptor.
+    /// File descriptor from `SERF_READY_FD`. The agent writes a newline to it to signal readiness.
     ready: Option<File>,
     reload_file: Option<OsString>,
 }
@@ -57,7 +57,8 @@ impl Notifier {
         }
     }
 
-    /// Writes the result of a reload to the file for which `ExecReload` in `serf.service` waits.
+    /// Writes the result of a reload to `SERF_RELOAD_FILE`. The `ExecReload` command in `serf.service` waits for this
+    /// file.
     pub(crate) fn report_reload(&self, is_applied: bool) {
         let Some(path) = &self.reload_file else { return };
         if let Err(e) = std::fs::write(path, if is_applied { "applied\n" } else { "refused\n" }) {
@@ -65,7 +66,7 @@ impl Notifier {
         }
     }
 
-    /// Notifies the service manager that a reload begins. [`Notifier::notify_ready`] has to follow.
+    /// Notifies the service manager that a reload has started. Call [`Notifier::notify_ready`] when the reload is done.
     pub(crate) fn notify_reloading(&self) {
         // systemd uses the timestamp to match this notification to its reload request.
         let micros = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default().as_micros();
@@ -99,7 +100,8 @@ pub(crate) fn watchdog_from_environment() -> Option<Watchdog> {
     let notifier = open_from_env("NOTIFY_SOCKET", Notifier::new)?;
     Some(Box::new(move |now| {
         notifier.send("WATCHDOG=1");
-        // With the usual half of the timeout, a stall of the host could use only the other half.
+        // Notify at a tenth of the timeout rather than the usual half. The host can then pause for up to 90% of the
+        // timeout without triggering the watchdog.
         now + Duration::from_micros(timeout) / 10
     }))
 }

@@ -1,9 +1,10 @@
-//! Decides whether the agent is ready, for `/readyz` and `serf ready`. An orchestrator restarts the next agent only
-//! when this one is ready.
+//! Decides whether the agent is ready, for `/readyz` and `serf ready`. During a rolling restart, an orchestrator waits
+//! for readiness before it restarts the next agent.
 //!
-//! Readiness requires neither a quorum nor a leader. Otherwise the first agent of a new cluster would wait for agents
-//! that the orchestrator starts only afterwards. An agent also stays ready when the other members go away: Kubernetes
-//! replaces an unready pod at once, so a broken update would reach the last working agent.
+//! Readiness requires neither a quorum nor a leader. If it did, the first agent of a new cluster would wait forever for
+//! agents that the orchestrator starts only after it is ready. An agent also stays ready when the other members
+//! disappear. Kubernetes replaces unready pods immediately, so a broken update would otherwise replace the last working
+//! agent too.
 
 use crate::agent::Handle;
 use crate::election::ElectionResult;
@@ -17,11 +18,11 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Part of the daemon's state that readiness depends on. The main thread publishes it.
 #[derive(Clone)]
 pub(super) enum Stage {
-    /// The agent starts its threads, or is busy with `-join`.
+    /// The agent is starting its threads, or is still performing the initial join (`-join`).
     Starting,
     Serving {
-        /// Names of the configured elections. They are listed here because an election has no state until shortly after
-        /// it has been configured.
+        /// Names of the configured elections. The readiness check needs this list, because a newly configured election
+        /// takes a moment to appear in the shared election state.
         elections: Vec<Text>,
     },
     Stopping,
@@ -46,8 +47,8 @@ pub(super) enum NotReady {
     NoVote(Text),
 }
 
-/// Condition that may be a fault although the agent is ready. It is normal while a whole cluster starts, but not during
-/// a rolling restart, and only the user can tell these apart.
+/// A condition that may indicate a fault, but does not make the agent unready. It is normal while a whole cluster is
+/// starting but not during a rolling restart, and only the user knows which of the two is happening.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ReadinessWarning {
     #[error("This agent lists all other members as failed")]
@@ -56,7 +57,7 @@ pub(super) enum ReadinessWarning {
     Isolated(Text),
 }
 
-/// Handle with which any thread can find out whether the agent is ready.
+/// Handle that lets any thread check whether the agent is ready.
 #[derive(Clone)]
 pub(crate) struct ReadinessCheck {
     handle: Handle,
@@ -108,7 +109,7 @@ impl Facts<'_> {
         if self.members.local_status() != LocalStatus::Alive {
             return Err(NotReady::Stopping);
         }
-        // An agent without seeds may be about to rejoin the members in its snapshot.
+        // Even an agent without join addresses is not ready while it may still rejoin the members from its snapshot.
         if self.members.is_restoring() {
             return Err(NotReady::Starting);
         }
@@ -141,7 +142,8 @@ impl Facts<'_> {
         if self.members.num_failed() > 0 && !self.members.has_alive_peers() {
             return Some(ReadinessWarning::AllOthersFailed);
         }
-        // Check `reach` instead of the role, because the roles `failed` and `maintenance` hide the role `isolated`.
+        // Check `reach` instead of the role, because an isolated member can have the role `failed` or `maintenance`,
+        // which take precedence over `isolated`.
         let is_isolated = |result: &&ElectionResult| {
             result.reach.is_some_and(|reach| reach.is_isolated) && !result.role.claims_leadership()
         };
@@ -149,15 +151,15 @@ impl Facts<'_> {
         isolated.map(|result| ReadinessWarning::Isolated(result.name.clone()))
     }
 
-    /// Returns whether the agent grants votes in the election. The role alone does not show this, because `failed` and
-    /// `maintenance` hide the role `starting`.
+    /// Returns whether the agent grants votes in the election. Checking for the role `starting` is not enough, because
+    /// the roles `failed` and `maintenance` take precedence over it.
     fn votes_in(&self, election: &Text) -> bool {
         let result = self.results.iter().find(|result| result.name == *election);
         result.is_some_and(|result| result.grants_votes && result.role != Role::Starting)
     }
 
-    /// Returns an election in which the agent does not vote yet, and takes part only through a `witness` tag rather
-    /// than through its configuration.
+    /// Returns an election that this agent has joined through a `witness` tag (rather than through its configuration),
+    /// and in which it does not vote yet.
     fn find_starting_witness_tag(&self) -> Option<Text> {
         let own = self.members.local_row();
         if self.now.since(own.known_since) >= TAG_WITNESS_DELAY {

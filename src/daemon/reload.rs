@@ -18,7 +18,8 @@ use crate::tasks::ScriptInput;
 use std::path::Path;
 
 impl Daemon {
-    /// Reloads for an RPC client. An agent that is still joining postpones the reload, and the reply.
+    /// Handles a reload request from an RPC client. If the agent is still joining the cluster, the reload and the reply
+    /// are postponed until the join has finished.
     pub(super) fn handle_reload_request(&mut self, call_id: CallId) {
         self.reload_calls.push(call_id);
         match &mut self.phase {
@@ -59,7 +60,8 @@ impl Daemon {
             ignored_texts: &self.ignored_texts,
             find_member_at: &find_member_at,
         });
-        // The process shows which address `interface` has resulted in.
+        // Prefer the addresses that this process actually listens on, because the configuration does not show which
+        // address the `interface` setting has resolved to.
         let held =
             Process(std::process::id()).listen_addresses().or_else(|| Some(self.config.listen_addresses()));
         let ports = Ports { held, starting_agent: None, lowest_allowed: lowest_own_port() };
@@ -97,12 +99,14 @@ impl Daemon {
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
-        // This input precedes the new configuration, so that it cannot clear the failure of a new `stop` script.
+        // `Reloaded` clears the recorded failures of election scripts. Send it before the new configuration, so that it
+        // cannot clear the failure of a `stop` script that runs under the new configuration.
         self.services.executor.sender.send_input(ScriptInput::Reloaded);
-        // Reconfigure the scripts first, so that they lose access to `serf as-root` before the new settings can open
-        // RPC to other users.
+        // Reconfigure the scripts before applying the new RPC access settings. If these settings open RPC to other
+        // users, the scripts must already have lost their access to `serf as-root`.
         self.configure_scripts();
-        // The members of a group may have changed, even if the settings have not.
+        // Reapply the access rules even if the settings are unchanged, because a Unix group in `rpc_users` may have
+        // different members now.
         self.services.set_access(&self.config);
         if changes.is_applied("event_handlers") {
             self.handle.set_handler_filters(self.config.handler_filters());

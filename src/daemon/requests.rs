@@ -226,7 +226,7 @@ fn reply_if_refused(result: Result<(), SubmitError>) -> Option<RpcReply> {
     }
 }
 
-/// RPC client that is waiting for the local member to complete a request.
+/// Reply handle for an RPC request that the local member completes asynchronously.
 struct RpcRequester {
     rpc: RpcSender,
     call_id: CallId,

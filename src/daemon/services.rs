@@ -28,7 +28,7 @@ use std::io;
 use std::sync::Arc;
 
 pub(super) struct Services {
-    /// The threads `serf-metrics`, `serf-http` and `serf-dns`, as far as they are configured.
+    /// The threads `serf-metrics`, `serf-http` and `serf-dns`. Each is `None` if it is not configured.
     optional: [Option<Thread>; 3],
     /// State for HTTP clients. `None` if the HTTP server is disabled.
     http: Option<HttpState>,
@@ -146,17 +146,18 @@ impl Services {
         self.rpc.sender.send(RpcMessage::Settings(Box::new(ReportedSettings::new(config, checksum))));
     }
 
-    /// Records for `serf status` what the files of the current settings contain without effect.
+    /// Records for `serf status` whether the ignored parts of the configuration files contain `checks` or `leader`.
     pub(super) fn report_ignored_texts(&self, texts: &[IgnoredText]) {
         self.config_health.lock().has_ignored_settings = texts.iter().any(|text| text.is_vital);
     }
 
-    /// Records for `serf status` which settings differ from the files until the next start.
+    /// Records for `serf status` which changed settings take effect only after a restart.
     pub(super) fn report_need_of_restart(&self, keys: Vec<&'static str>) {
         self.config_health.lock().needs_restart = keys;
     }
 
-    /// Records the result of a reload for `serf status`. A successful reload may have repaired the event handlers.
+    /// Records the result of a reload for `serf status`. A successful reload also clears the list of broken event
+    /// handlers, because it may have fixed them.
     pub(super) fn report_reload(&self, outcome: ReloadOutcome) {
         self.config_health.lock().last_reload = outcome;
         if outcome != ReloadOutcome::Refused {
@@ -205,7 +206,7 @@ fn start_executor(
     let for_events = handle.clone();
     let on_progress = Box::new(move |reports| for_events.record_event_progress(reports));
     let [for_elections, for_member, for_queries, for_jobs, for_addresses] = [(); 5].map(|()| handle.clone());
-    // The main thread adds the elections when the agent has started.
+    // Elections are left out here. The main thread configures them once the agent has started.
     let handlers = config.event_handlers.clone();
     let checks = config.checks.clone();
     let scripts =

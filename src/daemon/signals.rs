@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Signals that [`ignore_unused_signals`] leaves unchanged. They report program faults, belong to job control, or do
-/// not end a process.
+/// Signals for which [`ignore_unused_signals`] keeps the default action: fault signals, job control signals, and
+/// signals that do not terminate a process.
 const KEPT_AT_DEFAULT: [i32; 14] = [
     SIGILL, SIGTRAP, SIGABRT, SIGBUS, SIGFPE, SIGSEGV, SIGSYS, SIGCONT, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG,
     SIGWINCH, SIGCHLD,
@@ -35,9 +35,9 @@ pub(crate) fn ignore_unused_signals() {
     });
 }
 
-/// Catches and ignores the signals that the agent acts on. Call this in a helper process that has to outlive the agent.
-/// A shutdown sends SIGTERM to all processes, and the keeper of a job then still has to record how its script has
-/// ended.
+/// Catches and ignores the signals that the agent normally handles. Call this in a helper process that must outlive the
+/// agent. For example, a host shutdown sends SIGTERM to all processes, but the helper that supervises a `serf run`
+/// script must survive to record the outcome.
 pub(crate) fn survive_signals() {
     for (_, signal) in Signal::ALL {
         // Registering fails only for signals that cannot be caught.
@@ -45,12 +45,12 @@ pub(crate) fn survive_signals() {
     }
 }
 
-/// Record of a SIGHUP that arrives before [`Signals`] exists.
+/// Flag that records a SIGHUP (a reload request) received during startup, before [`Signals`] has been set up.
 pub(crate) struct EarlyReload(Arc<AtomicBool>);
 
 impl EarlyReload {
-    /// Keeps SIGHUP and SIGUSR1 from ending a starting agent. The signals that ask it to stop keep their default
-    /// effect, so that they end any wait.
+    /// Catches SIGHUP and SIGUSR1, so that they do not kill the agent during startup. The termination signals keep
+    /// their default action, so that they can still abort a startup that is blocked.
     pub(crate) fn catch() -> EarlyReload {
         let is_requested = Arc::default();
         // Registering fails only for signals that cannot be caught.

@@ -109,8 +109,9 @@ pub(super) fn start(
     Ok(daemon)
 }
 
-/// Returns the callback for new results of the elections. It wakes `serf-handlers`, which passes new roles on to the main
-/// thread. While that thread stands still, and once afterwards, the callback wakes the main thread itself.
+/// Returns the callback that is invoked when election results change. It wakes `serf-handlers`, which forwards the new
+/// roles to the main thread. A stalled `serf-handlers` cannot do that, so the callback also wakes the main thread
+/// directly during a stall and once after it.
 fn forward_election_results(
     handlers: ExecutorSender,
     elections: SharedElections,
@@ -149,8 +150,8 @@ fn open_sockets(config: &AgentConfig, logger: &Logger, notifier: &Notifier) -> i
 }
 
 /// Returns an `AddrNotAvailable` error if the address of the RPC, HTTP, metrics or DNS listener does not exist on this
-/// host. The check runs early, while a signal can still interrupt the wait for an address. By the time the listeners
-/// are opened, the signal handlers are installed, and waiting could no longer be interrupted.
+/// host. The check runs long before the listeners are opened, so that the wait for a missing address happens before the
+/// signal handlers are installed. At that stage, SIGINT and SIGTERM can still abort the wait.
 fn check_listen_addresses(config: &AgentConfig) -> io::Result<()> {
     for (setting, addr) in config.listeners() {
         if !is_local_address(addr) {

@@ -1,8 +1,9 @@
 //! Collects the statistics for the reply to the RPC command `stats`. The commands read the reply through
 //! [`AgentInfo`](crate::rpc::record::AgentInfo).
 //!
-//! `consistency_tests/promise/surface.rs` reads the names from the text of this file, because an agent sends most groups
-//! only in certain troubles. So write each name as a literal, and each key above the line that ends its group.
+//! `consistency_tests/promise/surface.rs` extracts the group and key names from the source of this file, because most
+//! groups are sent only when something is wrong. Therefore write each name as a string literal, and put each key above
+//! the line that ends its group.
 
 use super::executor::ScriptStatus;
 use super::gauges;
@@ -40,9 +41,9 @@ pub(super) enum ReloadOutcome {
 #[derive(Clone, Debug, Default)]
 pub(super) struct ConfigHealth {
     pub(super) last_reload: ReloadOutcome,
-    /// Whether the current settings come from files in which `checks` or `leader` is ignored.
+    /// Whether the parser has ignored a `checks` or `leader` key in the current configuration files.
     pub(super) has_ignored_settings: bool,
-    /// Keys of the settings whose changes the last applied reload has left for a restart.
+    /// Settings that changed in the last successful reload, but take effect only after a restart.
     pub(super) needs_restart: Vec<&'static str>,
 }
 
@@ -69,14 +70,15 @@ pub(crate) struct StatsSource {
     gauges_expire_at: Moment,
 }
 
-/// The part of the statistics that comes from the settings, and that a reload replaces.
+/// The part of the `stats` reply that is derived from the configuration. It is replaced on each reload.
 #[derive(Clone, Debug)]
 pub(crate) struct ReportedSettings {
     /// Event handlers, as a map from filter to script.
     handlers: BTreeMap<String, String>,
     checks: Vec<Text>,
     elections: Vec<Text>,
-    /// Checksum of the settings that are in effect, unless a reload has applied only some of its changes.
+    /// Checksum of the settings in effect. `None` if a reload has changed settings that take effect only after a
+    /// restart.
     checksum: Option<SettingsChecksum>,
 }
 
@@ -122,7 +124,8 @@ impl StatsSource {
         }
     }
 
-    /// Returns the statistics. `may_command` describes the client, and is `None` without `rpc_users`.
+    /// Collects the statistics for a client. `may_command` is `Some(false)` for a read-only client, from which
+    /// sensitive values are hidden, and `None` if `rpc_users` is not set.
     pub(super) fn collect_stats(&mut self, handle: &Handle, may_command: Option<bool>) -> StatsWriter {
         // Reading the number of threads and the memory use takes longer than collecting all other statistics, so these
         // values are cached.
@@ -144,7 +147,8 @@ impl StatsSource {
         out.end_group("tags");
         self.settings.handlers.iter().for_each(|(filter, script)| out.add_text(filter, shown(script)));
         out.end_group("event_handlers");
-        // A checksum would let a user who may only read test guesses of `rpc_auth` or of a key.
+        // Hide the checksums from read-only users, who could use them to verify guesses of `rpc_auth` or an encryption
+        // key.
         if may_command != Some(false) {
             self.write_checksums(keyring.as_deref().map(Keyring::checksum), &mut out);
             self.startup.iter().for_each(|(key, value)| out.add_text(key, value));
@@ -260,8 +264,8 @@ impl StatsSource {
     }
 }
 
-/// Writes the statistics that HashiCorp's Serf does not have. None of their names ends with the name of one of
-/// HashiCorp's statistics, so that commands such as `serf info | grep 'members = '` still match a single line.
+/// Writes the statistics that HashiCorp's Serf does not have. No name here may end with one of HashiCorp's names, so
+/// that commands such as `serf info | grep 'members = '` still match a single line.
 fn write_native_stats(
     members: &Members,
     handle: &Handle,
@@ -279,7 +283,8 @@ fn write_native_stats(
     }
     out.add_formatted("keyring_size", keyring_size);
     out.add_formatted("incarnation", members.local_row().incarnation);
-    // Once another member has reached this one, an old error would not explain a later isolation.
+    // Report the join error only until another member has reached this one. After that the error is stale, and would be
+    // a misleading explanation if the agent later becomes isolated.
     if !handle.gauges().has_been_reached.load(Relaxed)
         && let Some(why) = explain_failed_join(members)
     {
@@ -297,8 +302,8 @@ fn write_native_stats(
     out.end_group("native");
 }
 
-/// Returns why this agent is still alone. A seed with the same name causes no error of the join: it responds, but neither
-/// agent can list the other.
+/// Returns why this agent has not joined any other member. A name conflict needs its own message: a seed with the same
+/// name responds, so the join reports no error, but neither agent can add the other as a member.
 fn explain_failed_join(members: &Members) -> Option<String> {
     if members.is_name_contested() && members.num_active() <= 1 {
         let name = members.local_name();
@@ -337,7 +342,8 @@ fn write_counters(out: &mut StatsWriter) {
 fn write_election_stats(members: &Members, handle: &Handle, config: &ScriptConfig, out: &mut StatsWriter) {
     let now = handle.now();
     let mut statuses = handle.elections().lock().statuses(now);
-    // With `last_resort`, some host takes the address although all checks fail.
+    // Warn about checks that depend on the election's own floating address, which could keep every host from taking it.
+    // Elections with `last_resort` are exempt, because some host takes the address even if all checks fail.
     for election in config.elections.iter().filter(|it| it.if_check_fails == IfCheckFails::Withdraw) {
         if let Some(status) = statuses.iter_mut().find(|status| status.name == election.name) {
             status.warnings.extend(election.find_circular_check(&config.checks));
@@ -354,7 +360,8 @@ fn write_election_stats(members: &Members, handle: &Handle, config: &ScriptConfi
     write("leader_warnings", &|status| {
         (!status.warnings.is_empty()).then(|| status.warnings.join("; also, ").into())
     });
-    // An election that is configured with one voter is not meant to survive a failure.
+    // Omit the voter counts for pairs, which are reported separately, and for single-voter elections, which are not
+    // meant to survive a failure.
     write("leader_voters", &|status| {
         (!matches!(status.configured_voters, Voters::Count(1) | Voters::Pair))
             .then(|| VoterCounts { responding: status.reachable, all: status.voters }.to_stats_value())

@@ -24,7 +24,7 @@ pub(super) fn restore_tags(
     Ok((tags, num_stored))
 }
 
-/// Reads the tags file. A missing file counts as empty. `warn` receives warnings about its content.
+/// Reads the tags file. A missing file is treated as empty. Warnings about the content are passed to `warn`.
 fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::Result<BTreeMap<Text, Text>> {
     if fs::metadata(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {
         return Ok(BTreeMap::new());
@@ -47,7 +47,8 @@ pub(super) fn write_tags_file(path: &Path, tags: &Tags) -> Result<(), Problem> {
     atomic_file::replace(path, &format_tags_file(tags)).map_err(|why| problem!("{}: {why}", path.display()))
 }
 
-/// Parses the content of a tags file. As in HashiCorp's Serf, `null` counts as an empty file or an empty value.
+/// Parses the content of a tags file. As in HashiCorp's Serf, a top-level `null` means no tags, and a `null` value
+/// means an empty string.
 fn parse_tags_file(text: &[u8]) -> Result<BTreeMap<Text, Text>, FileProblem> {
     let tags: Option<BTreeMap<Text, Option<Text>>> = text_file::parse_json(text)?;
     let tags = tags.unwrap_or_default().into_iter();

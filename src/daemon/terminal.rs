@@ -41,7 +41,8 @@ pub(crate) fn print_banner(config: &AgentConfig, endpoints: &Endpoints, logger: 
     }
 }
 
-/// Returns the start of a warning or an error that is not a log line.
+/// Returns the prefix for a warning or an error that is printed outside the log: `==> `, preceded by the priority if
+/// the output goes to the systemd journal.
 pub(crate) fn message_start(level: Level) -> String {
     format!("{}==> ", if is_journal() { journal_prefix(level) } else { "" })
 }
@@ -55,7 +56,7 @@ pub(crate) fn print_error(line: &str) {
         .write_all(format!("{}{}\n", message_start(Level::Error), sanitize_message(line)).as_bytes());
 }
 
-/// Sends a fatal error to syslog if that is on, because many service managers discard standard error.
+/// Copies a fatal error to syslog if syslog is enabled, because many service managers discard standard error.
 pub(crate) fn copy_to_syslog(facility: Option<Facility>, error: &str) {
     if let Some(facility) = facility {
         send_error_to_syslog(facility, &format!("agent: {}", sanitize_message(error)));

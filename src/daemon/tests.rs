@@ -1,5 +1,6 @@
-//! Limits of the memory that the agent uses for messages and clients, besides the membership table. Their sum must not
-//! exceed the value in `manual/limits.md`. The definition of each limit explains what happens when it is reached.
+//! Tests that the agent's memory limits for messages and clients add up to no more than the total in
+//! `manual/limits.md`. The membership table is not included. The definition of each limit explains what happens when it
+//! is reached.
 
 use super::{executor, http, rpc};
 use crate::rpc::server::member_list;

@@ -54,8 +54,8 @@ impl Connection {
         now < self.deadline
     }
 
-    /// Does the first of these that is possible: send pending output, handle a buffered query, or read from the socket.
-    /// Reading comes last, so that a client that closes its side of the connection early still gets all replies.
+    /// Performs one step: sends pending output if there is any, or else handles a buffered query, or else reads from
+    /// the socket. Reading comes last, so that a client that half-closes the connection early still gets all replies.
     fn advance_one_step(&mut self, server: &mut Server, now: Moment) -> io::Result<()> {
         if !self.output.is_empty() {
             let sent = self.stream.write(&self.output)?;

@@ -1,5 +1,5 @@
-//! The thread `serf-archive`, which completes the files of the jobs that have ended. It records that their results have
-//! been logged. If a keeper process could not write an outcome, the thread writes it as soon as the disk has room.
+//! The thread `serf-archive`, which finalizes the files of finished jobs. It marks each job's result as logged. If the
+//! job's keeper process could not write the outcome, the thread writes it as soon as the disk has free space.
 //!
 //! The thread starts when the first job has ended. No other thread waits for it, so a blocked disk delays nothing else.
 
@@ -12,7 +12,8 @@ use crate::tasks::{EndedJob, WriteRetry};
 use std::collections::VecDeque;
 use std::io;
 
-/// Maximum number of jobs in the channel to the thread. All recovered jobs can arrive at once.
+/// Capacity of the channel to the archive thread, in jobs. It is large because all jobs that are recovered after a
+/// restart can arrive at once.
 const CAPACITY: usize = 4 * MAX_FINISHED_JOBS;
 
 /// Handle of the thread. Dropping the handle stops the thread after a last attempt to write.
@@ -81,7 +82,8 @@ impl ArchiveActor {
             true
         });
         self.retry.record(&result, self.clock.now());
-        // Drop the oldest jobs, because the folder keeps the files of only this many jobs anyway.
+        // Give up on the oldest jobs. The folder retains only `MAX_FINISHED_JOBS` jobs, so their files would be deleted
+        // anyway.
         while self.incomplete.len() > MAX_FINISHED_JOBS {
             self.incomplete.pop_front();
         }

@@ -10,18 +10,19 @@ const USER_LTIME: &str = "SERF_USER_LTIME";
 const QUERY_NAME: &str = "SERF_QUERY_NAME";
 const QUERY_LTIME: &str = "SERF_QUERY_LTIME";
 const TAG_PREFIX: &str = "SERF_TAG_";
-/// Variable with the process id of the agent. Only the scripts of jobs get it, because their parent can be a keeper
-/// process instead of the agent.
+/// Environment variable with the process id of the agent. It is set only for `serf run` scripts, because their parent
+/// may be a keeper process rather than the agent.
 pub(super) const AGENT_PID: &str = "SERF_AGENT_PID";
 pub(super) const LEASE_MS: &str = "SERF_LEASE_MS";
-/// Variable that is 1 if the agent was protected when the event arrived and has been since, and otherwise 0.
+/// Environment variable that tells a script whether its event can be trusted. It is 1 if only cluster hosts could send
+/// events to the agent, both when the event arrived and ever since. Otherwise it is 0.
 pub(super) const PROTECTED: &str = "SERF_PROTECTED";
 
 /// Value of `SERF_EVENT` for health checks and the scripts of elections.
 const CHECK: &str = "check";
 
-/// Returns whether the agent sets a variable of this name for its scripts. `serf as-root` passes only these variables
-/// to root's programs, so none of them may influence a shell or the dynamic loader.
+/// Returns whether `name` is one of the variables that the agent sets for its scripts. `serf as-root` passes exactly
+/// these variables to programs that run as root, so none of them may affect a shell or the dynamic loader.
 pub(crate) fn is_script_variable(name: &[u8]) -> bool {
     const NAMES: [&str; 10] = [
         EVENT,
@@ -41,15 +42,16 @@ pub(crate) fn is_script_variable(name: &[u8]) -> bool {
     }
 }
 
-/// Returns whether a process with these variables handles an event that any host may have sent. Checks and the scripts of
-/// elections get no payload from other hosts.
+/// Returns whether these environment variables belong to an event handler whose event could have come from any host,
+/// even one outside the cluster. Returns false for checks and election scripts, which get no payload from other hosts.
 pub(crate) fn is_unprotected_handler(variables: &[(Text, Text)]) -> bool {
     variables.iter().any(|(name, value)| *name == EVENT && *value != CHECK)
         && !variables.iter().any(|(name, value)| *name == PROTECTED && *value == "1")
 }
 
-/// Removes the tags from the variables of a script whose agent reports that it is unprotected, because anybody may have
-/// set them. An agent of release 1.3.0 reports nothing, and its `stop` script may need the tags during an upgrade.
+/// Removes the tag variables if `SERF_PROTECTED` is 0, because anybody could have set the tags of such an agent. If the
+/// variable is missing, the tags are kept: release 1.3.0 does not set it, and its `stop` script may need the tags
+/// during an upgrade.
 pub(crate) fn remove_untrusted_tags(variables: &mut Vec<(Text, Text)>) {
     if variables.iter().any(|(name, value)| *name == PROTECTED && *value == "0") {
         variables.retain(|(name, _)| *name != SELF_ROLE && !name.starts_with(TAG_PREFIX));
@@ -104,8 +106,8 @@ fn tag_variable_name(tag: &Text) -> String {
     TAG_PREFIX.chars().chain(sanitised).collect()
 }
 
-/// Returns the script's standard input: one line per member for a member event, and otherwise the payload with a final
-/// newline. An empty payload gets no newline.
+/// Returns the script's standard input. A member event has one line per member. A user event or a query has its
+/// payload, terminated by a newline unless the payload is empty.
 pub(super) fn script_input(event: &Event) -> Vec<u8> {
     match event {
         Event::Members(events) => events.members.iter().flat_map(format_member_line).collect(),

@@ -1,6 +1,6 @@
 //! A single run of a script, with its process, pipes and deadlines. Only [`Execution::start`] blocks. The thread calls
-//! [`Execution::poll`] when a pipe, a signal or a deadline may be ready. `kind.rs` has the rules in which executions
-//! differ.
+//! [`Execution::poll`] whenever a pipe may be ready, a signal has arrived or a deadline has passed. `kind.rs` defines
+//! how the different kinds of scripts are treated.
 //!
 //! An execution ends when the child process ends, not when its output ends, because a background process of the script
 //! may keep the output open indefinitely.
@@ -39,8 +39,8 @@ const MAX_OUTPUT_PER_POLL: usize = 64 * 1024;
 /// could write forever. It is enough to drain a full pipe: 64 KiB, or 1 MiB on systems with 64 KiB pages.
 const MAX_FINAL_OUTPUT: usize = 1024 * 1024;
 
-/// Running child process: a script, the keeper that runs the script of a job, or a process that waits for such a keeper
-/// (see [`Kind`](super::kind::Kind)).
+/// A running child process. It is either a script, a keeper (the helper process that supervises a `serf run` script),
+/// or a process that waits for a keeper to finish. See [`Kind`](super::kind::Kind).
 #[derive(Debug)]
 pub(super) struct Execution {
     rules: Rules,
@@ -52,14 +52,14 @@ pub(super) struct Execution {
     slow_at: Moment,
     stop_reason: Option<StopReason>,
     guard: Option<Guard>,
-    /// Whether the script waits for [`Guard::READY`].
+    /// Whether the script is still blocked, waiting for [`Guard::READY`] on its standard input.
     awaits_release: bool,
-    /// Whether the warning has been logged that the script runs although its job could not be stored.
+    /// Whether `log_missing_record` has already logged its warning for this execution.
     is_missing_record_logged: bool,
 }
 
-/// Whether any child of this process may have ended since the last call of [`Execution::poll`]. If none has, the poll
-/// saves a system call.
+/// Whether a child process may have exited since the last call of [`Execution::poll`]. With `Unchanged`, the poll can
+/// skip the `wait` system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Children {
     MayHaveEnded,
@@ -73,13 +73,14 @@ pub(super) enum ExecutionProgress {
     Busy,
     /// There is nothing to do until the next event or deadline.
     Waiting,
-    /// The execution has ended. Its process has been reaped, unless it was spared, or after [`IfHanging::GiveUp`].
+    /// The execution is over. Its process has been reaped, except in two cases: a `timeout` command that was left
+    /// running, and a hanging process under [`IfHanging::GiveUp`].
     Finished,
 }
 
 impl Execution {
-    /// Starts a process, and registers its pipes with a poll. If an error is returned, no process is running. A script
-    /// with a [`Guard`] begins only after [`Execution::release`].
+    /// Starts a process and registers its pipes with the poll. If an error is returned, no process is running. A script
+    /// with a [`Guard`] stays blocked until [`Execution::release`] is called.
     pub(super) fn start(
         invocation: Invocation,
         registry: &Registry,
@@ -100,7 +101,7 @@ impl Execution {
         let guard = match rules.is_guarded.then(|| Guard::spawn(&mut process)).transpose() {
             Ok(guard) => guard,
             Err(why) => {
-                // The status is of no use, because the script has not begun.
+                // The exit status is irrelevant, because the script was still blocked and has done nothing.
                 let _ = process.kill().wait();
                 return Err(spawn_error(why));
             }
@@ -124,27 +125,28 @@ impl Execution {
         })
     }
 
-    /// Moves the start and the time limit of the script, because its launch has taken this long.
+    /// Shifts the start time and the time limit of the script by `delay`, so that a slow launch does not use up the
+    /// script's run time.
     pub(super) fn postpone(&mut self, delay: Duration) {
         self.started += delay;
         self.slow_at += delay;
         self.process.extend_time_limit(delay);
     }
 
-    /// Lets a script with a [`Guard`] begin, unless it is being ended already.
+    /// Unblocks a script that has a [`Guard`], unless the script is already being terminated.
     pub(super) fn release(&mut self) {
         if self.stop_reason.is_none() && std::mem::take(&mut self.awaits_release) {
             self.pipes.set_input(Guard::READY.to_vec());
         }
     }
 
-    /// Kills an execution that is no longer wanted. Returns its processes, which the caller has to reap.
+    /// Kills the script because it is no longer needed. Returns the child processes, which the caller must reap.
     pub(super) fn kill(mut self) -> impl Iterator<Item = Child> {
         self.dismiss_guard().into_iter().chain([self.process.kill()])
     }
 
-    /// Returns whether the script itself has started. For a job, the keeper process that runs the script starts
-    /// earlier.
+    /// Returns whether the script itself has started. A `serf run` script starts later than the keeper process that
+    /// supervises it, and the keeper prints a marker at that point.
     pub(super) fn has_script_started(&self) -> bool {
         match self.rules.outcome {
             OutcomeSource::ExitStatus => true,
@@ -152,8 +154,8 @@ impl Execution {
         }
     }
 
-    /// Logs a warning, once, if the keeper process has started the script without storing the job. The warning is not
-    /// delayed until the script ends, because the script may stop the agent.
+    /// Logs a one-time warning if the keeper process has started the script but could not write the job file. The
+    /// warning is logged immediately rather than at the end of the script, because the script may stop the agent.
     fn log_missing_record(&mut self) {
         if self.rules.outcome == OutcomeSource::KeeperOutput
             && !self.is_missing_record_logged
@@ -214,7 +216,7 @@ impl Execution {
         }
     }
 
-    /// Begins to end the script and its process groups: sends SIGTERM now, and schedules SIGKILL after `grace`.
+    /// Starts terminating the script and its process groups: sends SIGTERM now, and schedules SIGKILL after `grace`.
     pub(super) fn interrupt(&mut self, now: Moment, grace: Duration) {
         if self.process.terminate(now, grace) {
             self.stop_reason = Some(StopReason::Interrupt);
@@ -237,8 +239,8 @@ impl Execution {
             Reporting::Summary => summary = summarize_end(&outcome, &self.process),
             Reporting::OutcomeOnly => {}
         }
-        // Report "not started" only if the keeper has exited successfully. A keeper that was killed may have started
-        // the script before it could print `JobFiles::STARTED`.
+        // Report "not started" only if the keeper process exited normally. If the keeper was killed, it may have
+        // started the script without getting to print `JobFiles::STARTED`.
         let has_exited = self.process.exit_status().is_some_and(|status| status.success());
         let lack = if outcome.result == JobResult::Failed { find_lack(&outcome.output) } else { None };
         ExecutionEnd { outcome, summary, lack, has_not_started: has_exited && !self.has_script_started() }
@@ -263,9 +265,10 @@ impl Execution {
         JobOutcome { output: tail.bytes().to_vec(), is_truncated: tail.is_truncated(), ..outcome }
     }
 
-    /// Returns the output of a finished or detached execution, if a process of the script can still write to it.
+    /// Takes the output pipe of a finished or detached execution. Returns `None` if the pipe needs no further reader,
+    /// for example because all processes of the script have closed it.
     pub(super) fn take_open_output(&mut self, registry: &Registry) -> Option<OpenOutput> {
-        // A keeper process tolerates a closed pipe.
+        // The pipe of a keeper process needs no reader, because the keeper ignores write errors.
         let pipe =
             self.pipes.take_output(registry).filter(|_| self.rules.outcome == OutcomeSource::ExitStatus)?;
         Some(OpenOutput { pipe, script: self.script.clone(), rule: self.rules.late_output })
@@ -276,7 +279,7 @@ impl Execution {
         self.guard.take().map(Guard::dismiss)
     }
 
-    /// Returns whether this finished execution may have left a process behind that survives SIGKILL.
+    /// Returns whether the script was stopped by force and may still have a process that SIGKILL could not terminate.
     pub(super) fn may_be_hanging(&self) -> bool {
         self.rules.if_hanging == IfHanging::GiveUp && self.stop_reason.is_some()
     }
@@ -291,16 +294,16 @@ impl Execution {
         self.rules.at_exit
     }
 
-    /// Returns whether a stopping agent waits for this execution. The agent waits for a keeper process only until the
-    /// keeper has received all of its input.
+    /// Returns whether the agent must wait for this execution before it exits. A keeper process outlives the agent, so
+    /// it delays the exit only until all of its input has been written.
     pub(super) fn delays_exit(&self) -> bool {
         self.rules.at_exit != AtExit::HandOver || self.pipes.has_unwritten_input()
     }
 
-    /// Lets the script continue after the agent has exited. Returns whether that is possible.
+    /// Returns whether the script can be left running after the agent exits, and logs a message if so.
     ///
-    /// Whatever its kind, a script cannot continue if it is already being ended, if it has not received all of its
-    /// input, or if the agent is process 1, because then all processes end with the agent.
+    /// No script can be left running if it is already being terminated, if it has not received all of its input, or if
+    /// the agent is PID 1, whose exit kills all other processes.
     pub(super) fn try_detach(&self) -> bool {
         let may_continue = match self.rules.at_exit {
             AtExit::Interrupt => false,

@@ -1,11 +1,12 @@
-//! Finds the likely cause of a failed script, because the shell and the programs only report "not found" or "permission
-//! denied".
+//! Guesses the cause of a script failure from its exit status and output. The errors of shells and programs, such as
+//! "not found" or "permission denied", rarely tell the operator what to fix.
 
 use crate::system::privileges::is_root;
 use crate::tasks::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND, Lack};
 use std::process::ExitStatus;
 
-/// Errors that the C library, `sudo` and `systemctl` print if the user or the sandbox of the service forbids something.
+/// Error messages that the C library, `sudo` and `systemctl` print when the service's user account or sandbox does not
+/// permit an operation.
 const DENIALS: [&str; 6] = [
     "Permission denied",
     "Operation not permitted",
@@ -15,8 +16,8 @@ const DENIALS: [&str; 6] = [
     "Interactive authentication required",
 ];
 
-/// Errors that shells and dynamic loaders print if the host has run out of files, processes or memory. The loader of
-/// glibc prints only the numbers of the two errors about files.
+/// Error messages that shells and dynamic loaders print when the host has run out of file descriptors, processes or
+/// memory. The glibc loader prints `ENFILE` and `EMFILE` only as the numbers 23 and 24.
 const SHORTAGES: [&str; 8] = [
     "Too many open files",
     "No file descriptors available",
@@ -28,15 +29,16 @@ const SHORTAGES: [&str; 8] = [
     "failed to map segment",
 ];
 
-/// Returns what a failed script has lacked, if its output shows that.
+/// Returns whether the output of a failed script points to missing permissions or to exhausted resources. Returns
+/// `None` if it shows neither.
 pub(super) fn find_lack(output: &[u8]) -> Option<Lack> {
     let output = String::from_utf8_lossy(output);
     let shows = |errors: &[&str]| errors.iter().any(|error| output.contains(error));
     if shows(&DENIALS) { Some(Lack::Permission) } else { shows(&SHORTAGES).then_some(Lack::Resources) }
 }
 
-/// Returns a hint at the likely causes of a failure, or an empty text. This function looks at no file, because its
-/// thread has to be able to run the `stop` script of an election while a disk hangs.
+/// Returns a hint about the likely cause of a failure, or an empty string. The function must not inspect any file: a
+/// hanging disk would block this thread, which must stay able to run the `stop` script of an election.
 pub(super) fn choose_hint(status: ExitStatus, output: &[u8]) -> &'static str {
     if status.success() {
         return "";

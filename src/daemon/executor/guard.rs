@@ -1,5 +1,5 @@
-//! The guard: a process that kills the processes of a script if the agent dies. Without it, the `start` script of a
-//! dead agent could end after the `stop` script of the next one.
+//! The guard is a watchdog process that kills an election's `start` script if the agent dies. Without a guard, the
+//! orphaned `start` script could keep running and start the service after the restarted agent has run `stop`.
 
 use super::script_command::{IfMultiline, script_command};
 use crate::model::Text;
@@ -12,17 +12,18 @@ use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitCode, Stdio};
 
-/// Beginning of a guarded script, which waits for [`Guard::READY`].
+/// Shell code that is prepended to a guarded script. It blocks until [`Guard::READY`] arrives on standard input.
 const AWAIT_GUARD: &str = "read -r _ || exit 1; ";
 
-/// First argument of the program when a guard runs it. It is internal, and may change with each release.
+/// Internal flag with which the guard process runs this program to kill a script. It may change between releases.
 pub(in crate::daemon) const KILLER_FLAG: &str = "--kill-script";
 
 #[derive(Debug)]
 pub(super) struct Guard(Child);
 
 impl Guard {
-    /// Input that lets a guarded script begin. If its input ends without this line, the script fails.
+    /// Input line that unblocks a guarded script. If standard input is closed without this line, the script exits with
+    /// an error.
     pub(super) const READY: &[u8] = b"\n";
 
     /// Returns the command that runs `script` as soon as it has read [`Guard::READY`].
@@ -30,10 +31,11 @@ impl Guard {
         script_command(AWAIT_GUARD, script, IfMultiline::Evaluate)
     }
 
-    /// Starts a guard in the process group of a script.
+    /// Starts the guard process, a small shell script, in the process group of `script`.
     ///
-    /// If the agent dies, `read` fails at the end of the input. The guard then runs this program, which it holds open as
-    /// its standard output, because an upgrade can replace the file. If that fails, the guard kills only its own group.
+    /// The guard blocks in `read` on a pipe from the agent. If the agent dies, `read` fails, and the guard runs this
+    /// program with `KILLER_FLAG` to kill all process groups of the script. The guard holds the executable open as its
+    /// standard output, because an upgrade may replace the file. As a fallback, it kills only its own process group.
     pub(super) fn spawn(script: &mut ShellProcess) -> io::Result<Guard> {
         let text = format!("trap '' TERM; read -r _ || {{ /proc/self/fd/1 {KILLER_FLAG}; kill -KILL 0; }}");
         let mut command = script_command("", &text.into(), IfMultiline::Evaluate);
@@ -44,7 +46,7 @@ impl Guard {
         Ok(Guard(guard))
     }
 
-    /// Makes the guard end without killing anything. Returns its process, which the caller has to reap.
+    /// Tells the guard process to exit without killing the script. Returns the process, which the caller must reap.
     pub(super) fn dismiss(mut self) -> Child {
         if let Some(mut input) = self.0.stdin.take() {
             // Writing fails if the guard was killed together with the script.
@@ -54,10 +56,11 @@ impl Guard {
     }
 }
 
-/// Kills the script in whose process group a guard has started this process.
+/// Entry point for `KILLER_FLAG`. Kills the script whose process group this process was started in, along with the
+/// process groups of the script's descendants.
 pub(in crate::daemon) fn run_killer() -> ExitCode {
     let mut groups = ProcessGroups::below(getpgrp());
-    // This process leaves the group, because it would otherwise die of its first signal.
+    // Move to a new process group first, so that the SIGKILL for the script's group does not kill this process too.
     if setpgid(None, None).is_err() {
         return ExitCode::FAILURE;
     }

@@ -11,7 +11,8 @@ use crate::tasks::{ElectionScript, Launch, ScriptId};
 use std::process::Command;
 use std::time::Duration;
 
-/// Time after the deadline of a job at which the agent ends its keeper, which should have ended the job by then.
+/// Grace period after a job's deadline before the agent terminates the job's keeper process. The keeper enforces the
+/// deadline itself, so this is only a fallback.
 const KEEPER_GRACE: Duration = Duration::from_secs(10);
 
 /// Everything that is needed to start an execution.
@@ -33,7 +34,7 @@ pub(super) struct LaunchContext<'a> {
     pub(super) me: &'a Member,
     /// Maximum size of a query response, in bytes.
     pub(super) response_limit: usize,
-    /// Folder for the files of jobs. `None` if jobs run without keeper processes.
+    /// Folder for the job files. `None` if the agent runs `serf run` scripts directly, without keeper processes.
     pub(super) job_files: Option<&'a JobFiles>,
     pub(super) protection: Protection,
     pub(super) now: Moment,
@@ -72,8 +73,9 @@ impl Invocation {
         }
     }
 
-    /// Returns the invocation of a process that waits for one handler of a job that an earlier agent has started. It
-    /// needs no time limit, because the handler's keeper process enforces the limit of the job.
+    /// Returns the invocation of a process that waits for the outcome of a `serf run` script that was started before
+    /// the agent restarted. The process needs no time limit, because the script's keeper process enforces the job's
+    /// limit.
     pub(super) fn for_waiter(files: &JobFiles, job: &JobRecord, part: usize) -> Invocation {
         Invocation {
             kind: Kind::Waiter,
@@ -93,8 +95,8 @@ fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchConte
     if launch.job.is_some() {
         command.env(AGENT_PID, std::process::id().to_string());
     } else {
-        // Remove an inherited value. If a job has started this agent, the variable has the process id of the previous
-        // agent.
+        // Do not pass on an inherited value. If this agent was itself started by a `serf run` script, the variable
+        // holds the process id of the previous agent.
         command.env_remove(AGENT_PID);
     }
     command.env(PROTECTED, if context.protection == Protection::Protected { "1" } else { "0" });

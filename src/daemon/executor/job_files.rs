@@ -1,14 +1,14 @@
-//! The folder `SNAPSHOT.jobs`, from which the next agent on this host learns about the jobs of `serf run`.
+//! The folder `SNAPSHOT.jobs`, which stores the jobs of `serf run` so that the agent can recover them after a restart.
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `ID-PART` | one handler of a job: its [`JobRecord`] as a line of JSON, and after its end its encoded outcome |
+//! | `ID-PART` | one handler of a job: its [`JobRecord`] as a line of JSON, followed by the encoded outcome once the handler has finished |
 //! | `ID-logged` | nothing; the file exists if an agent has logged the result of the job |
 //! | `drains` | the checks whose tags are drained, as JSON |
 //!
-//! The keeper of a handler writes its file, and locks it until the outcome is complete. So a file without a lock and
-//! without an outcome means that the keeper was killed, or that the host went down. When the job has ended, the agent
-//! adds what the keeper could not write (`archive.rs`).
+//! Each handler runs under a keeper process, which writes the handler's file and holds a lock on it until the outcome
+//! is written. An unlocked file without an outcome therefore means that the keeper was killed or that the host went
+//! down. After the job has finished, the agent writes anything that the keeper could not (`archive.rs`).
 
 use super::script_command::TEXT_VARIABLE;
 use crate::config::{AgentConfig, BesideSnapshot};
@@ -25,12 +25,13 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// First argument of the program when it runs as a keeper. It is internal, and may change with each release.
+/// Internal flag that makes this program run as a keeper, the process that supervises a `serf run` script. It may
+/// change between releases.
 pub(crate) const KEEPER_FLAG: &str = "--keep-job";
 /// Argument that forbids the keeper process to start its script if the job file cannot be written.
 pub(super) const RECORD_REQUIRED: &str = "required";
-/// Environment variable with the record of the job, for its keeper. Among the arguments, `pgrep -f` would find the name
-/// of the handler.
+/// Environment variable that passes the job record to the keeper process. The record is not a command-line argument,
+/// because it contains the handler's name, which `pgrep -f` would then match.
 pub(super) const RECORD_VARIABLE: &str = "_record";
 const DRAINS: &str = "drains";
 /// Number of finished jobs whose files are kept.
@@ -39,20 +40,21 @@ pub(super) const MAX_FINISHED_JOBS: usize = 16;
 const MAX_PARTS: usize = 1024;
 const MAX_FILE_SIZE: u64 = 256 * 1024;
 
-/// Content of the files of a job that an earlier agent has started.
+/// A job that was started before the agent restarted, as read from its files.
 pub(super) struct RecordedJob {
     pub(super) job: RecoveredJob,
     /// Outcome of each handler, or `None` for a handler that is still running.
     pub(super) outcomes: Vec<Option<JobOutcome>>,
 }
 
-/// Content of the file of a handler.
+/// Parsed job file. A job has one such file for each handler that it runs.
 struct JobFile {
-    /// `None` if the first line is damaged.
+    /// Job record from the first line of the file. `None` if that line is corrupt.
     record: Option<JobRecord>,
-    /// Content after the record, beginning with the record's newline. It equals what the keeper process has printed.
+    /// Remainder of the file, starting at the newline after the record. It has the same format as the standard output
+    /// of the keeper process.
     rest: Vec<u8>,
-    /// Whether the keeper still holds its lock.
+    /// Whether the keeper process still holds its lock on the file.
     is_running: bool,
 }
 
@@ -69,7 +71,7 @@ impl JobFiles {
     /// job file.
     pub(super) const STARTED_WITHOUT_RECORD: &[u8] = b"\n\n";
 
-    /// Returns the folder that belongs to the snapshot of the agent, if it has one.
+    /// Returns the jobs folder next to the agent's snapshot, or `None` if the agent has no snapshot.
     pub(crate) fn beside_snapshot(config: &AgentConfig) -> Option<JobFiles> {
         let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
         // If the agent is process 1 of a container, all other processes end with it, so no job can outlive the agent.
@@ -81,14 +83,15 @@ impl JobFiles {
         self.can_keep_jobs
     }
 
-    /// Returns the command that prints the outcome of a running handler as soon as it has one.
+    /// Returns the command for a process that waits until a running handler has finished, and then prints its outcome.
     pub(super) fn waiting_command(&self, job: JobId, part: usize) -> Command {
         let mut command = own_program("serf-job");
         command.arg(KEEPER_FLAG).arg(self.folder.join(file_name(job, part)));
         command
     }
 
-    /// Returns the command that runs a script with a keeper. Returns `None` if the script is not a job.
+    /// Returns the command that runs a script under a keeper process, which records the outcome even if the agent
+    /// exits. Returns `None` if the script does not belong to a `serf run` job.
     pub(super) fn keeper_command(&self, launch: &Launch, now: Moment) -> Option<Command> {
         let (ScriptId::Job(job, part), Some(storage)) = (&launch.id, &launch.job) else { return None };
         let mut command = self.waiting_command(*job, *part);
@@ -105,14 +108,15 @@ impl JobFiles {
         Some(command)
     }
 
-    /// Decodes the output of a keeper, or the end of its file.
+    /// Decodes a job outcome from the output of a keeper process, or from the part of a job file that follows the
+    /// record.
     pub(super) fn decode_outcome(bytes: &[u8]) -> JobOutcome {
         let encoded =
             bytes.strip_prefix(JobFiles::STARTED_WITHOUT_RECORD).or(bytes.strip_prefix(JobFiles::STARTED));
         match JobState::decode(encoded.unwrap_or(bytes)) {
             Some(JobState::Ended { outcome, .. }) => outcome,
-            // Without the start marker, report `failed`. After a reboot, the result `lost` would be turned into `ok`
-            // although the script never ran.
+            // Without the start marker the script never ran, so report `failed` rather than `lost`. After a reboot,
+            // `lost` would be converted to `ok`, on the assumption that the script rebooted the host.
             _ if !bytes.starts_with(JobFiles::STARTED) => {
                 JobResult::Failed.with_message("the script has not started")
             }
@@ -142,8 +146,8 @@ impl JobFiles {
         jobs.into_values().collect()
     }
 
-    /// Returns the path of the marker file that shows that the result of a job has been logged. The name has the same
-    /// prefix as the job's other files, so that every release, including 1.2.0, removes the marker with them.
+    /// Returns the path of the marker file that records that a job's result has been logged. Its name has the same
+    /// prefix as the job's other files, so that every release, including 1.2.0, deletes it together with those files.
     fn logged_mark(&self, job: JobId) -> PathBuf {
         self.folder.join(format!("{:08x}-logged", job.0))
     }
@@ -167,7 +171,7 @@ impl JobFiles {
 
     fn complete_part(&self, record: &JobRecord, part: usize, outcome: &JobOutcome) -> io::Result<()> {
         let path = self.folder.join(file_name(record.id, part));
-        // A keeper that still runs writes the true outcome itself.
+        // Leave the file alone while its keeper process is running, because the keeper will write the actual outcome.
         let is_complete = |file: JobFile| {
             file.is_running || file.record.is_some() && JobFiles::decode_outcome(&file.rest) == *outcome
         };
@@ -187,7 +191,8 @@ impl JobFiles {
         drains.unwrap_or_default()
     }
 
-    /// Stores the drains. This succeeds even on a full disk if there are none, or if the file has them already.
+    /// Writes the drained checks to their file. If `drains` is empty or the file is already up to date, nothing needs
+    /// to be written, so the call succeeds even on a full disk.
     pub(crate) fn write_drains(&self, drains: &DrainMap) -> io::Result<()> {
         let path = self.folder.join(DRAINS);
         let content = serde_json::to_vec(drains)?;
@@ -214,7 +219,8 @@ fn create_folder(folder: &Path) -> io::Result<()> {
 fn list_job_files(folder: &Path) -> Vec<PathBuf> {
     let entries = links::resolve(folder).and_then(fs::read_dir).into_iter().flatten().flatten();
     let is_job = |entry: &fs::DirEntry| entry.file_name().as_encoded_bytes().get(8) == Some(&b'-');
-    // On 32-bit processors, the standard library would take a date after 2038 for one before 1970.
+    // Call `lstat` directly: on 32-bit targets, the standard library would misread a time after 2038 as one before
+    // 1970.
     let modified = |path: &Path| lstat(path).ok().map(|file| (file.st_mtime, file.st_mtime_nsec));
     let paths = entries.filter(is_job).map(|entry| entry.path());
     let mut files: Vec<_> = paths.map(|path| (modified(&path), path)).collect();
@@ -222,12 +228,13 @@ fn list_job_files(folder: &Path) -> Vec<PathBuf> {
     files.into_iter().map(|(_, path)| path).collect()
 }
 
-/// Reads the file of a handler, without waiting for its keeper.
+/// Reads a job file without blocking, even if its keeper process still holds the lock.
 fn read_job_file(path: &Path) -> io::Result<JobFile> {
     lock_and_read(path, FlockOperation::NonBlockingLockShared)
 }
 
-/// Waits until the keeper of a handler has ended, and returns the output of that keeper as it is in the file.
+/// Blocks until the keeper process has released its lock on the job file. Returns the rest of the file after the
+/// record, which is a copy of the keeper's output.
 pub(super) fn wait_for_keeper(path: &Path) -> io::Result<Vec<u8>> {
     Ok(lock_and_read(path, FlockOperation::LockShared)?.rest)
 }
@@ -270,9 +277,9 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Appends the outcome to the file of a handler. If the disk is full, the outcome is stored without its output, so that
-/// it fits into the disk block that the record already occupies. A missing outcome would let a reboot turn a failure
-/// into a success.
+/// Appends the outcome to a job file. If the disk is full, retries without the script's output, so that the outcome
+/// fits into the disk block that the file already has. Storing it matters, because after a reboot a job without an
+/// outcome is reported as successful even if it failed.
 pub(super) fn append_outcome(mut file: &File, outcome: JobOutcome) -> io::Result<()> {
     let length = file.metadata()?.len();
     if file.write_all(&JobState::ended(outcome.clone()).encode()).is_err() {

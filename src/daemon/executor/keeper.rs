@@ -1,10 +1,11 @@
-//! The keeper: a process of this program that runs one script of `serf run`, enforces its time limit, and records its
-//! outcome. The script therefore outlives the agent, however the agent ends, and the agent never waits for the disk.
+//! The keeper is a helper process that runs one `serf run` script, enforces its time limit, and writes its outcome to
+//! the job file. This lets the script survive any exit or crash of the agent, and keeps disk writes out of the agent.
 //!
-//! The keeper prints [`JobFiles::STARTED`] when the script has started, and then the encoded outcome. An agent that has
-//! restarted meanwhile starts a second process, which waits for the keeper's file and prints the same.
+//! The keeper prints [`JobFiles::STARTED`] once the script has started, and later the encoded outcome. If the agent
+//! restarts in the meantime, it starts a second process, which waits for the job file and prints the same output.
 //!
-//! The record of the job is stored before the script starts. If that fails, [`IfUnstored`] decides whether it runs.
+//! The job record is written before the script starts. If the write fails, [`IfUnstored`] decides whether the script
+//! runs anyway.
 
 use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
@@ -30,11 +31,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Maximum time to wait for a write to the job file. After that, the job continues without being stored, because its
-/// script may be the one that repairs the disk.
+/// Maximum time to wait for a write to the job file. After this timeout the job proceeds without being stored, because
+/// its script may be meant to repair the disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time to wait for the write of a job that must not run unless it is stored. It is longer than
-/// [`DISK_TIMEOUT`], so that a busy disk rarely stops a rollout.
+/// Maximum time to wait for the job record to be written, for a job that must not run without a stored record. It is
+/// longer than [`DISK_TIMEOUT`], so that a busy disk rarely aborts a rollout.
 const REQUIRED_RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of a keeper that runs a script.
@@ -48,9 +49,9 @@ struct KeptJob {
     script: Text,
 }
 
-/// Runs the keeper with the arguments after `--keep-job`: the file, whether the record is required, and the time limit in
-/// milliseconds. The record and the script are in the environment. With only the file, waits for the outcome of another
-/// keeper.
+/// Entry point of the keeper process. The arguments after `--keep-job` are the path of the job file, whether the record
+/// must be stored, and the time limit in milliseconds. The record and the script are passed in the environment. If the
+/// path is the only argument, the process instead waits for the keeper that owns the file, and prints its outcome.
 pub(in crate::daemon) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     ignore_unused_signals();
     let output = match arguments {
@@ -80,7 +81,8 @@ fn print(bytes: &[u8]) {
     let _ = io::stdout().write_all(bytes).and_then(|()| io::stdout().flush());
 }
 
-/// Runs a script unless its job has to be refused, and returns its encoded outcome.
+/// Stores the job record, runs the script, and returns the encoded outcome. If the record cannot be stored and the job
+/// requires it, returns a failure without running the script.
 fn keep_job(job: KeptJob) -> Vec<u8> {
     let agent = std::os::unix::process::parent_id();
     let KeptJob { path, record, if_unstored, time, script } = job;
@@ -174,15 +176,16 @@ fn write_job_file(
     }
 }
 
-/// Returns the shell commands that make `kill $PPID` in a script reach the agent, as it does without a keeper.
+/// Returns shell code that makes `kill $PPID` in a script signal the agent, although the script's real parent is the
+/// keeper process.
 ///
-/// Most shells allow an assignment to `PPID`. In bash, `PPID` is read-only, and `command` keeps the failed assignment
-/// from ending the shell. A shell function `kill` then replaces the keeper's process id with the agent's. The function
-/// passes the agent's id only once, because `kill $(pidof /usr/bin/serf)` lists both processes, and a second signal
-/// would cut a graceful leave short.
+/// Most shells let the code simply assign to `PPID`. In bash, `PPID` is read-only, so the assignment fails (`command`
+/// prevents this error from exiting the shell). The code then defines a `kill` function that replaces the keeper's
+/// process id with the agent's. The function signals the agent only once: `kill $(pidof /usr/bin/serf)` lists both
+/// processes, and a second signal would abort a graceful leave.
 ///
-/// The keeper cannot forward signals instead: it cannot catch SIGKILL, and cannot tell whether the agent has received
-/// the same signal.
+/// Having the keeper forward signals would not work: it cannot catch SIGKILL, and it cannot tell whether the agent has
+/// received the same signal.
 fn ppid_prefix(agent: u32) -> String {
     // The commands are on one line, so that they do not shift the line numbers in the shell's error messages.
     format!(
@@ -200,7 +203,7 @@ fn ppid_prefix(agent: u32) -> String {
     )
 }
 
-/// Runs a script to its end, and prints `mark` when it has started.
+/// Runs a script to completion. Prints `mark` to standard output as soon as the script has started.
 fn run_script(script: &Text, time: Duration, agent: u32, mark: &[u8]) -> io::Result<JobOutcome> {
     let clock = Clock::start();
     let mut poll = Poll::new()?;
@@ -227,7 +230,8 @@ fn run_script(script: &Text, time: Duration, agent: u32, mark: &[u8]) -> io::Res
         match execution.poll(clock.now(), Children::MayHaveEnded) {
             ExecutionProgress::Finished => {
                 if let Some(output) = execution.take_open_output(poll.registry()) {
-                    // The keeper has no log for an error. It exits next, so process 1 reaps the reader.
+                    // Errors are ignored, because the keeper process has no log. The keeper is about to exit, so PID 1
+                    // will reap the reader process.
                     let _ = spawn_reader(output.pipe);
                 }
                 return Ok(execution.finish(clock.now()).outcome);

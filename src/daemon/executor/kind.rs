@@ -4,7 +4,7 @@ use super::output::MAX_OUTPUT;
 use crate::model::MAX_JOB_OUTPUT;
 use crate::system::process_groups::TimeoutGroups;
 
-/// Type of event that a script of `serf run` receives.
+/// Event type that is reported for `serf run` scripts.
 const JOB_EVENT: &str = "query";
 
 /// Maximum output of a [`Kind::Keeper`] or [`Kind::Waiter`] process, in bytes. It covers the output of the script and
@@ -16,22 +16,23 @@ const MAX_KEEPER_OUTPUT: usize = 2 * MAX_JOB_OUTPUT;
 pub(super) enum Kind {
     /// Event handler, with the type of its event.
     Handler(&'static str),
-    /// Handler of a plain query, whose time limit is the end of that query instead of `handler_timeout`.
+    /// Handler of an ordinary query (not `serf run`). Its time limit is the query's deadline instead of
+    /// `handler_timeout`.
     Query,
-    /// Script of `serf run` that the agent runs directly, because it cannot use keeper processes.
+    /// `serf run` script that the agent runs as its own child, because it cannot use a keeper process.
     Job,
-    /// Process that runs a script of `serf run` for the agent, and prints its outcome.
+    /// Keeper: a helper process that runs a `serf run` script on behalf of the agent, and prints the outcome.
     Keeper,
-    /// Script of `serf run` that a keeper runs. Only a keeper has an execution of this kind.
+    /// `serf run` script that runs under a keeper process. This kind occurs only inside the keeper, never in the agent.
     KeptJob,
-    /// Process that waits for the keeper that an earlier agent has started, and prints the outcome from the keeper's
-    /// file.
+    /// Process that waits for a keeper process from before the agent's restart, and then prints the outcome from the
+    /// job file.
     Waiter,
     /// Health check.
     Check,
-    /// Script `start` of an election.
+    /// The `start` script of an election.
     Start,
-    /// Script `stop` of an election.
+    /// The `stop` script of an election.
     Stop,
 }
 
@@ -41,13 +42,15 @@ pub(super) struct Rules {
     pub(super) output_limit: OutputLimit,
     pub(super) late_output: LateOutput,
     pub(super) outcome: OutcomeSource,
-    /// Whether the script gets a [`Guard`](super::guard::Guard), and waits for it.
+    /// Whether the script runs with a [`Guard`](super::guard::Guard), a process that kills it if the agent dies. Such a
+    /// script stays blocked until the guard is running.
     pub(super) is_guarded: bool,
-    /// Whether the start counts as a run of an event handler, which is logged if it is slow.
+    /// Whether the execution is counted in the metric of event handler runs, and logged if it is slow.
     pub(super) starts_handler: bool,
     pub(super) reporting: Reporting,
-    /// The default limits of queries and of `stop` are only seconds, and nothing repeats these scripts. A longer limit
-    /// that their author has set with `timeout` therefore wins.
+    /// Whether programs that the script runs under the `timeout` command are killed at the script's time limit. They
+    /// are spared for query handlers and `stop` scripts, whose default limit is only seconds and which are never
+    /// retried. For these scripts, a longer limit that the author has set with `timeout` takes precedence.
     pub(super) at_time_limit: TimeoutGroups,
     pub(super) if_hanging: IfHanging,
     pub(super) at_exit: AtExit,
@@ -76,24 +79,26 @@ impl OutputLimit {
 pub(super) enum LateOutput {
     /// The output is read and dropped.
     Discarded,
-    /// The same, but only for a limited number of executions, because the agent repeats the script by itself.
+    /// The output is read and dropped, but only for a limited number of executions at a time. The agent reruns such
+    /// scripts automatically, so the reader processes could pile up.
     DiscardedUpToLimit,
 }
 
-/// Source from which the start and the outcome of the script are known.
+/// How the agent detects that the script has started, and where it gets the outcome from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutcomeSource {
-    /// The process is the script itself.
+    /// The child process is the script itself, so its exit status is the outcome.
     ExitStatus,
-    /// The process is a keeper or a waiter. It prints a marker when the script has started, and then the encoded
-    /// outcome.
+    /// The child process is a `Kind::Keeper` or `Kind::Waiter` helper. It prints a marker once the script has started,
+    /// and later the encoded outcome.
     KeeperOutput,
 }
 
-/// Way in which an operator learns how a script has ended.
+/// How the result of a script is reported to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reporting {
-    /// The timeout and the end are logged, with this type of event, and counted in the metrics of event handlers.
+    /// Timeouts and results are logged and counted in the event handler metrics. The value is the event type for the
+    /// log line.
     Log(&'static str),
     /// The result is summarized in one line, which is shown in the status of the check or the election.
     Summary,
@@ -104,25 +109,25 @@ pub(super) enum Reporting {
 /// Reaction to a process that survives SIGKILL, because it is blocked in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfHanging {
-    /// The execution lasts as long as the process, so that the handler's next event keeps waiting.
+    /// Keep waiting until the process exits. The next event for this handler stays queued in the meantime.
     Wait,
-    /// The execution ends, because the check or the election needs a result. The script is not started again while the
-    /// process exists.
+    /// Stop waiting and finish the execution, because the check or the election needs a result. The script is not
+    /// started again while the process exists.
     GiveUp,
 }
 
 /// Treatment of a running execution when the agent stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AtExit {
-    /// The script is interrupted at once, because its result is no longer announced.
+    /// The script is interrupted immediately, because a stopping agent no longer publishes its result.
     Interrupt,
-    /// The script gets time to finish. Afterwards it continues alone, unless it has a time limit, which only the agent
-    /// can enforce.
+    /// The script gets a grace period to finish, and is then left running without the agent. A script with a time limit
+    /// is terminated instead, because nothing would enforce the limit.
     DetachIfUnlimited,
-    /// The script gets time to finish. Afterwards it continues alone, even with a time limit: it may be the upgrade
-    /// that restarts the agent, and must not be left half done.
+    /// The script gets a grace period to finish, and is then left running even if it has a time limit. It may be an
+    /// upgrade script that restarts the agent, and must not be cut off halfway.
     Detach,
-    /// The agent does not wait, because the next agent finds the outcome in the file of the job.
+    /// The agent exits without waiting. After a restart, it reads the outcome from the job file.
     HandOver,
 }
 

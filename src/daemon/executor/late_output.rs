@@ -1,5 +1,6 @@
-//! Output that programs write after the end of the script that has started them. A program dies of SIGPIPE if nobody
-//! reads its output, so a `cat` process drops it. Unlike a thread, that process outlives the agent.
+//! Discards the output of background processes that outlive their script. Such a process would die of SIGPIPE if the
+//! pipe were closed, so the pipe is passed to a `cat` process that writes to `/dev/null`. Unlike a thread, `cat` keeps
+//! reading after the agent has exited.
 
 use super::kind::LateOutput;
 use crate::daemon::launcher::{Launcher, Pending};
@@ -22,7 +23,7 @@ const MAX_READERS: usize = 16;
 /// Minimum interval between two warnings about one script.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Pipe to which a process of a script can still write.
+/// Output pipe of a finished or detached script, which some of the script's processes still hold open.
 pub(super) struct OpenOutput {
     pub(super) pipe: Receiver,
     pub(super) script: Text,
@@ -37,14 +38,14 @@ pub(super) fn spawn_reader(pipe: Receiver) -> io::Result<Child> {
     spawn(command.stdout(Stdio::null()).stderr(Stdio::null()))
 }
 
-/// Process of [`spawn_reader`] that is being launched.
+/// Reader process (see [`spawn_reader`]) whose launch is still in progress.
 struct NewReader {
     id: ScriptId,
     script: Text,
     process: Pending<io::Result<Child>>,
 }
 
-/// The agent's processes of [`spawn_reader`], until they have been reaped.
+/// Reader processes (see [`spawn_reader`]) that the agent has started and not reaped yet.
 pub(super) struct OutputReaders {
     new_readers: Vec<NewReader>,
     readers: Vec<(ScriptId, Child)>,
@@ -57,7 +58,8 @@ impl OutputReaders {
         OutputReaders { new_readers: Vec::new(), readers: Vec::new(), warning_limit }
     }
 
-    /// Passes the pipe to a new reader. If that is not possible, closes the pipe and logs a warning.
+    /// Starts a process that reads the pipe and discards the data. If no process can be started, closes the pipe and
+    /// logs a warning.
     pub(super) fn discard(
         &mut self,
         id: &ScriptId,
@@ -79,7 +81,7 @@ impl OutputReaders {
         }
     }
 
-    /// Takes over the readers whose launches have ended. Returns whether there were any.
+    /// Collects the results of pending launches of reader processes. Returns whether any new reader has started.
     pub(super) fn collect_launches(&mut self, now: Moment) -> bool {
         let num_readers = self.readers.len();
         for new in std::mem::take(&mut self.new_readers) {

@@ -1,5 +1,5 @@
-//! Begins the launches of scripts, and reports their ends to the rules and to the operator. `tasks/launches.rs` decides
-//! when a launch is abandoned.
+//! Launches scripts, reports the result of each launch to the scheduler in `tasks/`, and logs slow or failed launches.
+//! `tasks/launches.rs` decides when a launch is abandoned.
 
 use super::invocation::{Invocation, LaunchContext};
 use super::{ALL_HANDLERS, ExecutorActor};
@@ -8,7 +8,7 @@ use crate::tasks::{Launch, LaunchOutcome, LaunchReport, ScriptId, StartError, St
 use crate::telemetry::counters;
 use std::time::Duration;
 
-/// Duration from which a launch is logged.
+/// Threshold at which the launch of a script is logged as slow.
 const SLOW_LAUNCH: Duration = Duration::from_secs(1);
 
 impl ExecutorActor {
@@ -29,7 +29,7 @@ impl ExecutorActor {
         }
     }
 
-    /// Handles the launches that have ended, or that take too long.
+    /// Handles the launches that have completed, failed or timed out.
     pub(super) fn finish_launches(&mut self) {
         let now = self.clock.now();
         self.launcher.poll(now);
@@ -60,14 +60,15 @@ impl ExecutorActor {
         }
     }
 
-    /// Reports that a script could not start. The rules decide whether there is another attempt.
+    /// Reports that a script could not be started. The scheduler (`Scripts`) decides whether to retry.
     fn fail_launch(&mut self, id: &ScriptId, command: &Text, error: StartError, now: Moment) {
         if error.kind == StartErrorKind::Permanent {
             self.sender.status().record_run(id, command, false);
         }
         if let ScriptId::Job(_, number) = *id {
             counters::HANDLERS_FAILED.inc();
-            // The limit applies per script, because a script that fails to start usually fails for all events.
+            // The log message is rate-limited per script, because a script that fails to start usually fails for every
+            // event.
             if let Some(passed) = self.warning_limit.allow(number, "start", now) {
                 log::error!(target: "agent", "Error invoking script '{command}': {}{passed}", error.message);
             }

@@ -1,12 +1,12 @@
-//! Makes the attempts of the checks `http` and `tcp`. No function blocks, so no server can delay the other work of the
-//! thread. An attempt takes these steps, under one timeout:
+//! Runs the `http` and `tcp` health checks. All functions are non-blocking, so a slow server cannot delay the other
+//! work of the thread. Each attempt goes through these steps, which share one timeout:
 //!
 //! | file | step |
 //! | --- | --- |
 //! | `lookup` | resolves the name of the server |
 //! | `connector` | connects to one of its addresses |
 //! | `exchange` | sends the HTTP request, and receives the reply |
-//! | `reply` | judges that reply, without I/O |
+//! | `reply` | evaluates the reply, without I/O |
 
 mod connector;
 mod exchange;
@@ -23,7 +23,7 @@ use mio::Registry;
 use reply::Verdict;
 
 pub(super) struct NetworkChecks {
-    /// At most one attempt for each check.
+    /// Attempts in progress, at most one per check.
     attempts: Vec<Attempt>,
     lookups: Lookups,
 }
@@ -38,7 +38,8 @@ enum Stage {
     Resolving,
     Connecting(Connector),
     Requesting(Exchange),
-    /// The result has been reported. The body is read only so that the server logs no broken pipe.
+    /// The result has already been reported. The rest of the body is read only so that the server does not log a broken
+    /// pipe.
     Discarding(Exchange),
     Ended,
 }
@@ -49,7 +50,7 @@ impl NetworkChecks {
         NetworkChecks { attempts: Vec::new(), lookups: Lookups::new(mailbox) }
     }
 
-    /// Forgets the addresses of the servers that these checks no longer name.
+    /// Drops the cached addresses of servers that none of `checks` uses any more.
     pub(super) fn configure(&mut self, checks: &[Check]) {
         self.lookups.retain_servers(|server| {
             checks
@@ -58,8 +59,8 @@ impl NetworkChecks {
         });
     }
 
-    /// Adds an attempt, which begins with the next poll. If the body of the previous reply is still arriving, closes
-    /// that connection.
+    /// Adds an attempt, which starts at the next poll. If the same check is still reading the body of its previous
+    /// reply, that connection is closed.
     pub(super) fn start(&mut self, task: NetworkAttempt, now: Moment) {
         self.attempts.retain(|attempt| attempt.task.id != task.id);
         let deadline = now + task.timeout;
@@ -72,7 +73,7 @@ impl NetworkChecks {
         self.attempts.push(Attempt { task, deadline, stage });
     }
 
-    /// Makes the next poll end the attempt of a check. The schedule ignores its result.
+    /// Cancels the running attempt of a check by making it time out at the next poll. The scheduler ignores the result.
     pub(super) fn interrupt(&mut self, id: &ScriptId) {
         for attempt in self.attempts.iter_mut().filter(|attempt| attempt.task.id == *id) {
             attempt.deadline = Moment::ZERO;
@@ -113,7 +114,7 @@ impl NetworkChecks {
 }
 
 impl Attempt {
-    /// Takes all steps that are possible without waiting. Returns the verdict when it is reached.
+    /// Advances the attempt as far as possible without blocking. Returns the result of the check once it is known.
     fn advance(&mut self, lookups: &mut Lookups, registry: &Registry, now: Moment) -> Option<Verdict> {
         let endpoint = &self.task.endpoint;
         loop {
@@ -160,7 +161,8 @@ impl Attempt {
     }
 }
 
-/// A failure has no exit status, so it is `critical`.
+/// Converts the result of a network check to the result type of scripts. A failure has no exit status, so it makes the
+/// check `critical`, never `warning`.
 fn to_execution_end(verdict: Verdict) -> ExecutionEnd {
     let (result, summary) = match verdict {
         Ok(summary) => (JobResult::Ok, summary),

@@ -1,7 +1,8 @@
-//! Processes that outlive the script that started them. They become children of process 1 or of the nearest subreaper.
-//! If the agent is that process, for example in a container, it has to reap the orphans.
+//! Reaps processes that outlive the script that started them. Such orphans are reparented to PID 1 or to the nearest
+//! subreaper. If the agent has that role, for example in a container, it must reap them.
 //!
-//! A script can be told from an orphan only after its launch has been reported, so nothing is reaped during a launch.
+//! Nothing is reaped while a script is being launched. Its process id is not known yet, so the script could be mistaken
+//! for an orphan.
 
 use crate::system::shell::ShellProcess;
 use crate::system::spawn::reap_any_child;
@@ -40,8 +41,9 @@ fn is_subreaper() -> bool {
 /// Reaps all child processes that have ended. If a child is one of the scripts in `scripts`, records its exit status.
 /// Returns whether any script was reaped.
 ///
-/// Nothing is reaped while a script is between SIGTERM and SIGKILL. Reaping that script would let its process group id
-/// be reused before the SIGKILL, and no safe API shows which child has ended without also reaping it.
+/// Nothing is reaped while a script has received SIGTERM and is awaiting SIGKILL. If that script were reaped, its
+/// process group id could be reused before the SIGKILL is sent. Reaping only the other children is not possible,
+/// because no safe API reveals which child has exited without also reaping it.
 pub(super) fn reap_children<'a>(scripts: impl Iterator<Item = &'a mut ShellProcess>) -> bool {
     let mut scripts: Vec<&mut ShellProcess> = scripts.collect();
     let mut has_reaped_script = false;

@@ -1,4 +1,4 @@
-//! Captures the output of a script, keeping only its end and its total size.
+//! Captures the output of a script. Only the tail of the output and its total size are kept.
 
 use crate::model::decode_utf8_lossy;
 

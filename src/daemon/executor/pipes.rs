@@ -1,4 +1,4 @@
-//! The standard streams of a child process. No function blocks.
+//! Non-blocking pipes to the standard streams of a child process.
 
 use super::output::OutputTail;
 use crate::system::shell::Output;
@@ -25,8 +25,8 @@ pub(super) struct Pipes {
 }
 
 impl Pipes {
-    /// Creates the pipes of a command, and registers the one for its output with a poll. The last `output_limit` bytes
-    /// of the output are kept.
+    /// Connects pipes to the standard streams of `command`, and registers the output pipe with the poll. The last
+    /// `output_limit` bytes of output are kept.
     pub(super) fn connect(
         command: &mut Command,
         output_limit: usize,
@@ -117,10 +117,11 @@ impl Pipes {
         &self.tail
     }
 
-    /// Removes the output from the poll and returns it, unless it has ended.
+    /// Deregisters the output pipe from the poll and returns it. Returns `None` if the pipe has reached end of file.
     pub(super) fn take_output(&mut self, registry: &Registry) -> Option<Receiver> {
         let mut output = self.output.take()?;
-        // The poll would otherwise report the pipe for as long as any process reads it. An error only causes wake-ups.
+        // Deregister explicitly, because the poll keeps reporting the pipe as long as any process has its read end
+        // open. An error is harmless and only causes spurious wake-ups.
         let _ = registry.deregister(&mut output);
         Some(output)
     }

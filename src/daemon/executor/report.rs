@@ -17,11 +17,11 @@ const MAX_LOGGED_OUTPUT: usize = 2 * 1024;
 pub(super) enum StopReason {
     /// The script has run for too long.
     Timeout,
-    /// The agent stops, or another script has to take the place of this one.
+    /// The agent is stopping, or another script must run in place of this one.
     Interrupt,
 }
 
-/// Logs and counts that an event handler has reached its time limit.
+/// Logs that an event handler has timed out, and increments the timeout counter.
 pub(super) fn log_timeout(script: &Text, run_time: Duration) {
     counters::HANDLERS_TIMED_OUT.inc();
     let millis = u64::try_from(run_time.as_millis()).unwrap_or(u64::MAX);
@@ -29,7 +29,8 @@ pub(super) fn log_timeout(script: &Text, run_time: Duration) {
     log::error!(target: "agent", "Error invoking script '{script}': still running after {ran}; ending it");
 }
 
-/// Logs the end of an event handler, and counts a failure. `event` is the type of its event.
+/// Logs the output and the result of a finished event handler, and updates the failure counters. `event` is the event
+/// type.
 pub(super) fn log_end(
     script: &Text,
     event: &str,
@@ -43,11 +44,11 @@ pub(super) fn log_end(
             tail.total_bytes(), tail.bytes().len()
         );
     }
-    // The logger adds a line end itself.
+    // Strip the trailing newline, because the logger adds its own.
     let text_output = outcome.output.strip_suffix(b"\n").unwrap_or(&outcome.output);
     let has_failed = outcome.result != JobResult::Ok && stop_reason != Some(StopReason::Interrupt);
     let level = if has_failed && !text_output.is_empty() { Level::Error } else { Level::Debug };
-    // Scripts usually print the reason of a failure last.
+    // Log only the tail of long output, because scripts usually print the reason for a failure last.
     let last = text_output.get(text_output.len().saturating_sub(MAX_LOGGED_OUTPUT)..).unwrap_or_default();
     let cut = if last.len() < text_output.len() { "…" } else { "" };
     log::log!(target: "agent", level, "Event '{event}' script output: {cut}{}", String::from_utf8_lossy(last));
@@ -59,13 +60,14 @@ pub(super) fn log_end(
             log::warn!(target: "agent", "Script '{script}' was ended because the agent stops")
         }
         None if has_failed => {
-            // The keeper process has enforced the time limit, so the agent has not counted this timeout yet.
+            // A timeout without a stop reason was enforced by the job's keeper process, so the agent has not counted it
+            // yet.
             if outcome.result == JobResult::Timeout {
                 counters::HANDLERS_TIMED_OUT.inc();
             }
             log::error!(target: "agent", "Error invoking script '{script}': {}", describe_exit(outcome));
         }
-        // A timeout was logged when the time limit was reached.
+        // Nothing to log: a timeout has already been logged by `log_timeout`.
         Some(StopReason::Timeout) | None => {}
     }
 }

@@ -1,5 +1,5 @@
-//! All child processes of `serf-handlers`: the launches, the running executions, and the processes that finished ones
-//! leave behind.
+//! Tracks all child processes of `serf-handlers`: scripts that are being launched, running scripts, and processes that
+//! finished scripts have left behind.
 
 use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
@@ -24,10 +24,11 @@ use std::time::Duration;
 
 pub(super) const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 1);
 
-/// Interval at which the spared programs of `stop` scripts are checked. No signal reports the exit of a grandchild.
+/// Interval for checking whether a `timeout` command that has outlived its `stop` script is still running. Polling is
+/// necessary, because the exit of a grandchild raises no SIGCHLD.
 const SPARED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Process of `timeout` that has outlasted the `stop` script of an election.
+/// A `timeout` command that was left running when an election's `stop` script reached its time limit.
 struct SparedStop {
     election: Text,
     process: Pid,
@@ -38,7 +39,8 @@ struct SparedStop {
 struct Entry {
     id: ScriptId,
     execution: Execution,
-    /// Job of the script, until its start has been confirmed to [`Scripts`].
+    /// Id of the `serf run` job that the script belongs to. Cleared once [`Scripts`] has been told that the script has
+    /// started.
     unconfirmed_job: Option<JobId>,
 }
 
@@ -47,17 +49,19 @@ pub(super) struct RunningScripts {
     running: Vec<Entry>,
     /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
     hanging: Vec<Entry>,
-    /// Guards of finished `start` scripts, spared `timeout` processes, and the processes of abandoned launches, until
-    /// they have been reaped.
+    /// Child processes that only remain to be reaped: guard processes of finished `start` scripts, `timeout` commands
+    /// that were left running, and scripts whose launch was abandoned.
     unreaped: Vec<Child>,
     spared_stops: Vec<SparedStop>,
     readers: OutputReaders,
     /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
     /// because an agent without scripts does not need the file descriptors.
     sigchld: Option<SigchldSignals>,
-    /// Handle of the poll for the threads that launch scripts. It is a file descriptor too, so it is opened as late.
+    /// Clone of the poll's registry, for the threads that launch scripts. Like `sigchld`, it is created only when the
+    /// first script starts, because it uses a file descriptor.
     shared_registry: Option<Arc<Registry>>,
-    /// Whether the next poll has to look at all children. A new one may have ended before its launch was reported.
+    /// Whether the next poll must check all children for an exit. This is also set when a child is added, because its
+    /// SIGCHLD may have arrived before its launch was reported.
     children: Children,
     /// Whether orphaned processes become children of this process.
     adopts_orphans: bool,
@@ -81,7 +85,8 @@ impl RunningScripts {
         })
     }
 
-    /// Begins the launch of a script. Unless an error is returned, [`RunningScripts::poll_launches`] reports its end.
+    /// Starts launching a script in the background. On success, [`RunningScripts::poll_launches`] later reports the
+    /// result of the launch.
     pub(super) fn launch(
         &mut self,
         launch: &Launch,
@@ -100,7 +105,7 @@ impl RunningScripts {
         self.launches.begin(launch, now, || launcher.submit_script(start).map_err(thread_error))
     }
 
-    /// Starts an execution, and waits for its launch. Call this only before the thread has started.
+    /// Starts a process synchronously. This can block, so call it only before the `serf-handlers` thread has started.
     pub(super) fn launch_and_wait(
         &mut self,
         id: ScriptId,
@@ -113,7 +118,8 @@ impl RunningScripts {
         Ok(())
     }
 
-    /// Makes the poll report the ends of children, and returns a handle of the poll for another thread.
+    /// Registers SIGCHLD with the poll if necessary, and returns a clone of the registry that a launcher thread can
+    /// use.
     fn prepare_poll(&mut self, registry: &Registry) -> io::Result<Arc<Registry>> {
         if self.sigchld.is_none() {
             self.sigchld = Some(register_sigchld(registry, SIGCHLD_TOKEN)?);
@@ -122,7 +128,8 @@ impl RunningScripts {
         Ok(Arc::clone(self.shared_registry.insert(shared)))
     }
 
-    /// Returns the news about launches. Pass each execution to [`RunningScripts::add`] or [`RunningScripts::kill`].
+    /// Returns the launches that have completed or failed since the last call. The caller must pass each started
+    /// execution to [`RunningScripts::add`] or [`RunningScripts::kill`].
     pub(super) fn poll_launches(&mut self, now: Moment) -> Vec<LaunchReport<Execution>> {
         if self.readers.collect_launches(now) {
             self.children = Children::MayHaveEnded;
@@ -140,7 +147,8 @@ impl RunningScripts {
         self.unreaped.extend(execution.kill());
     }
 
-    /// Lets the scripts begin that wait for the confirmation that they are still wanted.
+    /// Unblocks the elections' `start` scripts. They are launched in a blocked state, and must not proceed until the
+    /// caller has confirmed that this member is still the leader.
     pub(super) fn release_guarded_scripts(&mut self) {
         self.running.iter_mut().for_each(|entry| entry.execution.release());
     }
@@ -152,7 +160,7 @@ impl RunningScripts {
         })
     }
 
-    /// Returns the scripts that are being launched, and are still wanted.
+    /// Returns the scripts whose launch is in progress and has not been abandoned.
     pub(super) fn launching(&self) -> impl Iterator<Item = &ScriptId> {
         self.launches.wanted()
     }
@@ -243,8 +251,8 @@ impl RunningScripts {
         }
     }
 
-    /// Sends SIGTERM to a script, and schedules SIGKILL after `grace`. If the script is still being launched, abandons
-    /// the launch instead, and reports its end to `scripts` at once.
+    /// Sends SIGTERM to a script and schedules SIGKILL after `grace`. If the script is still being launched, abandons
+    /// the launch instead and immediately reports the script to `scripts` as finished.
     pub(super) fn interrupt(&mut self, id: &ScriptId, scripts: &mut Scripts, now: Moment, grace: Duration) {
         if self.launches.abandon(id) {
             scripts.finish_execution(id, ExecutionEnd::abandoned(), now);

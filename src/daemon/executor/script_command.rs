@@ -1,31 +1,36 @@
-//! Builds the shell command for each script of the agent. The text is not among the shell's arguments, because
-//! `pgrep -f nginx` would find its own shell, and `pkill -f` would end it.
+//! Builds the shell command that runs a script. The script text is kept out of the shell's arguments. Otherwise
+//! `pgrep -f nginx` in a script would match the script's own shell, and `pkill -f` would kill it.
 //!
-//! The text becomes an alias, which the shell parses like the argument of `-c`. With `eval`, bash and BusyBox would not
-//! replace themselves with the last command, and programs such as `setsid` and `timeout` would behave differently.
+//! The text is passed in an environment variable and run as an alias, which the shell parses just like the argument of
+//! `-c`. With `eval`, bash and BusyBox would not `exec` the last command, which changes the behaviour of programs such
+//! as `setsid` and `timeout`.
 
 use crate::model::Text;
 use crate::system::shell::shell_command;
 use std::process::Command;
 
-/// Environment variable with the text of a script, for its shell or its keeper. The script's programs do not inherit it.
+/// Environment variable that passes the script text to the shell or to a keeper process. It is unset before the script
+/// runs, so the script's programs do not inherit it.
 pub(super) const TEXT_VARIABLE: &str = "_text";
 
-/// Argument of the shell. An alias applies only from the next line on. The names are no words that `pgrep -f` could
-/// search for.
+/// Argument for `sh -c`: the first line defines the alias `_1_`, and the second line runs it. Two lines are needed
+/// because an alias takes effect only on the next line. The names are deliberately not words, so that `pgrep -f`
+/// patterns do not match them.
 const RUN_ALIAS: &str = "eval \"$_0_\"\n_1_";
 
-/// Commands that define the alias. The function takes its place in a shell that has no aliases, or that parses both
-/// lines at once. Without the space after the text, bash 5.2 crashes on a final `x=(a b)`.
+/// Shell code that defines the script text as the alias `_1_`. A function of the same name is the fallback for shells
+/// that have no aliases or that parse both lines of `RUN_ALIAS` at once. The space after the text works around a crash
+/// of bash 5.2 on scripts that end with `x=(a b)`.
 const DEFINE_ALIAS: &str =
     r#"_1_=$_text; unset _0_ _text; _1_() { eval "$_1_"; }; alias _1_="$_1_ " 2> /dev/null"#;
 
-/// Way to run a text that is not one complete line, and that some shells would mishandle as an alias.
+/// How to run a script that has several lines or ends with a backslash. Some shells mishandle such a script as an
+/// alias.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum IfMultiline {
-    /// The text is the argument of `sh -c`, as with HashiCorp's agent.
+    /// Pass the script as the argument of `sh -c`, as HashiCorp's agent does. It is then visible in the process list.
     Show,
-    /// The text stays hidden, and runs through `eval`.
+    /// Run the script through `eval`, which keeps it out of the process list.
     Evaluate,
 }
 
@@ -111,13 +116,13 @@ mod tests {
         "echo a &&",
         "echo a; fi",
         "cat << END\na\nEND\necho b",
-        // The name shows whether the shell has replaced itself with the command.
+        // The printed process name shows whether the shell has `exec`ed the command or forked it.
         "/bin/cat /proc/$$/comm",
         "cd / && /bin/cat /proc/$$/comm",
         "cd /; /bin/cat /proc/$$/comm",
     ];
 
-    /// Runs a command with another program as `sh`, and returns its exit status and its standard output.
+    /// Runs `command` with `shell` in place of `sh`, and returns the exit status and the standard output.
     fn run_with(shell: &str, command: &Command) -> Option<String> {
         let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let output = Command::new(shell).arg0("sh").args(command.get_args()).envs(variables).output().ok()?;

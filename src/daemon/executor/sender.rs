@@ -12,18 +12,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Maximum number of events in the channel to `serf-handlers`. It equals the queue limit of a single script, because a
-/// whole burst can arrive while the thread starts a script.
+/// Maximum number of events in the channel to `serf-handlers`. The channel is as large as a script's queue, so that it
+/// can absorb a whole burst of events while the thread is busy.
 pub(super) const EVENTS_CAPACITY: usize = MAX_QUEUED_EVENTS;
 /// Maximum total size of the events in the channel to `serf-handlers`, in bytes.
 pub(in crate::daemon) const MAX_EVENT_BYTES: usize = 512 * 1024;
-/// Maximum time for scripts to finish when the agent stops. After a graceful leave, the handlers for the agent's own
-/// leave event have only just started. HashiCorp's agent exits at once and leaves its scripts running.
+/// Maximum time that a stopping agent waits for scripts to finish. The wait is needed because, after a graceful leave,
+/// the handlers for the agent's own leave event have only just started. (HashiCorp's agent exits immediately and leaves
+/// its scripts running.)
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time to wait for the thread in [`ExecutorSender::finish_user_events`].
 const FINISH_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
 
-/// Request to finish the user events. The thread drops the request to signal that it is done.
+/// Request that `serf-handlers` start the handlers of all queued user events. The thread signals completion by dropping
+/// the request.
 pub(super) type FinishRequest = crossbeam_channel::Sender<Infallible>;
 
 /// Sends events to the thread. Clones are cheap, and only [`ExecutorSender::finish_user_events`] blocks.
@@ -40,16 +42,16 @@ pub(super) struct SharedState {
     dropped_events: AtomicUsize,
     /// Number of events that were refused since the last warning, because the channel was full.
     pub(super) unreported_drops: AtomicUsize,
-    /// User events and member events among the refused events.
+    /// Summary of the user events and member events that were refused because the channel was full.
     refused_events: Lock<EventSummary>,
     pub(super) has_member_started: AtomicBool,
-    /// Whether jobs are stored in files beside the snapshot. The thread completes these files after the result of a job
-    /// has been logged.
+    /// Whether jobs are stored in files next to the snapshot. If so, the thread must be told when a job's result has
+    /// been logged, so that it can finalize the files.
     pub(super) has_job_files: AtomicBool,
     finish_request: Lock<Option<FinishRequest>>,
 }
 
-/// Creates the channel to the thread, which polls with `waker`.
+/// Creates the channel to `serf-handlers`. Sending a message wakes the thread's poll through `waker`.
 pub(super) fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Receiver<ScriptInput>) {
     let weigh =
         |input: &ScriptInput| if let ScriptInput::Event(event) = input { event.memory_size() } else { 0 };
@@ -60,8 +62,8 @@ pub(super) fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Re
 
 impl ExecutorSender {
     /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
-    /// full; the thread then does not respond to the event if it is a query. Events that do not fit into the channel
-    /// are counted, and the thread logs the user events and member events among them.
+    /// full. In that case the thread will not report a response for a query. Events that do not fit into the channel
+    /// are counted, and dropped user events and member events are also logged.
     pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
         if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
             return false;
@@ -83,8 +85,9 @@ impl ExecutorSender {
         std::mem::take(&mut self.shared.refused_events.lock())
     }
 
-    /// Sends an input that must not be lost. It bypasses the channel's limit, which is safe because the number of jobs
-    /// is limited. Only the request to watch a check is dropped if the channel is full, because it is repeated.
+    /// Sends an input that must not be lost, bypassing the channel's capacity limit. This is safe because the number of
+    /// jobs is bounded. The exception is `WatchCheck`, which is dropped if the channel is full, because it is sent
+    /// repeatedly.
     pub(crate) fn send_input(&self, input: ScriptInput) {
         match input {
             // Without job files, the thread has nothing to do for this event, so do not wake it.
@@ -110,17 +113,17 @@ impl ExecutorSender {
         self.events.wake();
     }
 
-    /// Reports that the member has started. Handlers must not start for the events from the snapshot before that,
-    /// because the snapshot could not record their start yet.
+    /// Tells the thread that the member has started. Until then, the thread holds back the events restored from the
+    /// snapshot, because the snapshot cannot yet record that their handlers have started.
     pub(crate) fn notify_member_started(&self) {
         self.shared.has_member_started.store(true, Ordering::Release);
         self.events.wake();
     }
 
-    /// Blocks until handlers have started for all user events, but at most for [`STOP_TIMEOUT`]. The remaining events
-    /// stay in the snapshot. Call this after the last event was sent.
+    /// Blocks until the handlers of all queued user events have started, or until [`STOP_TIMEOUT`] expires. Events that
+    /// are still queued then stay in the snapshot. Call this after the last event has been sent.
     ///
-    /// Unlike stopping the thread, this does not wait for the end of the running scripts.
+    /// Unlike stopping the thread, this call does not wait for running scripts to finish.
     pub(crate) fn finish_user_events(&self) {
         let (request, finished) = crossbeam_channel::bounded(0);
         *self.shared.finish_request.lock() = Some(request);

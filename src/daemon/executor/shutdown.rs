@@ -1,4 +1,4 @@
-//! Ends the work of `serf-handlers` when the agent stops.
+//! Shutdown of the `serf-handlers` thread: what happens to running scripts and queued events when the agent stops.
 
 use super::{ExecutorActor, STOP_GRACE, STOP_TIMEOUT};
 use crate::model::Moment;
@@ -7,11 +7,12 @@ use crate::tasks::Scripts;
 use mio::Events;
 use std::time::Duration;
 
-/// Minimum time for scripts to finish after the reply to `serf leave`. A handler that has run this command may have
-/// used up [`STOP_TIMEOUT`] while it waited for the reply.
+/// Minimum time that scripts get to finish after the agent has replied to `serf leave`. If a handler runs `serf leave`
+/// itself, it may spend all of [`STOP_TIMEOUT`] waiting for that reply.
 const LEAVE_REPLY_GRACE: Duration = Duration::from_millis(500);
 
-/// Time for the last launches to end before they are abandoned, which could cut off a script that has just begun.
+/// Maximum time to wait at shutdown for launches that are in progress. Abandoning them immediately could kill a script
+/// that has just started.
 const LAUNCH_GRACE: Duration = Duration::from_millis(500);
 
 impl ExecutorActor {
@@ -32,8 +33,8 @@ impl ExecutorActor {
         }
     }
 
-    /// Ends the work of the thread. Afterwards, each script has ended or continues without the agent, and each event
-    /// that no handler has received is in the snapshot or is counted as dropped.
+    /// Shuts down the executor. When this returns, every script has finished or has been detached, and every
+    /// undelivered event is either stored in the snapshot or counted as dropped.
     pub(super) fn stop(&mut self, polled: &mut Events) {
         self.scripts.shut_down();
         self.has_elections = false;
@@ -52,8 +53,8 @@ impl ExecutorActor {
             STOP_GRACE,
         );
         self.reap_interrupted_scripts(polled);
-        // Events may have arrived while the scripts were being ended, and the queries of the interrupted scripts still
-        // have to be reported as having no response.
+        // Drop pending work a second time. More events may have arrived while the scripts were being terminated, and
+        // the queries of the interrupted scripts must still be reported as unanswered.
         self.drop_pending_work();
     }
 
@@ -73,7 +74,7 @@ impl ExecutorActor {
         }
     }
 
-    /// Waits up to [`LAUNCH_GRACE`] for the current launches, and begins no further ones.
+    /// Waits up to [`LAUNCH_GRACE`] for the launches that are in progress, without starting new ones.
     fn wait_for_launches(&mut self, polled: &mut Events) {
         let give_up = self.clock.now() + LAUNCH_GRACE;
         while self.running.launching().next().is_some()
@@ -84,12 +85,12 @@ impl ExecutorActor {
         }
     }
 
-    /// Drops the events and the jobs that wait in the channel or in a queue, and reports that they get no response.
-    /// With a snapshot, user events are kept there instead.
+    /// Drops all events and jobs that are still in the channel or in a queue, and reports that no response will come.
+    /// If the agent has a snapshot, user events stay in the snapshot instead.
     fn drop_pending_work(&mut self) {
         self.enqueue_events();
-        // The events from the channel may have applied a new configuration or queued a job. Shut down again, so that
-        // neither starts a script.
+        // Reading the channel may have applied a new configuration or queued a job. Call `shut_down` again, so that no
+        // new script is started.
         self.scripts.shut_down();
         self.postpone_user_events();
         self.scripts.drop_queued_events();
@@ -101,7 +102,8 @@ impl ExecutorActor {
         let mut busy = true;
         while !self.running.is_empty() || !self.launcher.is_idle() {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
-                // The snapshot has kept the events of unfinished launches, so their scripts would run twice.
+                // Kill the scripts that are still stuck in their launch. Their events remain in the snapshot and are
+                // replayed after a restart, so the scripts would otherwise run twice.
                 self.launcher.kill_unlaunched_scripts();
                 self.finish_launches();
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");

@@ -16,14 +16,15 @@ struct Inner {
     /// Results of the scripts, or `None` until `serf-handlers` has applied the configuration.
     results: Option<ScriptResults>,
     diagnosis: Diagnosis,
-    /// Time at which an event handler last missed an event.
+    /// Time at which an event was last dropped before it reached a handler.
     last_drop: Option<Moment>,
-    /// Commands of the event handlers whose last run could not start the program.
+    /// Commands of the event handlers whose program could not be started on the last run.
     broken_commands: BTreeSet<Text>,
 }
 
 impl Default for Inner {
-    /// Returns the state of an agent without scripts. The results are empty and available at once.
+    /// Returns the state of an agent without scripts. Its results are empty rather than `None`, so no thread waits for
+    /// them.
     fn default() -> Inner {
         Inner {
             config: Arc::default(),
@@ -40,21 +41,22 @@ impl Default for Inner {
 pub(crate) struct ScriptResults {
     /// States of the checks, and roles in elections.
     pub(crate) tags: BTreeMap<Text, ResultTag>,
-    /// Checks whose tags `serf run` has drained.
+    /// Checks that `serf run -drain` has taken out of service by setting their tags to `drained`.
     pub(crate) drains: DrainMap,
-    /// Elections whose `stop` script has failed to undo a `start`.
+    /// Elections whose `stop` script failed after `start` had run, so the service may still be running on this host.
     pub(crate) stuck_elections: Vec<Text>,
-    /// Whether this member still takes part in any election. After an election is removed from the configuration, it
-    /// still counts until its `stop` script has ended and its votes have been released.
+    /// Whether this member still takes part in any election. An election that was removed from the configuration
+    /// remains active until its `stop` script has finished and its votes have been released.
     pub(crate) has_elections: bool,
 }
 
-/// Details about checks and elections that only the operator needs.
+/// Details about checks and elections that are shown to the operator but not published as tags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnosis {
     /// State and last output of each check, as text.
     pub(crate) checks: BTreeMap<Text, Text>,
-    /// Checks that are drained. Unlike the results, they are also known while a new configuration is being applied.
+    /// Names of the drained checks. They are duplicated here because `ScriptResults` is unavailable while a new
+    /// configuration is being applied.
     pub(crate) drained_checks: Vec<Text>,
     /// Elections whose `start` script has failed.
     pub(crate) failed_starts: Vec<Text>,
@@ -62,7 +64,7 @@ pub(crate) struct Diagnosis {
     pub(crate) failed_stops: Vec<Text>,
     /// Elections whose `stop` script cannot be launched.
     pub(crate) blocked_stops: Vec<Text>,
-    /// Elections in which a failure has turned this member's priority off.
+    /// Elections in which this member's configured `priority` is suspended because of a failure.
     pub(crate) lowered_priorities: Vec<Text>,
 }
 
@@ -116,7 +118,8 @@ impl ScriptStatus {
         self.0.lock().last_drop
     }
 
-    /// Records whether a run of a script has started its program. Checks and elections track their own failures.
+    /// Records whether the program of an event handler or a job could be started. Checks and election scripts are
+    /// ignored here, because they track their own failures.
     pub(super) fn record_run(&self, id: &ScriptId, command: &Text, has_started: bool) {
         if let ScriptId::Handler(_) | ScriptId::Job(..) = id {
             let broken = &mut self.0.lock().broken_commands;
@@ -128,7 +131,7 @@ impl ScriptStatus {
         }
     }
 
-    /// Returns the event handlers whose last run could not start the program.
+    /// Returns the event handlers whose program could not be started on the last run.
     pub(crate) fn broken_handlers(&self) -> Vec<EventScript> {
         let inner = self.0.lock();
         inner

@@ -18,11 +18,12 @@ use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Command that blocks until the thread has taken over the script, because its output is larger than a pipe. Before
-/// that, a stop or a reload abandons the launch, and kills the script without SIGTERM.
+/// Shell command that blocks until the executor thread starts reading the script's output, because it prints more than
+/// a pipe can buffer. Tests use it to wait for the launch to complete: during the launch, a stop or a reload would kill
+/// the script without sending SIGTERM.
 const AWAIT_LAUNCH: &str = "seq 99999";
 
-/// Running thread, with a directory for the files of its scripts. `$DIR` in a script stands for this directory.
+/// Test fixture with a running executor thread and a temporary directory. `$DIR` in a script expands to that directory.
 struct Bench {
     sender: ExecutorSender,
     thread: Thread,
@@ -240,7 +241,7 @@ fn first_configured_script_with_output_responds_to_query() {
     assert_eq!(bench.next_response(), None);
     bench.send_in_vain(query("nobody's", bench.clock.now() + TIMEOUT));
     bench.ask("both");
-    // The second response is used only if the first one is too large.
+    // Both responses are reported in order. The second is a fallback in case the first is too large to send.
     assert_eq!([bench.next_response(), bench.next_response()], [payload("first\n"), payload("second\n")]);
     bench.send(query("a", Moment::ZERO));
     assert_eq!(bench.next_response(), None, "the deadline has already passed");
@@ -256,7 +257,7 @@ fn response_is_sent_before_deadline_if_earlier_script_hangs() {
     assert_eq!(bench.next_response(), payload("here\n"));
     let time_left = deadline.since(bench.clock.now());
     assert!(time_left <= RESPONSE_MARGIN, "the response was sent too early: {time_left:?}");
-    // The same applies if the first script has not started yet.
+    // The response is also sent in time if the first script is busy with another event and has not started the query.
     let bench = Bench::start(&["user,query=echo > $DIR/stuck; sleep 20", "query=echo here"]);
     bench.send(user("x", ""));
     wait("the first one is busy", || bench.file("stuck").exists());
@@ -399,7 +400,7 @@ fn query_that_arrives_while_agent_stops_is_dropped_and_reported() {
 
 #[test]
 fn script_without_time_limit_continues_after_agent_has_stopped() {
-    // The output is larger than a pipe.
+    // The script prints more than a pipe can buffer, so it finishes only if some process still reads its output.
     let script = "user=while [ ! -e $DIR/go ]; do sleep 0.01; done; seq 1 99999; echo > $DIR/done";
     let dir = {
         let mut bench = Bench::start(&[script]);
@@ -478,7 +479,7 @@ fn unchanged_handlers_keep_their_queues_after_reload() {
         bench.send(user("x", &n.to_string()));
         bench.send(user("y", &n.to_string()));
     }
-    // A reload can overtake events that the thread has not read yet.
+    // Wait before the reload, because it could overtake events that the thread has not read yet.
     wait("all events are in the queues", || bench.text("seen") == "1\n1\n2\n2\n3\n3\n");
     wait("both run", || bench.file("began").exists() && bench.file("going").exists());
     bench.reconfigure(&["user=cat >> $DIR/comes", stays]);

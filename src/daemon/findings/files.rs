@@ -1,4 +1,4 @@
-//! Findings about the files in which an agent stores its state.
+//! Validates the files in which an agent stores its state: the tags file, the keyring and the snapshot.
 
 use super::verdict::{Entrance, FindingKind, Findings};
 use crate::agent::{KeyringStore, Snapshot};
@@ -15,7 +15,8 @@ pub(super) fn examine_files(config: &AgentConfig, findings: &mut Findings<'_>) {
     let entrance = findings.entrance;
     let running = entrance.running_config();
     let StoredFiles { keyring, snapshot, tags } = StoredFiles::from_config(config);
-    // Reading a pipe could block, and would take its content away from the agent.
+    // Do not read a pipe, except for `-check-config`. The read could block, and would consume data that the agent
+    // needs.
     let may_read = |path: &Path| matches!(entrance, Entrance::CheckConfig) || !is_stream(path);
     let mut remarks = Vec::new();
     if tags.as_deref().is_none_or(may_read) {
@@ -25,7 +26,8 @@ pub(super) fn examine_files(config: &AgentConfig, findings: &mut Findings<'_>) {
         findings
             .add_error(kind_of_failure(&path), KeyringStore::read(&config.keys, |text| remarks.push(text)));
     }
-    // Only the snapshot's own thread touches the snapshot of a running agent, so that a slow disk delays nothing else.
+    // Skip the snapshot that the running agent has open. Only the snapshot thread accesses that file, so that a slow
+    // disk cannot block other threads.
     let open_snapshot = running.and_then(|running| running.config.snapshot_path.as_ref());
     if let Some(path) = snapshot.filter(|path| Some(path) != open_snapshot) {
         findings.add_error(kind_of_failure(&path), Snapshot::check_path(&path));
@@ -33,7 +35,7 @@ pub(super) fn examine_files(config: &AgentConfig, findings: &mut Findings<'_>) {
             findings.add_error(FindingKind::NoAccess, check_snapshot_is_writable(&path));
         }
     }
-    // A running agent has logged these remarks already.
+    // Omit the warnings about file contents during a reload, because the running agent has already logged them.
     if running.is_none() {
         remarks.into_iter().for_each(|text| findings.add(FindingKind::Remark, text.into()));
     }
@@ -48,7 +50,7 @@ fn check_snapshot_is_writable(snapshot: &Path) -> Result<(), Problem> {
     check_is_writable(file.parent().filter(|_| !file.exists()).unwrap_or(&file), "snapshot_path")
 }
 
-/// Fails if this process may not write to a file or a folder that the setting `key` needs.
+/// Fails if this process has no write access to `path`. `key` is the setting to name in the error message.
 pub(super) fn check_is_writable(path: &Path, key: &str) -> Result<(), Problem> {
     match access(path, Access::WRITE_OK) {
         Err(why @ (Errno::ACCESS | Errno::ROFS)) => {

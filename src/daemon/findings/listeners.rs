@@ -1,4 +1,4 @@
-//! Findings about the addresses at which an agent would listen.
+//! Checks that an agent could listen on its configured addresses and ports.
 
 use super::files::check_is_writable;
 use super::verdict::{FindingKind, Findings};
@@ -12,12 +12,13 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// Facts that an entrance has about the ports. By default nothing is known, and so no port counts as unavailable.
+/// What the caller knows about the ports on this host. With the default value, no port is reported as unavailable.
 #[derive(Default)]
 pub(crate) struct Ports {
-    /// Addresses that the running agent will release. The list is empty if no agent runs.
+    /// Addresses on which the running agent listens, and which are therefore free after a restart. Empty if no agent is
+    /// running, and `None` if unknown.
     pub(crate) held: Option<Vec<SocketAddr>>,
-    /// Process of the running agent, if that may still be starting and can open further ports during the check.
+    /// Process of the running agent, if the agent may still be starting up and could open more ports during the check.
     pub(crate) starting_agent: Option<Process>,
     /// Lowest port at which the new agent may listen.
     pub(crate) lowest_allowed: u16,
@@ -85,8 +86,8 @@ pub(super) fn examine_listeners(
 }
 
 impl Ports {
-    /// Returns whether the host has lost the address at which the running agent gossips. `error` is the reason why a new
-    /// agent finds no address.
+    /// Returns whether the gossip address of the running agent has disappeared from this host. `error` is the error, if
+    /// any, from selecting a gossip address for a new agent.
     fn has_lost_gossip_address(&self, config: &AgentConfig, error: Option<&io::Error>) -> bool {
         let needed = error.and_then(|why| why.get_ref()?.downcast_ref());
         let has_no_choice = matches!(needed, Some(AddressNeeded::NoneIsPrivate { .. }));
@@ -94,7 +95,8 @@ impl Ports {
         gossip.any(|own| if own.ip().is_unspecified() { has_no_choice } else { !is_local_address(*own) })
     }
 
-    /// Returns why a new agent could not get the port of this address, as the end of a sentence.
+    /// Returns the reason why a new agent could not listen on `addr`, or `None` if no reason is known. The text is a
+    /// clause that the caller appends to its error message.
     fn find_obstacle(&self, addr: SocketAddr, needs_udp: bool) -> Option<&'static str> {
         let held = self.held.as_ref()?;
         if (1..self.lowest_allowed).contains(&addr.port()) && held.iter().all(|own| own.port() != addr.port())
@@ -119,7 +121,7 @@ impl Ports {
     }
 }
 
-/// Returns whether two sockets cannot listen at these addresses at the same time.
+/// Returns whether the two listen addresses conflict: they have the same port, and the same IP address or a wildcard.
 fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
     a.port() != 0
         && a.port() == b.port()

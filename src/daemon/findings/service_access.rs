@@ -1,5 +1,5 @@
-//! Checks that the user of the service can use the files and the ports of a configuration. Root can use any file and
-//! port, so a configuration that works for root can still keep the service from starting.
+//! Checks that the service's user account can access the files and ports in a configuration. Root can access any file
+//! and port, so a configuration that works for root may still prevent the service from starting.
 
 use crate::agent::find_snapshot_holder;
 use crate::config::{AgentConfig, BesideSnapshot, ConfigSources, StoredFiles};
@@ -14,8 +14,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Returns an error that lists the files that the service's user cannot read, or has to write and cannot. The check is
-/// skipped unless this process is root.
+/// Fails if the service's user cannot read a required file or cannot write the snapshot. The error lists the files. The
+/// check is skipped unless this process runs as root.
 pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources) -> Result<(), Problem> {
     if !is_for_service(sources) || !is_root() || !service::exists() {
         return Ok(());
@@ -25,8 +25,8 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
     let mut stored = StoredFiles::from_config(config).configured_paths();
     let snapshot = config.snapshot_path.as_ref().map(|path| Path::new(WORKING_FOLDER).join(path));
     stored.extend(snapshot.as_deref().map(|path| BesideSnapshot::HISTORY.path(path)));
-    // Refuse links that the agent's user may have created. Following the `chown` advice below would give that user the
-    // link's target.
+    // Reject symbolic links that the agent's user could have planted. The error below advises running `chown`, which
+    // would follow such a link and give that user ownership of its target.
     stored.iter().try_for_each(|path| links::resolve(path).map(drop)).map_err(Problem::new)?;
     let mut paths = [&[PathBuf::from(CONFIG_FOLDER)], sources.files(), &stored].concat();
     let name = accounts.user_name(user.uid);
@@ -50,8 +50,8 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
     }
 }
 
-/// Returns the lowest port at which the service may listen, as far as a command can find that out. `running_snapshot` is
-/// the snapshot of the running agent.
+/// Returns the lowest port that the service is allowed to bind, or 0 if no restriction can be detected.
+/// `running_snapshot` is the snapshot path of the running agent, which is used to find its process.
 pub(crate) fn lowest_service_port(config: &AgentConfig, running_snapshot: Option<&Path>) -> u16 {
     let is_granted = || {
         running_snapshot
@@ -65,7 +65,8 @@ pub(crate) fn lowest_service_port(config: &AgentConfig, running_snapshot: Option
     if is_restricted { lowest_unprivileged_port() } else { 0 }
 }
 
-/// Returns whether the configuration is that of the service. Files elsewhere are probably not meant for it.
+/// Returns whether the configuration belongs to the system service, that is, whether any of its files is in
+/// `CONFIG_FOLDER`.
 pub(crate) fn is_for_service(sources: &ConfigSources) -> bool {
     sources.files().iter().any(|file| file.starts_with(CONFIG_FOLDER))
 }
@@ -84,7 +85,8 @@ struct ServiceUser {
 }
 
 impl ServiceUser {
-    /// Returns `None` if the service runs as root, or as a user that is not in `/etc/passwd`.
+    /// Finds the user and the groups that the service runs as. Returns `None` for root, and for a user that is not in
+    /// `/etc/passwd`.
     fn find(config: &AgentConfig, accounts: &Accounts) -> Option<ServiceUser> {
         let name;
         let group_names;
@@ -93,7 +95,8 @@ impl ServiceUser {
             group_names = read_property("Group")? + &read_property("SupplementaryGroups")?;
         } else {
             name = find_user_by_files(config).map_or(service::USER.into(), |uid| uid.to_string());
-            // The service files for the other service managers set the group with the same name as the default user.
+            // With service managers other than systemd, the service runs in the group that is named after the default
+            // user.
             group_names = service::USER.into();
         }
         let (uid, primary_group) = accounts.ids(name.trim()).filter(|(uid, _)| *uid != 0)?;
@@ -104,8 +107,8 @@ impl ServiceUser {
         Some(ServiceUser { uid, groups })
     }
 
-    /// Returns the file, or the folder in which it would be created, if this user cannot write to it. A missing folder
-    /// is no obstacle, because the service may create it.
+    /// Returns the path that prevents this user from writing `file`: the file itself, or its folder if the file does
+    /// not exist. A missing folder is not reported, because the service may create it.
     fn find_write_obstacle(&self, file: &Path) -> Option<PathBuf> {
         let file = links::resolve(file).ok()?;
         let path = if file.exists() { &file } else { file.parent()? };
@@ -113,8 +116,8 @@ impl ServiceUser {
         is_obstacle.then(|| path.to_path_buf())
     }
 
-    /// Returns whether the path is in a state folder that this user does not own yet, and that the service assigns to
-    /// the user when it starts.
+    /// Returns whether `path` is in a state folder that this user does not own yet. The service changes the owner of
+    /// such a folder when it starts.
     fn will_own_after_start(&self, path: &Path) -> bool {
         let names = read_property("StateDirectory").unwrap_or_default();
         let folders = names.split_whitespace().map(|name| Path::new("/var/lib").join(name));
@@ -135,12 +138,12 @@ impl ServiceUser {
     }
 }
 
-/// Returns the user id of the service if its service manager cannot be queried: the user of the process that has locked
-/// the snapshot, or else the owner of the state folder.
+/// Infers the service's user id when the service manager cannot be queried. Returns the user of the process that holds
+/// the snapshot lock, or else the owner of the state folder.
 fn find_user_by_files(config: &AgentConfig) -> Option<u32> {
     let agent = config.snapshot_path.as_deref().and_then(read_agent_rights);
-    // `snapshot_path` can have changed since the start of the agent.
+    // Also try the default snapshot, because `snapshot_path` may have been changed since the agent started.
     let agent = agent.or_else(|| read_agent_rights(&service::state_folder().join("snapshot")));
-    // The folder belongs to root until the service first starts.
+    // Ignore root as the owner, because the folder belongs to root until the service starts for the first time.
     agent.map(|rights| rights.uid).or_else(|| read_owner(service::state_folder()).filter(|uid| *uid != 0))
 }

@@ -1,4 +1,5 @@
-//! The kinds of findings about a configuration, and which entrance refuses which of them. This module does no I/O.
+//! The kinds of configuration problems (findings), and which of them are errors for each operation, such as a reload or
+//! a restart. This module does no I/O.
 
 use crate::config::{AgentConfig, IgnoredText, sanitize_message};
 use crate::model::{NodeName, Problem};
@@ -7,23 +8,23 @@ use std::net::IpAddr;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FindingKind {
-    /// The agent cannot use a setting, or the content of a file.
+    /// A setting or the content of a file is invalid.
     Invalid,
     /// A file or a folder does not exist, or a host name cannot be resolved.
     MissingInput,
-    /// The user of the service lacks the permission for a file.
+    /// The service's user lacks permission to access a file.
     NoAccess,
-    /// The agent would listen at a floating address, which only a running agent can get.
+    /// A listener is configured on a floating address. The agent could not start, because the host gets that address
+    /// only while the agent is running.
     FloatingListener,
     /// This host lacks an address, an interface, a free port or a syslog daemon, and the agent would exit.
     Obstacle,
     /// This host lacks an address or an interface, and the agent would wait for it.
     AwaitedAddress,
-    /// This host lacks an address or an interface, and the running agent is cut off too. A restart then loses nothing,
-    /// and the service starts when the network returns.
+    /// This host lacks an address or an interface, and the running agent has lost its network too. A restart therefore
+    /// makes nothing worse, and the service starts when the network is back.
     LostNetwork,
-    /// A reload would end a floating address, an election or a check, or lose a setting, probably because of a typing
-    /// error.
+    /// A reload would drop a floating address, an election, a check or a setting, probably because of a typo.
     LossOfService,
     /// The agent would start, but perhaps not work as intended.
     Remark,
@@ -40,27 +41,28 @@ impl FindingKind {
 pub(crate) struct RunningConfig<'a> {
     pub(crate) config: &'a AgentConfig,
     pub(crate) ignored_texts: &'a [IgnoredText],
-    /// Returns the running member that has an address.
+    /// Returns the name of the active member that has the given IP address, if any.
     pub(crate) find_member_at: &'a dyn Fn(IpAddr) -> Option<NodeName>,
 }
 
-/// Occasion on which a configuration is examined.
+/// The operation for which a configuration is validated. It determines which findings are errors.
 #[derive(Clone, Copy)]
 pub(crate) enum Entrance<'a> {
     /// `serf agent -check-config`, whose files may be meant for another host.
     CheckConfig,
     Reload(RunningConfig<'a>),
-    /// `serf init`, if it stops no agent.
+    /// `serf init`, when it does not need to stop a running agent.
     Init,
-    /// `serf init`, before it stops an agent.
+    /// `serf init`, when it is about to stop the running agent.
     InitWithRestart,
-    /// A script or `serf leader -allow-addresses`, before it stops an agent.
+    /// A script or `serf leader -allow-addresses` is about to restart the running agent.
     Restart,
-    /// A restart by a unit of systemd that may give the agent other flags, files or rights than the check has.
+    /// A restart through systemd whose outcome the check cannot predict, because the unit may give the agent different
+    /// flags, files or privileges than the checking process has.
     UncertainRestart,
-    /// The start by an init script, which is not repeated if the agent exits.
+    /// A start from an init script, which does not restart the agent if it exits.
     Start,
-    /// The start by OpenRC, which is repeated until the host has all that the agent needs.
+    /// A start under OpenRC, which keeps restarting the agent until the host has everything that the agent needs.
     SupervisedStart,
 }
 
@@ -78,7 +80,7 @@ impl<'a> Entrance<'a> {
         }
     }
 
-    /// Returns whether the examining process has the user and the working folder of the agent.
+    /// Returns whether the validation runs as the agent's user and in the agent's working directory.
     pub(super) fn has_rights_of_agent(self) -> bool {
         !matches!(self, Entrance::CheckConfig | Entrance::Init | Entrance::InitWithRestart)
     }
@@ -88,7 +90,7 @@ impl<'a> Entrance<'a> {
     }
 }
 
-/// Findings about a configuration at one entrance.
+/// Problems that were found in a configuration, and the operation for which it was validated.
 pub(crate) struct Findings<'a> {
     pub(super) entrance: Entrance<'a>,
     list: Vec<(FindingKind, Problem)>,
@@ -110,20 +112,21 @@ impl<'a> Findings<'a> {
     }
 
     fn is_refused(&self, kind: FindingKind) -> bool {
-        // While a starting agent waits for its address, the boot can also bring its files.
+        // If the agent is going to wait for its address, the host may still be booting. Missing or inaccessible files
+        // are then tolerated, because they may become available during the wait.
         let will_wait = matches!(self.entrance, Entrance::Start)
             && self.list.iter().any(|(kind, _)| *kind == FindingKind::AwaitedAddress);
         let may_come = will_wait && matches!(kind, FindingKind::MissingInput | FindingKind::NoAccess);
         self.entrance.refuses(kind) && !may_come
     }
 
-    /// Returns the first finding that the entrance refuses as an error.
+    /// Fails with the first finding that is an error for this operation.
     pub(crate) fn check_is_accepted(&self) -> Result<(), Problem> {
         let refused = self.list.iter().find(|(kind, _)| self.is_refused(*kind));
         refused.map_or(Ok(()), |(_, problem)| Err(problem.clone()))
     }
 
-    /// Returns a line for each finding that the entrance accepts.
+    /// Returns a warning line for each finding that is not an error for this operation.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let accepted = self.list.iter().filter(|(kind, _)| !self.is_refused(*kind));
         let describe = |(kind, problem): &(FindingKind, Problem)| {
@@ -134,7 +137,8 @@ impl<'a> Findings<'a> {
         accepted.map(describe).collect()
     }
 
-    /// Returns whether an agent would not start, even after a lost network has returned.
+    /// Returns whether any finding would prevent an agent from starting. A network outage that also affects the running
+    /// agent is ignored.
     pub(crate) fn prevent_start(&self) -> bool {
         self.list.iter().any(|(kind, _)| Entrance::Restart.refuses(*kind))
     }

@@ -1,5 +1,5 @@
-//! Keeps the list of this host's addresses until the kernel reports a change. Each step for a floating address needs
-//! the list, and a host with containers has hundreds of addresses.
+//! Caches the list of this host's addresses until the kernel reports a change. Every operation on a floating address
+//! needs the list, and a host with containers can have hundreds of addresses.
 
 use crate::model::Moment;
 use crate::system::change_reports::{ChangeReports, Subject};
@@ -8,28 +8,29 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum time between two uses of a list. Steps follow each other within about a second, so after a longer gap the
-/// agent or the whole host has stood still.
+/// Maximum idle time of the cached list. The list is normally used about once a second, so a longer gap means that the
+/// agent or the whole host was paused, and the list is read again.
 const MAX_GAP: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(super) struct Listing {
     pub(super) addresses: Arc<[InterfaceAddress]>,
-    /// Time at which the kernel was asked. As long as it stays the same, the interfaces have not changed either.
+    /// Time at which the list was read from the kernel. It also serves as a version number: while it is unchanged, so
+    /// are the interfaces.
     pub(super) listed: Moment,
 }
 
 #[derive(Default)]
 pub(super) struct AddressList {
-    /// `None` while the socket cannot be opened. No list is kept then.
+    /// Netlink socket for change notifications. `None` if it could not be opened, in which case the list is not cached.
     reports: Option<ChangeReports>,
     kept: Option<Listing>,
     last_use: Moment,
 }
 
 impl AddressList {
-    /// Returns the current addresses. The list can lack floating addresses that have been added since
-    /// [`Listing::listed`], because the kernel does not report these.
+    /// Returns this host's addresses, from the cache if possible. Floating addresses that were added after
+    /// [`Listing::listed`] may be missing, because their change notifications are filtered out.
     pub(super) fn read(&mut self, netlink: &mut Netlink, now: Moment) -> io::Result<Listing> {
         let has_stalled = now.since(std::mem::replace(&mut self.last_use, now)) > MAX_GAP;
         if self.reports.as_ref().is_none_or(ChangeReports::drain) || has_stalled {
@@ -44,7 +45,7 @@ impl AddressList {
         Ok(self.kept.insert(Listing { addresses: netlink.addresses()?.into(), listed: now }).clone())
     }
 
-    /// Makes the next [`AddressList::read`] ask the kernel.
+    /// Invalidates the cache, so that the next [`AddressList::read`] queries the kernel.
     pub(super) fn discard(&mut self) {
         self.kept = None;
     }

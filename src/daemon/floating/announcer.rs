@@ -1,5 +1,5 @@
-//! Tells the other hosts on a link that an address is now on this host: by gratuitous ARP for IPv4 (RFC 5227), and by an
-//! unsolicited neighbour advertisement for IPv6 (RFC 4861). Otherwise they would keep sending to the previous holder.
+//! Announces to the other hosts on a link that an address has moved to this host, so that they stop sending to the
+//! previous holder. IPv4 uses gratuitous ARP (RFC 5227), and IPv6 an unsolicited neighbour advertisement (RFC 4861).
 
 #[cfg(target_os = "linux")]
 use crate::model::HardwareAddress;
@@ -7,15 +7,18 @@ use crate::model::Moment;
 use std::io;
 use std::net::IpAddr;
 
-/// Packet socket that receives nothing. It stays open, because closing one takes the kernel many milliseconds.
+/// Send-only packet socket for announcements. It is kept open, because closing a packet socket takes the kernel many
+/// milliseconds.
 #[derive(Debug)]
 pub(super) struct Announcer {
     #[cfg(target_os = "linux")]
     socket: std::os::fd::OwnedFd,
-    /// Socket addresses of the interfaces. They are stored because reading them needs a free file descriptor.
+    /// Link-layer socket addresses of the interfaces. They are cached, because reading them needs a free file
+    /// descriptor.
     #[cfg(target_os = "linux")]
     links: Vec<nix::sys::socket::LinkAddr>,
-    /// `Listing::listed` at the time when `links` was read.
+    /// Timestamp (`Listing::listed`) of the address list that was current when `links` was read. A different timestamp
+    /// means that `links` may be stale.
     #[cfg(target_os = "linux")]
     links_read: Option<Moment>,
     /// Interfaces for which `links` has been read.
@@ -40,7 +43,7 @@ impl Announcer {
         })
     }
 
-    /// Reads what is needed for announcements on an interface, unless it is known.
+    /// Reads the hardware address and the IPv6 forwarding setting of an interface, unless they are already cached.
     pub(super) fn prepare(&mut self, interface: u32, listed: Moment) -> io::Result<()> {
         if !self.prepared.contains(&interface) {
             self.read_links(listed)?;
@@ -50,13 +53,13 @@ impl Announcer {
         Ok(())
     }
 
-    /// Reads the hardware addresses of all interfaces, once for each `Listing::listed`. If that fails, the previous list
-    /// is kept.
+    /// Refreshes the hardware addresses of all interfaces, unless they were already read for the address list with the
+    /// timestamp `listed`. On error, the previous addresses are kept.
     pub(super) fn read_links(&mut self, listed: Moment) -> io::Result<()> {
         if self.links_read == Some(listed) {
             return Ok(());
         }
-        // This list is the only source of a socket address for a link that needs no unsafe code.
+        // `getifaddrs` is the only way to obtain a `LinkAddr` without unsafe code.
         let links = nix::ifaddrs::getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied());
         self.links = links.filter(|link| link.hatype() == nix::libc::ARPHRD_ETHER).collect();
         self.links_read = Some(listed);
@@ -78,7 +81,8 @@ impl Announcer {
         self.links.iter().filter_map(|link| link.addr().map(HardwareAddress))
     }
 
-    /// Sends an Ethernet frame on a prepared interface, unless the interface has no Ethernet address.
+    /// Sends an Ethernet frame on an interface for which `prepare` has been called. Does nothing if the interface has
+    /// no Ethernet address.
     pub(super) fn send_frame(&self, interface: u32, frame: &[u8]) -> io::Result<()> {
         use nix::sys::socket::{MsgFlags, sendto};
         use std::os::fd::AsRawFd;
@@ -95,7 +99,7 @@ impl Announcer {
     /// Announces addresses, each on the interface with the given index, and returns the first error. Links without
     /// Ethernet addresses, such as tunnels, need no announcement.
     pub(super) fn announce(&mut self, addresses: &[(u32, IpAddr)], listed: Moment) -> io::Result<()> {
-        // A hardware address can change, for example that of a bond.
+        // Refresh the hardware addresses first, because they can change, for example on a bonded interface.
         let mut result = self.read_links(listed);
         for &(interface, ip) in addresses {
             let Some(own) = self.link(interface).and_then(|link| link.addr()) else { continue };
@@ -129,7 +133,8 @@ impl Announcer {
 fn build_frame(ip: IpAddr, own: [u8; 6], is_router: bool) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => {
-            // The type of the frame, then: Ethernet, IPv4, the lengths of their addresses, and "request".
+            // EtherType (ARP), hardware type (Ethernet), protocol type (IPv4), the two address lengths, and the opcode
+            // (request).
             const ARP_REQUEST: [u8; 10] = [8, 6, 0, 1, 8, 0, 6, 4, 0, 1];
             [&[0xff; 6][..], &own, &ARP_REQUEST, &own, &ip.octets(), &[0; 6], &ip.octets()].concat()
         }
@@ -137,13 +142,14 @@ fn build_frame(ip: IpAddr, own: [u8; 6], is_router: bool) -> Vec<u8> {
             const ALL_NODES: [u8; 16] = std::net::Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1).octets();
             const LENGTH: u8 = 32;
             const ICMP: u8 = 58;
-            // The type of the frame, then the IPv6 header without its addresses.
+            // EtherType (IPv6), followed by the IPv6 header up to the source address.
             const HEADER: [u8; 10] = [0x86, 0xdd, 0x60, 0, 0, 0, 0, LENGTH, ICMP, 255];
             const OVERRIDE: u8 = 0x20;
             const ROUTER: u8 = 0x80;
-            // Hosts stop using a gateway whose advertisement lacks the flag "router".
+            // Set the router flag if this host forwards packets. Hosts stop using a gateway whose advertisement lacks
+            // the flag.
             let flags = if is_router { OVERRIDE | ROUTER } else { OVERRIDE };
-            // An advertisement with the option "target link-layer address".
+            // Neighbour advertisement (ICMPv6 type 136) with a "target link-layer address" option.
             let packet = |checksum: [u8; 2]| {
                 [
                     &ip.octets()[..],
@@ -157,7 +163,7 @@ fn build_frame(ip: IpAddr, own: [u8; 6], is_router: bool) -> Vec<u8> {
                 ]
                 .concat()
             };
-            // The checksum covers the addresses, the length and the protocol.
+            // The ICMPv6 checksum also covers the pseudo-header: both addresses, the length and the protocol number.
             let words = packet([0; 2]);
             let words =
                 words.chunks(2).map(|word| word.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte)));

@@ -1,5 +1,5 @@
-//! Builds and parses the packets with which a candidate tests a floating address: ARP requests and replies (RFC 826)
-//! for IPv4, and neighbour solicitations and advertisements (RFC 4861) for IPv6.
+//! Builds and parses the packets that election candidates use to probe a floating address: ARP requests and replies
+//! (RFC 826) for IPv4, and neighbour solicitations and advertisements (RFC 4861) for IPv6.
 
 use crate::model::HardwareAddress;
 use crate::system::netlink::read_at;
@@ -19,7 +19,7 @@ const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 /// Flag of an advertisement that answers a solicitation.
 const SOLICITED: u8 = 0x40;
-// Types of options.
+// Option types of neighbour discovery.
 const SOURCE_HARDWARE: u8 = 1;
 const TARGET_HARDWARE: u8 = 2;
 const NONCE: u8 = 14;

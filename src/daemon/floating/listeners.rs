@@ -1,5 +1,5 @@
-//! Refuses a configuration in which the agent listens at one of its own floating addresses. Such an agent could never
-//! start, because only a running agent can get the address.
+//! Rejects a configuration in which the agent listens on one of its own floating addresses. Such an agent could never
+//! start, because the host gets the address only after the agent is running.
 
 use crate::config::AgentConfig;
 use crate::system::netlink::Netlink;
@@ -24,8 +24,8 @@ pub(in crate::daemon) fn check_listeners(config: &AgentConfig) -> io::Result<()>
     Ok(())
 }
 
-/// Returns whether it is certain that a new agent cannot bind to a floating address. It could if another program had
-/// put the address on this host.
+/// Returns whether a new agent would certainly fail to bind to the floating address `ip`. Binding would succeed if
+/// `ip_nonlocal_bind` is set, or if another program has put the address on this host.
 fn cannot_bind(ip: IpAddr) -> bool {
     let all = Netlink::open().and_then(|mut netlink| netlink.addresses());
     allows_nonlocal_bind(ip) == Some(false)

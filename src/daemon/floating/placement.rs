@@ -1,4 +1,4 @@
-//! Finds the interface of this host on which a floating address belongs.
+//! Selects the network interface of this host to which a floating address is assigned.
 
 use crate::election::AddressObstacle;
 use crate::model::{Network, Problem, problem};
@@ -6,7 +6,7 @@ use crate::system::netlink::{InterfaceAddress, Netlink};
 use crate::tasks::floating::AddressConfig;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Floating address, and the interface of this host on which it belongs.
+/// A floating address and the interface that was selected for it.
 pub(super) struct Placement {
     pub(super) address: Network,
     /// Index of the interface.
@@ -14,27 +14,29 @@ pub(super) struct Placement {
     pub(super) routing: Routing,
 }
 
-/// The way in which this host reaches the network of a floating address.
+/// How this host gets a route to the subnet of a floating address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Routing {
-    /// Another address of the interface provides the route, or the address has no network.
+    /// No route is needed: another address on the interface already provides it, or the floating address is a single
+    /// host address (/32 or /128).
     Existing,
-    /// The agent adds a route, and the host sends from one of its own addresses.
+    /// The agent adds a route to the subnet. Outgoing traffic uses one of the host's permanent addresses as its source.
     AddedRoute,
-    /// The address is added with its prefix, so that the kernel adds the route and sends from this address. A router
-    /// needs that for its public address. A source on a route would not be enough, because masquerading ignores it.
+    /// The address is added with its full prefix, so the kernel creates the route and uses the address as the source of
+    /// outgoing traffic. A router needs this for its public address. Setting a preferred source on a route would not be
+    /// enough, because masquerading ignores it.
     Prefix,
 }
 
 impl Placement {
-    /// Returns the address with the prefix that it has on the interface.
+    /// Returns the address with the prefix length that is used when it is added to the interface.
     pub(super) fn assigned_address(&self) -> Network {
         if self.routing == Routing::Prefix { self.address } else { Network::single(self.address.ip) }
     }
 }
 
-/// Link-local addresses that this process has added and not yet removed. A link-local address is specific to its
-/// interface, so the interface index is stored, which stays valid if the interface is renamed.
+/// Link-local addresses that this process has added and not yet removed. A link-local address is unique only on its
+/// interface, so each entry stores the interface index, which stays valid if the interface is renamed.
 #[derive(Default)]
 pub(super) struct LinkLocalPlaces(Vec<LinkLocalPlace>);
 
@@ -65,7 +67,7 @@ impl LinkLocalPlaces {
         }
     }
 
-    /// Returns whether one of the addresses has been added to the interface with this index.
+    /// Returns whether this process has added one of the link-local addresses in `config` to the interface `index`.
     pub(super) fn contains(&self, config: &AddressConfig, index: u32) -> bool {
         self.0.iter().any(|place| place.index == index && place.belongs_to(config))
     }
@@ -75,13 +77,13 @@ impl LinkLocalPlaces {
     }
 }
 
-/// Returns whether the network of one of the two addresses contains the other address.
+/// Returns whether either of the two addresses lies in the subnet of the other.
 pub(super) fn shares_subnet(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
 
-/// Returns an error if an address is probably mistyped: no interface is configured for it and none is in its network,
-/// or its configured interface does not exist.
+/// Fails if a floating address is probably misconfigured: either its configured interface does not exist, or it has no
+/// configured interface and no interface of this host is in its subnet.
 pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
     let Ok(mut netlink) = Netlink::open() else { return Ok(()) };
     let Ok(all) = netlink.addresses() else { return Ok(()) };
@@ -104,7 +106,8 @@ pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Returns an address that the setting `interface` takes away from the only interface in its network.
+/// Detects a likely mistake in the `interface` setting. Returns a floating address that the setting puts on an
+/// interface outside the address's subnet, although another interface of this host is in that subnet.
 #[cfg(target_os = "linux")]
 pub(super) fn find_misplaced_address(
     config: &AddressConfig,
@@ -124,8 +127,8 @@ pub(super) fn find_misplaced_address(
     })
 }
 
-/// Finds the interface for each address: the configured interface, or else the interface with the smallest network that
-/// contains the address. Among several such interfaces, a link that is up decides first, and the kernel's route second.
+/// Selects the interface for each address: the configured one, or else the one with the smallest subnet that contains
+/// the address. Ties go first to an interface whose link is up, and then to the one that the kernel routes through.
 pub(super) fn place_addresses(
     config: &AddressConfig,
     all: &[InterfaceAddress],
@@ -149,7 +152,8 @@ pub(super) fn place_addresses(
             )
         });
         let interface = named.or(best.map(|own| own.interface)).ok_or(AddressObstacle::NoNetwork)?;
-        // With a prefix on the loopback interface, this host would take every address of the network for its own.
+        // Never add the full prefix on the loopback interface, because the host would then treat every address in the
+        // subnet as its own.
         let is_loopback = all.iter().any(|own| own.interface == interface && own.network.ip.is_loopback());
         let may_be_source =
             address.ip.is_ipv4() && config.own_interface(address.ip).is_some() && !is_loopback;
@@ -165,8 +169,8 @@ pub(super) fn place_addresses(
     config.addresses.iter().map(place).collect()
 }
 
-/// Returns the interface through which the kernel routes to the addresses next to `ip`. The route to `ip` itself is of
-/// no use, because it leads to the loopback interface while this host has the address.
+/// Returns the interface through which the kernel routes traffic to the addresses adjacent to `ip`. The route to `ip`
+/// itself cannot be used, because it points to the loopback interface while this host holds the address.
 fn find_routed_interface(ip: IpAddr, netlink: &mut Netlink) -> Option<u32> {
     let neighbour = |bits: u8| match ip {
         IpAddr::V4(ip) => IpAddr::from(Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(bits))),

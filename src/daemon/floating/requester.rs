@@ -25,7 +25,8 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 /// Maximum number of packets that are read from a socket in one step.
 const MAX_READS: usize = 1024;
-/// Maximum number of received packets that no election has collected yet. The oldest packets are dropped.
+/// Maximum number of received packets that are buffered until an election collects them. Beyond this limit, the oldest
+/// packets are dropped.
 const MAX_ARRIVED: usize = 256;
 /// Linux packet type (`sll_pkttype`) of a frame that is addressed to another host or another VLAN.
 const PACKET_OTHERHOST: u8 = 3;
@@ -59,12 +60,13 @@ impl ArpRequester {
             return Ok(ArpResult::Collected(self.collect(config, address.ip, interface)));
         };
         if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
-            // Refresh the list of interfaces, because a new interface also replies for the address. If that fails, send
-            // the request anyway.
+            // Refresh the list of this host's hardware addresses. Any local interface, including a new one, may reply
+            // for the address, and must not be mistaken for another host. If the refresh fails, send the request
+            // anyway.
             let _ = announcer.read_links(*listed);
         }
         let hardware = netlink.ethernet_address(interface)?;
-        // Listen for all addresses on this interface, because the other candidates may be testing any of them.
+        // Listen for all floating addresses on this interface, because the other candidates may probe any of them.
         for placement in placements.iter().filter(|it| it.interface == interface && hardware.is_some()) {
             self.listen(placement, rejoins)?;
         }
@@ -75,7 +77,7 @@ impl ArpRequester {
         let ability = match (hardware, address.ip, near.next().map(|own| own.network.ip)) {
             (None, ..) => ArpAbility::NoArp,
             (Some(hardware), IpAddr::V4(target), Some(IpAddr::V4(source))) => {
-                // A packet that the interface does not accept counts as lost.
+                // A send error is ignored, and has the same effect as a lost packet.
                 let _ = announcer.send_frame(interface, &frames::build_arp_request(target, source, hardware));
                 ArpAbility::Possible
             }
@@ -114,7 +116,7 @@ impl ArpRequester {
         }
     }
 
-    /// Discards the earlier answers for an address, and keeps the answers that arrive from now on.
+    /// Starts collecting the replies for an address, and discards the replies to earlier requests.
     fn expect_reply(&mut self, interface: u32, address: IpAddr) {
         if !self.watched.contains(&(interface, address)) {
             self.watched.push((interface, address));
@@ -151,8 +153,8 @@ impl ArpRequester {
             let packets =
                 std::iter::repeat_with(|| read_packet(socket)).take(MAX_READS).map_while(Result::ok);
             for (interface, packet) in packets.flatten() {
-                // Keep all requests. Only the marked requests of candidates are parsed as such, so there are few of
-                // them.
+                // Keep requests even for addresses that are not watched. There are few of them, because the parser
+                // accepts only requests that carry the marker of a Serf candidate.
                 let matters =
                     packet.kind == PacketKind::Request || self.watched.contains(&(interface, packet.address));
                 if matters && !self.arrived.contains(&(interface, packet)) {
@@ -193,7 +195,7 @@ fn open_arp_socket() -> io::Result<OwnedFd> {
 
 fn open_icmpv6_socket() -> io::Result<OwnedFd> {
     let socket = socket_with(AddressFamily::INET6, SocketType::RAW, FLAGS, Some(ipproto::ICMPV6))?;
-    // Hosts ignore a solicitation with any other hop limit.
+    // Receivers ignore a neighbour solicitation unless its hop limit is 255 (RFC 4861).
     setsockopt(&socket, sockopt::Ipv6MulticastHops, &255)?;
     setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
     rustix::net::sockopt::set_ipv6_multicast_loop(&socket, false)?;

@@ -1,5 +1,5 @@
-//! Routes to the networks of floating addresses. A route exists only while an address on this host needs it, because it
-//! takes the traffic for its whole network away from the router.
+//! Manages the routes to the subnets of floating addresses. A route is kept only while a floating address on this host
+//! needs it, because it diverts the traffic for the whole subnet away from the router.
 
 use super::placement::{Placement, Routing, place_addresses};
 use crate::model::{Network, Text};
@@ -20,7 +20,7 @@ impl Route {
     }
 }
 
-/// Floating address on this host that needs a route. Addresses of several elections can need the same one.
+/// Records that a floating address on this host needs a route. Addresses of several elections can share one route.
 struct Need {
     election: Text,
     address: IpAddr,
@@ -31,8 +31,8 @@ struct Need {
 pub(super) struct Routes(Vec<Need>);
 
 impl Routes {
-    /// Adds the route that an address needs, and removes its previous route if that differs. The route changes with the
-    /// prefix length, and when the interface gets or loses an address of its own.
+    /// Adds the route that an address needs, and removes its previous route if that was a different one. The needed
+    /// route changes when the prefix length changes, or when the interface gains or loses a permanent address.
     pub(super) fn update(
         &mut self,
         election: &Text,
@@ -44,7 +44,8 @@ impl Routes {
         let new = (placement.routing == Routing::AddedRoute).then(|| Route::for_placement(placement));
         self.0.extend(new.map(|route| Need { election: election.clone(), address, route }));
         old.into_iter().for_each(|route| self.remove_unless_needed(election, route, netlink));
-        // The route can vanish while the address stays, for example if the interface is down for a moment.
+        // Add the route on every update, because it can disappear while the address stays, for example if the interface
+        // goes down briefly.
         let Route { interface, network } = Route::for_placement(placement);
         let was_missing = match placement.routing {
             Routing::Existing => false,
@@ -57,7 +58,7 @@ impl Routes {
         Ok(())
     }
 
-    /// Removes the routes of these addresses, even if a killed agent has added them.
+    /// Removes the routes for the addresses in `config`, including routes left behind by an agent that was killed.
     pub(super) fn remove(
         &mut self,
         election: &Text,
@@ -77,7 +78,8 @@ impl Routes {
     }
 
     fn remove_unless_needed(&self, election: &Text, route: Route, netlink: &mut Netlink) {
-        // The removal fails if the route or its interface is gone, and if the agent lacks the right to have added it.
+        // Errors are ignored. They mean that the route or its interface is already gone, or that the agent is
+        // unprivileged and so cannot have added the route.
         if self.0.iter().all(|need| need.route != route)
             && netlink.remove_route(route.interface, route.network).is_ok()
         {

@@ -1,12 +1,12 @@
-//! The sweeper: a process of this program that removes expired floating IPv6 addresses if the agent is killed or
-//! frozen.
+//! The sweeper is a helper process that removes expired floating IPv6 addresses, even if the agent is killed or frozen.
 //!
-//! Linux checks the lifetimes of IPv6 addresses with a deferrable timer, which does not wake an idle processor. On a
-//! quiet host, such an address can stay for two seconds after its lifetime, and so outlast the votes. IPv4 has no such
-//! delay.
+//! Linux expires IPv6 addresses with a deferrable timer, which does not wake an idle CPU. On a quiet host, an address
+//! can therefore linger for two seconds past its lifetime, by which time another leader may have been elected. IPv4 has
+//! no such delay.
 //!
-//! The sweeper removes only what the kernel itself reports as expired, so it needs no configuration. Its input is a
-//! socket, on which the agent sends a byte before each check of the addresses that it holds.
+//! The sweeper removes only addresses that the kernel reports as expired, so it needs no configuration. Its standard
+//! input is a socket. The agent activates the sweeper by writing a byte to it each time it checks the addresses that it
+//! holds.
 
 use crate::daemon::launcher::{Launcher, Pending};
 use crate::daemon::signals::{ignore_unused_signals, survive_signals};
@@ -23,7 +23,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-/// First argument of the program when it runs as the sweeper. It is internal, and may change with each release.
+/// Internal flag that makes this program run as the sweeper process. It may change between releases.
 pub(in crate::daemon) const SWEEPER_FLAG: &str = "--sweep-addresses";
 
 /// Interval between two sweeps. It is well below [`ADDRESS_EXPIRY_DELAY`](crate::election::ADDRESS_EXPIRY_DELAY).
@@ -32,12 +32,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which the sweeper keeps removing expired addresses after the agent last sent it a byte.
 const SWEEP_TIME: Duration = MAX_ADDRESS_LIFETIME.saturating_mul(2);
 
-/// Handle of the agent's sweeper, which starts on first use and ends after the agent.
+/// Handle to the sweeper process, which is started on first use and outlives the agent.
 #[derive(Default)]
 pub(super) struct Sweeper {
-    /// Process, and the socket of its input.
+    /// The sweeper process, and the socket that is connected to its standard input.
     process: Option<(Process, UnixStream)>,
-    /// Error of the last launch, until another launch has succeeded.
+    /// Error from the last failed launch. Cleared when a launch succeeds.
     failure: Option<Problem>,
 }
 
@@ -47,7 +47,8 @@ enum Process {
 }
 
 impl Sweeper {
-    /// Launches the sweeper, unless it is running. Returns the socket of its input, which can be used during the launch.
+    /// Launches the sweeper process if it is not running. Returns the socket that is connected to its standard input.
+    /// The socket accepts writes even before the launch has completed.
     pub(super) fn start(&mut self, launcher: &mut Launcher) -> io::Result<&UnixStream> {
         self.update_process();
         let process = self.process.take().map_or_else(|| launch(launcher), Ok)?;
@@ -55,7 +56,7 @@ impl Sweeper {
         self.failure.as_ref().map_or(Ok(socket), |why| Err(io::Error::other(why.to_string())))
     }
 
-    /// Takes over the result of a launch, and forgets a process that has ended.
+    /// Collects the result of a pending launch, and clears `process` if the sweeper has exited.
     fn update_process(&mut self) {
         let Some((process, socket)) = &mut self.process else { return };
         if let Process::Launching(launch) = process {
@@ -75,7 +76,7 @@ impl Sweeper {
         if let Process::Running(child) = process
             && !is_connected(socket)
         {
-            // This fails if the agent is process 1, and has reaped the sweeper as an orphan.
+            // Reap the sweeper. This fails only if the agent is PID 1 and has already reaped it along with the orphans.
             let _ = child.try_wait();
             self.process = None;
         }
@@ -88,7 +89,8 @@ impl Sweeper {
         let (Err(_), Some((Process::Running(child), _))) = (&written, &mut self.process) else {
             return written;
         };
-        // The agent must not wait for a process that hangs. These calls fail only if the sweeper has been reaped.
+        // Kill the sweeper, but do not block on it, because it may be hanging. An error means that it was already
+        // reaped.
         let _ = child.kill().and_then(|()| child.try_wait());
         self.process = None;
         self.start(launcher)?.write_all(&[0])
@@ -105,14 +107,14 @@ fn is_connected(mut socket: &UnixStream) -> bool {
 fn launch(launcher: &mut Launcher) -> io::Result<(Process, UnixStream)> {
     let (socket, input) = UnixStream::pair()?;
     socket.set_nonblocking(true)?;
-    // With a name and a process group of its own, the sweeper does not get the signals that are meant for the agent.
+    // Give the sweeper its own process name and process group, so that it does not receive signals meant for the agent.
     let mut command = own_program("serf-sweeper");
     command.arg(SWEEPER_FLAG).process_group(0);
     command.stdin(OwnedFd::from(input)).stdout(Stdio::null()).stderr(Stdio::null());
     Ok((Process::Launching(launcher.submit(move || spawn(&mut command))?), socket))
 }
 
-/// Runs the sweeper until the agent has ended and its addresses are gone.
+/// Entry point of the sweeper process. Runs until the agent has exited and its floating addresses have been removed.
 pub(in crate::daemon) fn run_sweeper() -> io::Result<()> {
     ignore_unused_signals();
     survive_signals();

@@ -106,7 +106,7 @@ pub(super) struct Overview {
     pub(super) trouble: Option<String>,
     /// Health score of this agent. It is 0 for a healthy agent.
     pub(super) score: u32,
-    /// Whether `rpc_users` hides the texts in `checks`, and all events other than those of members.
+    /// Whether `rpc_users` restricts the page. If so, the output of checks is hidden, and only member events are shown.
     pub(super) is_restricted: bool,
     /// State and last output of each health check.
     pub(super) checks: BTreeMap<Text, Text>,
@@ -118,7 +118,7 @@ pub(super) struct Overview {
 #[derive(Serialize)]
 struct Services<'a> {
     attention: Vec<Concern>,
-    /// Number of urgent concerns, which are the first ones.
+    /// Number of urgent entries in `attention`. They come first in the list.
     num_urgent: usize,
     check_names: Vec<&'a Text>,
     leadership: Vec<ElectionRow>,
@@ -130,9 +130,9 @@ struct ElectionRow {
     /// Names of the first few leaders.
     leaders: Vec<Text>,
     num_leaders: usize,
-    /// Floating addresses, which only a candidate knows.
+    /// Floating addresses of the election. Empty unless this agent is a candidate.
     addresses: Vec<String>,
-    /// Latest change of the leader, which only a voter knows.
+    /// Most recent leader change. Available only if this agent is a voter.
     change: Option<LeaderChange>,
 }
 
@@ -175,7 +175,7 @@ struct StatusRow<'a> {
     name: &'a str,
     addr: SocketAddr,
     tags: BTreeMap<Text, Text>,
-    /// Tags that show a failing check, or that the member is a leader.
+    /// Tags to highlight, because they show that a check is failing or that the member is a leader.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     highlights: BTreeMap<Text, Highlight>,
     /// Names of the tags that the page hides, because the member has failed or left.
@@ -201,7 +201,7 @@ pub(super) fn status_page_json(
     handle: Handle,
     now: Moment,
 ) -> BodyStream {
-    // Reading from a clone leaves `list` at its first member.
+    // Iterate over a clone, so that `list` can still be streamed from its first member below.
     let summary =
         ClusterSummary::new(&TableCopy { members: list.clone().next_members(usize::MAX), now }, agent);
     let attention = shorten(&find_concerns(&summary, agent));
@@ -211,7 +211,7 @@ pub(super) fn status_page_json(
         check_names: summary.tags.names(TagKind::Check).collect(),
         leadership: list_elections(&summary, agent, elections, &handle),
     };
-    // The fields of both objects are followed by the members.
+    // Merge the fields of `overview` and `services` into one JSON object, and leave it open for the `members` array.
     let before = format!(
         "{},{},\"members\":[",
         to_json(&overview).strip_suffix('}').unwrap_or_default(),

@@ -4,8 +4,8 @@ use crate::model::Text;
 use httparse::{EMPTY_HEADER, Error, Status};
 use percent_encoding::percent_decode;
 
-/// Maximum size of a request head, in bytes. It leaves room for cookies, because browsers also send those of other
-/// services on the same host.
+/// Maximum size of a request head, in bytes. It leaves room for cookies, because browsers also send the cookies of
+/// other services on the same host.
 pub(super) const MAX_HEAD: usize = 8 * 1024;
 const MAX_HEADERS: usize = 64;
 

@@ -39,7 +39,8 @@ impl Response {
         Response { headers: headers.into(), ..self }
     }
 
-    /// Returns the bytes of the response to a `HEAD` request, which has the length of the body but not the body.
+    /// Serializes the response to a `HEAD` request: the same headers as for `GET`, including `Content-Length`, but no
+    /// body.
     pub(super) fn into_head(self) -> BodyStream {
         Response { body: Box::new(std::iter::empty()), ..self }.into_stream()
     }

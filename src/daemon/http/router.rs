@@ -120,8 +120,8 @@ impl Router {
             );
             return Some(refusal.with_headers("WWW-Authenticate: Bearer\r\n"));
         }
-        // Prevents DNS rebinding: another web site could let its host name point to this address, and its scripts
-        // could then read the responses.
+        // Check the `Host` header to prevent DNS rebinding. A malicious web site could point its own host name at this
+        // loopback address, and its scripts could then read the responses.
         let host = request.host.as_deref().unwrap_or("localhost");
         let is_ours = host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok();
         (self.is_local && !is_ours).then(|| {
@@ -140,7 +140,8 @@ impl Router {
         } else if !self.http_state.is_serving() {
             Some("This agent has not joined the cluster yet, or it is stopping".into())
         } else if members.contact() == Contact::Isolated {
-            // The survivor of a pair stays healthy, or a load balancer would have no server left.
+            // An agent that has lost its only peer is not `Isolated` and stays healthy. Otherwise a load balancer would
+            // have no server left when one of two hosts fails.
             let others = members.len() - members.num_left() - 1;
             let others = if others > 1 { format!("any of {others}") } else { "the".into() };
             Some(format!("This agent is isolated: it cannot reach {others} other members"))
@@ -151,7 +152,7 @@ impl Router {
 
     fn serve_metrics(&self) -> Response {
         let agent = self.agent_info(&Access::Restricted);
-        // The concerns are found in a copy of the list, so that the table is not locked meanwhile.
+        // Work on a copy of the member list, so that the membership table is not locked during the analysis.
         let members = self.handle.matching_members(|_| true);
         let cluster = ClusterSummary::new(&TableCopy { members: &members, now: self.handle.now() }, &agent);
         let concerns = find_concerns(&cluster, &agent);
@@ -159,7 +160,7 @@ impl Router {
         Response::with_body("text/plain; version=0.0.4", report::format_prometheus())
     }
 
-    /// Returns what `serf status` would learn about this agent, with the rights of this client.
+    /// Returns the agent information that `serf status` uses, limited to what a client with this `access` may see.
     fn agent_info(&self, access: &Access) -> AgentInfo {
         let may_command = !matches!(access, Access::Restricted);
         let stats = self.stats.clone().collect_stats(&self.handle, Some(may_command)).finish();

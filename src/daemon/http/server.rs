@@ -19,8 +19,9 @@ use std::time::Duration;
 /// Maximum number of connections. If there are more, the connection that has been idle for the longest time is
 /// closed, so that idle clients cannot block others.
 const MAX_CLIENTS: usize = 8;
-/// Maximum total size of buffered requests and responses, in bytes. The largest response contains the metrics, which
-/// are formatted in one piece. The data of the status page also needs the classified tags.
+/// Upper bound on the memory for buffered requests and responses, in bytes. Each client is allowed the largest
+/// response, which is the metrics page because it is not streamed, plus the tag classification that the status page
+/// needs.
 #[cfg(test)]
 pub(crate) const MAX_BUFFERED_BYTES: usize =
     MAX_CLIENTS * (24 * 1024 + crate::rpc::attention::MAX_CLASSIFIED_BYTES);
@@ -50,7 +51,7 @@ struct Outgoing {
     piece: Cow<'static, str>,
     /// Number of bytes of `piece` that have been sent.
     sent: usize,
-    /// Pieces that follow.
+    /// Remaining pieces of the response.
     more: BodyStream,
 }
 

@@ -26,7 +26,7 @@ struct HttpStateInner {
     serving: AtomicBool,
     access: Lock<Access>,
     recent: Lock<VecDeque<RecentEvent>>,
-    /// Tags of each member in its last event.
+    /// Tags of each member as of its last event, used to work out which tags an update has changed.
     tags: Lock<BTreeMap<NodeName, Meta>>,
 }
 
@@ -36,9 +36,10 @@ pub(super) enum Access {
     /// All clients may read all data.
     #[default]
     Open,
-    /// The status page shows only what RPC shows to users outside `rpc_users`, because HTTP identifies no user.
+    /// `rpc_users` is set. HTTP cannot identify users, so the status page shows only what RPC shows to users who are
+    /// not in that list.
     Restricted,
-    /// Only clients with this value of `rpc_auth` are served, and read everything.
+    /// Clients must present this `rpc_auth` key, and may then read all data.
     AuthKey(String),
 }
 
@@ -117,8 +118,8 @@ impl HttpState {
         recent.push_back(RecentEvent { kind: event.kind(), name, more, names, tags, at });
     }
 
-    /// Stores the tags of the members. Returns those that an update has changed, with the new value if the event has
-    /// only one member.
+    /// Stores the members' current tags. For a `member-update` event, returns the names of the changed tags, along with
+    /// their new values if the event has only one member.
     fn update_tags(&self, events: &MemberEvents) -> Vec<String> {
         let mut known = self.0.tags.lock();
         let mut changes = Vec::new();

@@ -97,8 +97,8 @@ mod tests {
         let mut statsd = Statsd::new(addr.to_string());
         drop(listener);
         let line = ["a:1|c".to_string()];
-        // The first datagram is sent without an error. The kernel reports the unreachable port with one of the next
-        // ones, or later if a child process of another test still holds the socket.
+        // Sending the first datagram succeeds, and the kernel reports the unreachable port on a later send. This can
+        // take a while if a child process of another test still holds the listener's socket.
         let started = Instant::now();
         while statsd.send(&line).is_ok() {
             assert!(started.elapsed() < TIMEOUT);

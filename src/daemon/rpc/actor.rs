@@ -28,11 +28,11 @@ const LISTENER: mio::Token = mio::Token(0);
 const WAKER: mio::Token = mio::Token(1);
 /// Maximum number of clients that are served at the same time.
 pub(super) const MAX_CLIENTS: usize = 128;
-/// Maximum number of clients that are unauthenticated or may only read, in addition to `MAX_CLIENTS`. At this limit,
-/// each new connection replaces one of them, so that they cannot lock out others.
+/// Maximum number of unauthenticated or read-only clients, in addition to `MAX_CLIENTS`. At this limit, each new
+/// connection evicts one of these clients, so that they cannot lock out authorized ones.
 const MAX_UNAUTHENTICATED_CLIENTS: usize = 32;
-/// Maximum memory for incomplete requests and unsent data of all clients together, in bytes. If the limit is exceeded,
-/// the client that uses the most memory is closed. Clients that may not command go first.
+/// Maximum total memory for the incomplete requests and unsent data of all clients, in bytes. Above this limit, the
+/// client that uses the most memory is disconnected. Unauthenticated and read-only clients are disconnected first.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 3584 * 1024;
 /// Maximum number of refused clients that are kept connected until they have received their error message. Clients are
 /// refused when [`MAX_CLIENTS`] is reached. Further refused clients are disconnected without a message.
@@ -44,7 +44,7 @@ const MESSAGE_BATCH: usize = 256;
 /// Maximum number of bytes per read from a socket.
 const CHUNK: usize = 16 * 1024;
 
-/// Interval at which a starting agent is asked whether it is ready for clients.
+/// Interval at which the thread checks whether a starting agent is ready to serve clients.
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Number of the first client. Clients are numbered consecutively, and the number is also the client's mio token.
@@ -52,8 +52,8 @@ const FIRST_CLIENT: u64 = 2;
 
 /// Executes the requests of RPC clients. None of the methods may block.
 pub(crate) trait RequestExecutor: Send {
-    /// Returns whether the agent can give complete replies. New connections are not served until this has returned true
-    /// once.
+    /// Returns whether the agent can give complete replies. The thread does not accept connections until the first time
+    /// that this returns true.
     fn is_ready(&self) -> bool {
         true
     }
@@ -64,7 +64,7 @@ pub(crate) trait RequestExecutor: Send {
     /// After a query, any number of [`RpcMessage::QueryProgress`] messages follow as well. The last one is `Done`.
     fn handle_request(&mut self, request: AgentRequest, call_id: CallId) -> Option<RpcReply>;
 
-    /// Cancels a run whose client has asked for that, or has disappeared.
+    /// Cancels a `serf run` job because its client has requested the cancellation or has disconnected.
     fn cancel_run(&mut self, id: JobId);
 
     /// Sets the combined event filters of all streaming clients. The agent uses them to decide whether to expect a
@@ -75,7 +75,7 @@ pub(crate) trait RequestExecutor: Send {
     /// monitors the log. Called before [`RequestExecutor::recent_log_lines`].
     fn set_monitor_level(&mut self, up_to: LevelFilter);
 
-    /// Replaces the settings in the reply to `stats`.
+    /// Updates the settings that are reported in replies to the `stats` command.
     fn report_settings(&mut self, settings: ReportedSettings);
 
     /// Returns the most recent log lines, oldest first, for a client that starts to monitor the log. Some lines may
@@ -173,10 +173,9 @@ struct RpcActor {
     users: Users,
     clients: BTreeMap<u64, Session>,
     next_client: u64,
-    /// Runs that have neither ended nor been cancelled.
+    /// Active `serf run` jobs, keyed by the RPC call that started them.
     runs: BTreeMap<CallId, JobId>,
     acceptor: Acceptor,
-    /// Executes the requests.
     executor: Box<dyn RequestExecutor>,
     /// Most verbose log level that any client monitors. The logger sends lines up to this level to this thread.
     monitor_level: LevelFilter,
@@ -399,8 +398,8 @@ impl RpcActor {
         self.clients.insert(id, Session::new(socket, peer, connection));
     }
 
-    /// Closes a client that may not command, if there are too many. Picks the oldest client that has not sent a
-    /// handshake, or else the oldest one.
+    /// Evicts one unauthenticated or read-only client if their limit is reached. Picks the oldest of them that has not
+    /// sent a handshake, or else the oldest overall.
     fn close_unauthenticated_client(&mut self) {
         let unauthenticated = || self.clients.iter().filter(|(_, c)| !c.connection.may_command());
         if unauthenticated().count() < MAX_UNAUTHENTICATED_CLIENTS {
@@ -440,7 +439,8 @@ impl RpcActor {
         let now = self.clock.now();
         let mut busy = self.execute_requests(now, chunk);
         if busy {
-            // The reply to a user event is often already in the channel, and can be sent in this iteration.
+            // Check for replies again. The reply to an `event` request is often in the channel by now, and can then be
+            // sent in this iteration.
             self.process_messages(MESSAGE_BATCH);
         }
         // Update the subscriptions before sending the replies, so that a stream has really started or ended by the time

@@ -2,7 +2,7 @@
 //!
 //! | message | if the channel is full |
 //! | --- | --- |
-//! | replies, changes of settings, the end of a query, the progress of runs | accepted nevertheless; each client waits for only one reply at a time |
+//! | replies, changes of settings, the end of a query, the progress of runs | queued anyway; each client waits for only one reply at a time |
 //! | events, and the progress of queries | dropped and counted |
 //! | log lines for monitors | dropped and counted as soon as the channel is half full, so that they do not displace events |
 
@@ -23,8 +23,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 const CAPACITY: usize = 2048;
 /// Maximum total size of queued messages, in bytes.
 pub(crate) const MAX_QUEUED_BYTES: usize = 1 << 20;
-/// Maximum total size of the large query responses that are waiting to be read by one client, in bytes. If none are
-/// waiting, a single response may exceed this limit.
+/// Maximum total size of the large query responses that one client has not read yet, in bytes. If the client has no
+/// unread responses, a single response may exceed this limit.
 const MAX_LARGE_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Sends messages to the thread `serf-rpc`. Cheap to clone. Sending never blocks.
@@ -37,8 +37,8 @@ pub(crate) struct RpcSender {
 
 #[derive(Debug, Default)]
 struct ChannelState {
-    /// Whether the RPC thread is running or has been woken, so that it checks the channel before it waits again. While
-    /// the flag is set, senders skip the wake-up, which saves a system call per message.
+    /// Whether the RPC thread is already awake and will check the channel before it sleeps again. While the flag is
+    /// set, senders skip the wake-up, which saves a system call per message.
     woken: AtomicBool,
     /// Whether any client has an event stream.
     wants_events: AtomicBool,
@@ -169,8 +169,8 @@ impl RpcReceiver {
         self.shared.woken.store(true, Ordering::SeqCst);
     }
 
-    /// Makes the next message wake the thread. The thread has to check the channel after this call and before it waits,
-    /// because earlier messages have not woken it.
+    /// Clears the wake flag, so that the next message wakes the thread. After this call, the thread must check the
+    /// channel once more before it sleeps, because messages that were sent earlier triggered no wake-up.
     pub(super) fn reset_wake_flag(&self) {
         self.shared.woken.store(false, Ordering::SeqCst);
     }
@@ -192,8 +192,8 @@ impl RpcReceiver {
 /// Message from another thread of the agent to `serf-rpc`.
 #[derive(Clone, Debug)]
 pub(crate) enum RpcMessage {
-    /// Reply to a request that could not be completed at once. If a query's progress arrives before this reply, the
-    /// client is sent a success reply at that point.
+    /// Reply to a request that could not be completed immediately. For a query, a progress message may arrive first.
+    /// The client then gets a success reply right away, without waiting for this message.
     Reply { call_id: CallId, reply: RpcReply },
     /// Event for the event streams.
     Event(Arc<Event>),
@@ -204,8 +204,8 @@ pub(crate) enum RpcMessage {
     RunProgress { call_id: CallId, progress: RunProgress },
     /// Log line for the clients that monitor the log.
     Log(Arc<LogLine>),
-    /// New values of `rpc_auth`, which is empty if it is not set, and of `rpc_users`. They travel together, so that an
-    /// agent that changes from one to the other is never open in between.
+    /// New values of `rpc_auth` (empty if unset) and `rpc_users`. They are sent in one message, so that RPC is never
+    /// left unprotected while a reload switches from one setting to the other.
     Access { auth_key: String, users: Option<Vec<String>> },
     /// Settings for the reply to `stats`.
     Settings(Box<ReportedSettings>),

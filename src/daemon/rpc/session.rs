@@ -8,8 +8,8 @@ use std::io;
 
 /// Maximum number of reads that are used to discard unread input before a socket is closed.
 const DISCARDED_READS: usize = 64;
-/// Maximum number of bytes sent to a client before the next client is served. Long lists are encoded while they are
-/// sent, so a single reply can be much larger.
+/// Maximum number of bytes to send to one client before the next client is served. The limit is needed because long
+/// lists are encoded on the fly, so a single reply can be much larger than this.
 const MAX_WRITE_PER_TURN: usize = 256 * 1024;
 /// Threshold of unsent bytes at which the output is flushed to the socket before more records are queued.
 const FLUSH_THRESHOLD: usize = 16 * 1024;
@@ -21,7 +21,8 @@ pub(super) struct Session {
     pub(super) connection: Connection,
     /// Whether the socket may have input. Reset when a read returns less than the buffer can hold.
     readable: bool,
-    /// Whether the client has closed its side of the connection. If so, reading continues until it returns end of file.
+    /// Whether the client has closed its side of the connection. If so, the socket is read until end of file, even
+    /// after a short read.
     ending: bool,
     /// Whether the socket may accept output.
     writable: bool,
@@ -108,7 +109,7 @@ impl Session {
         }
     }
 
-    /// Returns whether the socket call that returned the error has to be repeated. Marks the client as failed if the
+    /// Handles a socket error, and returns whether the call should be retried. Marks the client as failed if the
     /// connection is broken.
     fn handle_io_error(&mut self, e: &io::Error) -> bool {
         match e.kind() {

@@ -48,8 +48,8 @@ impl Listener {
                 // Disable Nagle's algorithm, because clients wait for the small replies. If this fails, replies are
                 // only slower.
                 let _ = socket.set_nodelay(true);
-                // An RPC connection may be idle for ever. Without keep-alive probes, clients whose hosts have vanished
-                // would in time take all places.
+                // Enable TCP keep-alive, because RPC connections have no idle timeout. Without it, dead connections
+                // from vanished hosts would eventually use up all client slots.
                 let _ = rustix::net::sockopt::set_socket_keepalive(&socket, true);
                 Ok((Box::new(socket), canonical_addr(peer).to_string()))
             }
@@ -112,13 +112,14 @@ fn bind_with_mode(path: &Path, mode: u32) -> io::Result<UnixListener> {
 
 /// Connection to a client, over TCP or a Unix socket.
 pub(super) trait SessionSocket: Source + Read + Write + Send {
-    /// Returns the user of the client, or `None` if it is unknown.
+    /// Returns the user id of the client process, or `None` if it is unknown.
     fn owner(&self, owners: &mut TcpOwners) -> Option<u32>;
 }
 
 impl SessionSocket for TcpStream {
     fn owner(&self, owners: &mut TcpOwners) -> Option<u32> {
-        // After a reset, another user's connection can have the same addresses. The socket then has no peer.
+        // Check after the lookup that the socket is still connected. If it was reset, another user's connection may
+        // have reused the same addresses, and the lookup would have returned that user.
         owners.find(self.peer_addr().ok()?, self.local_addr().ok()?).filter(|_| self.peer_addr().is_ok())
     }
 }

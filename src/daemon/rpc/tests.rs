@@ -416,7 +416,7 @@ fn client_above_limit_is_rejected_until_another_disconnects() {
     // The connection stays open for a moment after the error message.
     let mut refused = server.raw();
     refused.write_all(&request(0, &HandshakeCall { version: 1 })).unwrap();
-    // Unlike `read`, these calls continue after the SIGCHLD of another test's script.
+    // Use `read_exact` and `read_to_end`, which retry if a SIGCHLD from another test's script interrupts them.
     refused.read_exact(&mut [0; 40]).unwrap();
     refused.set_read_timeout(Some(LINGER_TIMEOUT / 4)).unwrap();
     assert_eq!(refused.read_to_end(&mut Vec::new()).unwrap_err().kind(), ErrorKind::WouldBlock);
@@ -477,7 +477,7 @@ fn error_names_address_in_use() {
         "{error}"
     );
     server.handle.thread.stop();
-    // A child process of another test can hold the socket for a moment.
+    // Retry, because a child process of another test can briefly keep the listener's socket open.
     let deadline = clock() + TIMEOUT;
     loop {
         let error = Client::connect(&server.config("")).unwrap_err();
@@ -495,7 +495,7 @@ fn unix_socket_is_private_and_replaces_only_stale_sockets() {
     let address = RpcAddress::Unix { path: path.clone(), mode: 0o600 };
     // A killed agent leaves its socket file behind.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
-    // A child process of another test can hold the socket for a moment.
+    // Wait until the socket is really closed. A child process of another test can briefly keep it open.
     let deadline = clock() + TIMEOUT;
     while std::os::unix::net::UnixStream::connect(&path).is_ok() {
         assert!(clock() < deadline);

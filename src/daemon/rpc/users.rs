@@ -1,4 +1,5 @@
-//! The setting `rpc_users`: finds the user of a client, and decides whether that user may command the agent.
+//! Enforces the `rpc_users` setting: identifies the Unix user behind each client, and decides whether that user may
+//! control the agent or only read.
 
 use super::socket::SessionSocket;
 use crate::model::Text;
@@ -8,7 +9,7 @@ use crate::system::socket_owner::TcpOwners;
 
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    /// Value of `rpc_users`. If the setting is missing, the agent looks up only the user who starts a run.
+    /// Value of `rpc_users`. If it is unset, a client's user is looked up only to record who started a `serf run` job.
     pub(super) allowed: Option<Vec<String>>,
     owners: TcpOwners,
 }
@@ -18,7 +19,8 @@ impl Users {
         socket.owner(&mut self.owners).filter(|uid| !may_be_unmapped(*uid))
     }
 
-    /// Returns the name of a client's user for the record of a run, with or without `rpc_users`.
+    /// Returns the user name of a client, to record who started a `serf run` job. Works whether or not `rpc_users` is
+    /// set.
     pub(super) fn find_name(&mut self, socket: &dyn SessionSocket) -> Option<Text> {
         let uid = self.find_uid(socket)?;
         Some(Accounts::read().user_name(uid).into())
@@ -30,7 +32,8 @@ impl Users {
             None => ClientUser { name: None, may_command: false },
             Some(0) => ClientUser { name: Some("root".into()), may_command: true },
             Some(uid) => {
-                // The files are read for each client, so that a changed group needs no reload.
+                // Read the user and group files again for each client, so that group changes take effect without a
+                // reload.
                 let accounts = Accounts::read();
                 let may_command = uid == rustix::process::geteuid().as_raw()
                     || self.allowed.iter().flatten().any(|name| accounts.includes(name, uid) == Some(true));

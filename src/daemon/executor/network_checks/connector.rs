@@ -1,5 +1,5 @@
-//! Connects to the first address of a server that accepts. The addresses start one after the other, but overlap, so that
-//! a silent one does not use up the timeout.
+//! Connects to whichever address of a server accepts first. The connection attempts are staggered but overlap, as in
+//! Happy Eyeballs, so that one unresponsive address does not use up the whole timeout.
 
 use crate::daemon::executor::pipes::PIPES;
 use crate::model::{HostPort, Moment, Problem, problem};
@@ -10,24 +10,25 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum time after which the next address is tried beside a silent one (RFC 8305).
+/// Maximum time to wait for a pending connection before the next address is tried in parallel (RFC 8305).
 const MAX_HEAD_START: Duration = Duration::from_millis(250);
-/// Maximum number of sockets of one attempt. At this limit, a new socket replaces the oldest.
+/// Maximum number of connections that are pending at the same time. At the limit, the oldest is closed to make room.
 const MAX_SOCKETS: usize = 4;
 
 pub(super) struct Connector {
-    /// Address that the check's setting gives instead of a name.
+    /// Address from the check's configuration, if the server is given as an IP address rather than a host name.
     configured: Option<SocketAddr>,
     untried: VecDeque<SocketAddr>,
     pending: VecDeque<(SocketAddr, TcpStream)>,
     head_start: Duration,
     next_start: Moment,
-    /// The first error is reported, because a later one often only means that this host has no IPv6.
+    /// First connection error, which is the one that is reported. Later errors often mean only that this host has no
+    /// IPv6.
     first_error: Option<(SocketAddr, io::Error)>,
 }
 
 impl Connector {
-    /// Prepares to try all addresses within `time`.
+    /// Creates a connector that staggers its attempts so that all addresses are tried within `time`.
     pub(super) fn new(server: &HostPort, addresses: Vec<SocketAddr>, time: Duration) -> Connector {
         Connector {
             configured: server.socket_addr(),
@@ -71,7 +72,8 @@ impl Connector {
         self.add_address(problem!("cannot connect: no response within {time}"), silent)
     }
 
-    /// A name can lead to an unexpected address, such as 127.0.1.1 for the host's own name on Debian.
+    /// Appends the resolved address to an error message, unless it is the configured one. A host name can resolve to an
+    /// unexpected address, such as 127.0.1.1 for the host's own name on Debian.
     fn add_address(&self, why: Problem, addr: Option<SocketAddr>) -> Problem {
         match addr.filter(|addr| Some(*addr) != self.configured) {
             Some(addr) => problem!("{why} ({addr})"),
@@ -106,16 +108,18 @@ fn is_connected(stream: &TcpStream) -> io::Result<bool> {
         None => {}
     }
     let Ok(peer) = stream.peer_addr() else { return Ok(false) };
-    // If nothing listens at a high local port, the kernel can choose it as the source, and connect the socket to itself.
+    // Detect a TCP self-connection. If nothing listens on a local port in the ephemeral range, the kernel can pick that
+    // same port as the source port and connect the socket to itself.
     if stream.local_addr()? == peer {
-        // Without a reset, the port would stay closed to its server for a minute.
+        // Close with a reset. A normal close would leave the socket in TIME_WAIT, and the real server could not bind
+        // the port for a minute.
         rustix::net::sockopt::set_socket_linger(stream, Some(Duration::ZERO))?;
         return Err(ErrorKind::ConnectionRefused.into());
     }
     Ok(true)
 }
 
-/// Returns the words of an error without its number, such as "connection refused".
+/// Returns the error message in lower case and without the `(os error N)` suffix, for example "connection refused".
 pub(super) fn describe_error(error: &io::Error) -> Problem {
     error.to_string().split(" (os error").next().unwrap_or_default().to_ascii_lowercase().into()
 }

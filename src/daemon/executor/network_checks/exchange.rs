@@ -1,5 +1,5 @@
-//! Sends the request of an HTTP check, and receives the reply. The limit on the size of a reply also limits the time that
-//! each function takes.
+//! Sends the request of an HTTP check and receives the reply. The reply size is capped, so a server that sends endless
+//! data cannot keep the thread in a read loop.
 
 use super::connector::describe_error;
 use super::reply::{Reply, Verdict};
@@ -19,9 +19,11 @@ impl Exchange {
         Exchange { stream, unsent: request.into(), reply: Reply::new() }
     }
 
-    /// Returns the verdict as soon as the headers have arrived.
+    /// Sends and receives as much as possible without blocking. Returns the result of the check as soon as the response
+    /// headers are complete.
     pub(super) fn poll(&mut self) -> Option<Verdict> {
-        // The read reports errors, because a server may have replied and closed without waiting for the request.
+        // Write errors are ignored, because the server may have replied and closed the connection without reading the
+        // request. The read below returns either that reply or the error.
         while !self.unsent.is_empty()
             && let Ok(count @ 1..) = self.stream.write(&self.unsent)
         {
@@ -40,7 +42,7 @@ impl Exchange {
         }
     }
 
-    /// Reads and drops what has arrived of the body. Returns whether more is expected.
+    /// Reads and discards the available bytes of the response body. Returns whether more bytes are expected.
     pub(super) fn discard_body(&mut self) -> bool {
         let mut buffer = [0; READ_BYTES];
         while self.reply.wanted_bytes() > 0 {
@@ -53,7 +55,7 @@ impl Exchange {
         false
     }
 
-    /// Returns `None` if nothing has arrived.
+    /// Reads from the socket without blocking. Returns `None` if no data is available.
     fn read<'a>(&mut self, buffer: &'a mut [u8; READ_BYTES]) -> Option<io::Result<&'a [u8]>> {
         let room = self.reply.wanted_bytes().min(READ_BYTES);
         match self.stream.read(&mut buffer[..room]) {

@@ -1,9 +1,10 @@
-//! Resolves the names in checks. A lookup blocks and cannot be cancelled, so it has a thread, and can outlast its
-//! attempt. The next attempt then waits for the same lookup, so that a silent name server cannot make threads pile up.
+//! Resolves the host names in health checks. A lookup blocks and cannot be cancelled, so each runs on its own thread
+//! and may outlast the check attempt that started it. The next attempt then waits for the same lookup, so that threads
+//! do not pile up when a name server is unresponsive.
 //!
-//! The checks of all hosts share their name servers, and must not fail together with them. So an attempt falls back to
-//! the last addresses of its server if the lookup is slow, or if no name server has answered. Addresses from
-//! `/etc/hosts` last only until a lookup finds the name gone from that file.
+//! All hosts typically use the same name servers, and a DNS outage must not fail the checks of the whole cluster. An
+//! attempt therefore falls back to the last known addresses if the lookup is slow or no name server answers. Addresses
+//! that came from `/etc/hosts` are dropped as soon as a lookup no longer finds the name in that file.
 
 use crate::agent::{is_in_hosts_file, look_up_host};
 use crate::channel::Mailbox;
@@ -16,10 +17,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum time for which an attempt waits for a lookup, if earlier addresses are known.
+/// Maximum time to wait for a lookup before falling back to the last known addresses, if there are any.
 const MAX_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Place in which a lookup finds a name, or fails to find it.
+/// Where a host name is looked up: in `/etc/hosts` or in DNS.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     HostsFile,
@@ -43,11 +44,11 @@ struct Answer {
 }
 
 pub(super) struct Lookups {
-    /// Checks that have an unfinished lookup, each with the time at which it began.
+    /// Checks with a lookup in progress, each with the start time of the lookup.
     busy: Vec<(ScriptId, Moment)>,
-    /// Answers from the threads. There is at most one for each check.
+    /// Results that the lookup threads have delivered, at most one per check.
     inbox: Arc<Lock<Vec<Answer>>>,
-    /// Answers for the current poll.
+    /// Results that were taken from `inbox` at the start of the current poll.
     answers: Vec<Answer>,
     known: Vec<KnownServer>,
     mailbox: Mailbox<ScriptInput>,
@@ -58,7 +59,8 @@ impl Lookups {
         Lookups { busy: Vec::new(), inbox: Arc::default(), answers: Vec::new(), known: Vec::new(), mailbox }
     }
 
-    /// Takes the new answers, and keeps their addresses even if no attempt waits for them any more.
+    /// Collects the results of finished lookups. Their addresses are cached even if the attempt that started the lookup
+    /// has already ended.
     pub(super) fn collect_results(&mut self) {
         self.answers = std::mem::take(&mut *self.inbox.lock());
         self.busy.retain(|(check, _)| self.answers.iter().all(|answer| answer.check != *check));
@@ -73,7 +75,7 @@ impl Lookups {
         self.known.iter().find(|known| known.server == *server).map(|known| &known.addresses)
     }
 
-    /// Returns the time at which an attempt stops waiting for its lookup, and uses the last addresses.
+    /// Returns the time at which an attempt stops waiting for its lookup and falls back to the last known addresses.
     pub(super) fn fallback_time(&self, attempt: &NetworkAttempt) -> Moment {
         match self.busy.iter().find(|(check, _)| *check == attempt.id) {
             Some((_, began)) if self.last_addresses(&attempt.endpoint.server).is_some() => {
@@ -83,14 +85,15 @@ impl Lookups {
         }
     }
 
-    /// Returns the addresses for an attempt, unless it has to wait. Starts a lookup if the check has none.
+    /// Returns the server's addresses, or `None` while the attempt must wait for a lookup. Starts a lookup if none is
+    /// in progress for this check.
     pub(super) fn resolve(
         &mut self,
         attempt: &NetworkAttempt,
         now: Moment,
     ) -> Option<Result<Vec<SocketAddr>, Problem>> {
         let (check, server) = (&attempt.id, &attempt.endpoint.server);
-        // A reload may have changed the server during the lookup.
+        // Compare the server as well, because a reload may have changed the check's server during the lookup.
         let addresses = match self.answers.iter().position(|it| it.check == *check && it.server == *server) {
             Some(at) => self.answers.swap_remove(at).addresses,
             None if self.busy.iter().any(|(busy, _)| busy == check) => {
@@ -121,7 +124,8 @@ impl Lookups {
     }
 }
 
-/// Replaces or discards the addresses of a server, unless they came from name servers that now give no answer.
+/// Updates the address cache with the result of a lookup. A failed lookup removes the server's entry, unless the entry
+/// came from DNS and the failure is that no name server answered.
 fn update_known_servers(known: &mut Vec<KnownServer>, Answer { server, source, addresses, .. }: &Answer) {
     if let Err(why) = addresses
         && why.kind() == NO_ANSWER

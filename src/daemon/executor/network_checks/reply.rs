@@ -1,11 +1,12 @@
-//! Judges the reply to an HTTP check by its status. This module does no I/O.
+//! Parses the response to an HTTP check, and decides from its status code whether the check passes. This module does no
+//! I/O.
 
 use crate::model::{Problem, problem};
 use httparse::{EMPTY_HEADER, ParserConfig, Response, Status};
 
-/// Maximum number of bytes that are read of one reply, including its headers and all replies with a status of 1xx.
+/// Maximum number of bytes to read per response, including the headers and any interim (1xx) responses.
 const MAX_REPLY_BYTES: usize = 64 * 1024;
-/// Maximum number of characters of each text from the server in a verdict.
+/// Maximum length, in characters, of each server-supplied text (reason phrase or redirect URL) in a check result.
 const MAX_SHOWN_CHARS: usize = 100;
 
 /// Result of an attempt, with the reason why it has passed or failed.
@@ -31,12 +32,14 @@ impl Reply {
         self.wanted_bytes = self.wanted_bytes.saturating_sub(bytes.len());
     }
 
-    /// Adds received bytes, and returns the verdict if they complete the headers of the final reply.
+    /// Appends received bytes to the response head. Returns the check result once the headers of the final (non-1xx)
+    /// response are complete.
     pub(super) fn add_head(&mut self, bytes: &[u8]) -> Option<Verdict> {
         self.count(bytes);
         for (at, byte) in bytes.iter().enumerate() {
             self.head.push(*byte);
-            // The first bytes reveal another protocol. After them, each head is parsed once, however slowly it arrives.
+            // Parse after the first four bytes, to reject a server that does not speak HTTP. After that, parse only at
+            // the blank line that ends the headers, so that a slowly arriving head is not parsed over and over.
             let is_due = self.head.len() == "HTTP".len()
                 || self.head.ends_with(b"\n\r\n")
                 || self.head.ends_with(b"\n\n");
@@ -47,7 +50,8 @@ impl Reply {
         (self.wanted_bytes == 0).then(|| Err(problem!("the headers exceed {} KiB", MAX_REPLY_BYTES / 1024)))
     }
 
-    /// `following` is the number of bytes that have already arrived after the head.
+    /// Parses the buffered response head, and returns the check result if there is one yet. `following` is the number
+    /// of bytes that have already been received after the head.
     fn parse_head(&mut self, following: usize) -> Option<Verdict> {
         let mut headers = vec![EMPTY_HEADER; self.head.split(|byte| *byte == b'\n').count()];
         let mut response = Response::new(&mut headers);
@@ -62,7 +66,8 @@ impl Reply {
                 None
             }
             (Ok(Status::Complete(_)), Some(code)) => {
-                // Some servers ignore `Connection: close`, and serve nobody else until the client closes.
+                // Stop reading at the end of the body instead of waiting for the server to close. Some servers ignore
+                // `Connection: close`, and serve no other client until this one disconnects.
                 if let Some(length) = body_length(code, &response) {
                     self.wanted_bytes = self.wanted_bytes.min(length.saturating_sub(following));
                 }
@@ -100,7 +105,8 @@ fn judge(code: u16, response: &Response<'_, '_>) -> Verdict {
     }
 }
 
-/// Returns a printable URL without its parameters. They often contain a token, and the URL goes into alerts.
+/// Returns the URL as printable text, with its parameters cut off. Parameters often contain a token, and the URL ends
+/// up in alerts.
 fn hide_parameters(url: &[u8]) -> String {
     match url.iter().position(|byte| b"?;#".contains(byte)) {
         Some(start) => printable(&url[..=start]) + "...",
@@ -108,7 +114,8 @@ fn hide_parameters(url: &[u8]) -> String {
     }
 }
 
-/// Shortens text from the server, and replaces all that could control a terminal or begin a line of the log.
+/// Truncates text from the server and replaces everything but printable ASCII with `?`, so that the text cannot control
+/// a terminal or forge log lines.
 fn printable(text: &[u8]) -> String {
     let replace = |byte: &u8| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '?' };
     text.iter().take(MAX_SHOWN_CHARS).map(replace).collect()

@@ -226,7 +226,7 @@ fn agent_receives_combined_filters_of_all_streams() {
     assert_eq!(refused, "Too many event filters: 400 in all streams (limit is 256)");
 }
 
-/// A client that stops reading either receives a record later, or the record is counted as dropped. Other clients
+/// Each record for a client that has stopped reading is either delivered later or counted as dropped. Other clients
 /// receive all records.
 #[test]
 fn each_record_lost_by_stalled_client_is_counted_once() {
@@ -270,14 +270,15 @@ fn each_record_lost_by_stalled_client_is_counted_once() {
     ends.sort();
     assert!(ends[0].starts_with("Query ended: ") && ends[1].starts_with("Stream ended: "), "{ends:?}");
     assert!(events > 0 && answers > 0 && events < sent && answers < sent);
-    // In the event stream, only the record that ended the stream is counted. Later events do not belong to the stream
-    // any more. In the query, all missing records are counted, because the client had requested them.
+    // For the event stream, only the record that overflowed it counts as dropped, because the stream ended at that
+    // point. For the query, every missing record counts, because the client had requested all of them.
     assert_eq!(sender.dropped_records(), 1 + (sent + 1 - answers));
     assert_eq!(stalled.members().unwrap().len(), 2);
     stalled.stream("user").unwrap();
 }
 
-/// A disconnected client loses at most its backlog and one more record.
+/// When a client disconnects, its unread records are counted as dropped, except those that the kernel has already
+/// accepted.
 #[test]
 fn unread_records_are_counted_when_client_disconnects() {
     let server = serve("");
@@ -288,7 +289,8 @@ fn unread_records_are_counted_when_client_disconnects() {
     send_handshake(&disconnected);
     (&disconnected).write_all(&super::request(1, &request("load"))).unwrap();
     let (_, call_id) = server.queries.recv_timeout(TIMEOUT).unwrap();
-    // A script that another test is launching has a copy of the socket, which would keep the connection open.
+    // Shut the socket down explicitly. A script that another test is launching may hold a copy of the descriptor, which
+    // would keep the connection open after `drop`.
     disconnected.shutdown(std::net::Shutdown::Both).unwrap();
     drop(disconnected);
     let sent: u64 = 500;
