@@ -115,8 +115,9 @@ impl JobFiles {
             bytes.strip_prefix(JobFiles::STARTED_WITHOUT_RECORD).or(bytes.strip_prefix(JobFiles::STARTED));
         match JobState::decode(encoded.unwrap_or(bytes)) {
             Some(JobState::Ended { outcome, .. }) => outcome,
-            // Without the start marker the script never ran, so report `failed` rather than `lost`. After a reboot,
-            // `lost` would be converted to `ok`, on the assumption that the script rebooted the host.
+            // Without the start marker the script never ran, so report `failed` rather than `lost`. With
+            // `serf run -reboot`, `lost` would be converted to `ok`, on the assumption that the reboot killed the
+            // script.
             _ if !bytes.starts_with(JobFiles::STARTED) => {
                 JobResult::Failed.with_message("the script has not started")
             }
@@ -278,8 +279,8 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
 }
 
 /// Appends the outcome to a job file. If the disk is full, retries without the script's output, so that the outcome
-/// fits into the disk block that the file already has. Storing it matters, because after a reboot a job without an
-/// outcome is reported as successful even if it failed.
+/// fits into the disk block that the file already has. Storing it matters, because with `serf run -reboot` a job
+/// without an outcome is reported as successful even if it failed.
 pub(super) fn append_outcome(mut file: &File, outcome: JobOutcome) -> io::Result<()> {
     let length = file.metadata()?.len();
     if file.write_all(&JobState::ended(outcome.clone()).encode()).is_err() {
