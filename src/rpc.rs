@@ -12,8 +12,8 @@
 //! }
 //! ```
 
-// `commands` has the table of all commands, and explains how to add one. `record` has their requests and replies, which
-// `codec` encodes. Only `client` uses sockets.
+// `commands` lists all commands and explains how to add one. `record` defines the request and reply types, and `codec`
+// encodes them. Only `client` uses sockets.
 
 #[cfg(feature = "programs")]
 pub(crate) mod attention;

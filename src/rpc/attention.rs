@@ -1,7 +1,7 @@
-//! Decides what needs the attention of an operator, for `serf status`, `serf top` and the status page.
+//! Finds the problems that need an operator's attention, for `serf status`, `serf top` and the status page.
 //!
-//! The only sources are the list of members and the statistics of one agent. What HashiCorp's agent or an earlier release
-//! does not report is left out.
+//! The only inputs are the member list and the `stats` reply of one agent. HashiCorp's agent and earlier releases
+//! report fewer values, so problems that depend on the missing values are not detected.
 
 mod concern;
 mod highlights;
@@ -23,17 +23,18 @@ use std::time::Duration;
 pub(crate) use summary::{ClusterSummary, Expectation};
 use summary::{ExpectedMembers, MAX_NAMES, MemberGroup};
 
-/// Maximum number of concerns that are shown to a person. With the summary, they fit on one screen.
+/// Maximum number of problems to display, chosen so that the problems and the summary fit on one screen.
 const MAX_CONCERNS: usize = 10;
-/// Maximum length of the reason of a check in an advice, in characters. `serf info` has the whole output.
+/// Maximum number of characters quoted from a check's failure reason. `serf info` shows the full output.
 const MAX_REASON_CHARS: usize = 200;
-/// Time for which dropped events are reported.
+/// Time for which a warning is still shown after an event handler has missed an event.
 const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 
-/// Second cause of missing responses over UDP, besides a firewall: a late response counts as missing.
+/// Advice for missing UDP responses when the firewall is not the cause. On a slow link, responses arrive after the
+/// timeout and look lost.
 pub(crate) const SLOW_LINK_ADVICE: &str = "If the port is open, the link may be too slow. The profile wan allows more time: serf help several sites";
 
-/// Values of a check that does not pass, each with its description.
+/// Tag values of a check that is not passing, each with the kind of concern to raise and the wording for its message.
 const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 3] = [
     (ConcernKind::CriticalCheck, ResultTag::Check(CheckState::Critical), "is critical"),
     (ConcernKind::WarningCheck, ResultTag::Check(CheckState::Warning), "has a warning"),
@@ -55,7 +56,7 @@ pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo) -> Vec<
     concerns.0
 }
 
-/// Returns the first concerns, and then a note with the number of the others.
+/// Returns the first `MAX_CONCERNS` concerns. If there are more, appends an entry that says how many were omitted.
 pub(crate) fn shorten(concerns: &[Concern]) -> Vec<Concern> {
     let mut shown = Concerns(concerns.iter().take(MAX_CONCERNS).cloned().collect());
     if let Some(next) = concerns.get(MAX_CONCERNS) {
@@ -91,7 +92,8 @@ impl Concerns {
             let age =
                 latest_failures.iter().find(|failure| failure.name == *name).and_then(|failure| failure.age);
             let when = age.map_or("has failed".into(), |age| format!("failed {} ago", describe_age(age)));
-            // Without `--`, a name could be taken for a flag.
+            // If the name starts with a dash, the suggested command needs `--` so that the name is not parsed as a
+            // flag.
             let separator = if name.starts_with("-") { "-- " } else { "" };
             let advice = if may_be_cut_off(cluster, agent) {
                 "Check that its agent runs, and that the two hosts reach each other. See: serf help missing"
@@ -116,8 +118,8 @@ impl Concerns {
         }
     }
 
-    /// Adds a concern about the members with this value of a tag, unless there are none. `state` is the description of
-    /// the value before the names.
+    /// Adds a concern about `members`, whose `tag` is set to `value`. Does nothing if the group is empty. `state`
+    /// describes the value in the message, for example "is critical".
     fn add_tag(
         &mut self,
         kind: ConcernKind,
@@ -145,7 +147,8 @@ impl Concerns {
         };
         let concern = Concern::new(kind, format!("{tag} {state} on {members}"), advice);
         let mut keys = members.keys(&filter);
-        // A check that alternates between its two bad results is still a lasting concern.
+        // Add keys that are the same for `warning` and `critical`. A check that alternates between the two states is
+        // then still recognised as one persistent problem.
         if matches!(value, ResultTag::Check(_)) {
             keys.extend(members.keys(&format!("{tag} does not pass")));
         }
@@ -194,7 +197,8 @@ impl Concerns {
                     agent,
                 );
             }
-            // In a pair, the missing host already explains the role.
+            // Skip this for a two-host election whose second host is missing. That problem was reported above, and it
+            // already explains why a member is `isolated`.
             if pair_hosts != Some(1) {
                 let isolated = cluster.members_with(&name, Role::Isolated.into());
                 self.add_tag(
@@ -213,8 +217,8 @@ impl Concerns {
         }
     }
 
-    /// Adds a concern if the loss of one more voter can leave an election without a leader. A candidate that is in
-    /// maintenance or cannot lead counts as present, because it has a concern of its own.
+    /// Adds a concern if losing one more voter could leave the election without a leader. Candidates that are in
+    /// maintenance or unable to lead are still counted here, because they are reported separately.
     fn add_reserve(&mut self, cluster: &ClusterSummary, election: &Text, voters: VoterCounts) {
         let VoterCounts { responding, all } = voters;
         let num_candidates =
@@ -288,7 +292,8 @@ impl Concerns {
                     Transport::Udp => format!("{firewall}. {SLOW_LINK_ADVICE}"),
                     Transport::Tcp => firewall,
                 });
-                // The members behind one firewall are found one by one, so they share a key.
+                // Use one key per protocol. Members behind the same firewall are detected one at a time, and each of
+                // them would otherwise be reported as a new problem.
                 self.0.push(Concern::new(ConcernKind::Unreached, message, advice).with_key(protocol));
             }
         }
@@ -366,7 +371,8 @@ impl Concerns {
     }
 }
 
-/// Returns why the agent's own check or election has this value, on one line. Returns `None` if it has another value.
+/// Returns, as a single line, the reason why the local agent's check or election `tag` is in the state `value`. Returns
+/// `None` if the tag has a different value on the local agent.
 fn find_own_reason(agent: &AgentInfo, tag: &Text, value: ResultTag) -> Option<String> {
     let reason = match agent.result_in_tag(tag).filter(|own| *own == value)? {
         ResultTag::Check(state) => agent.reason_of_check(tag, state)?,
@@ -379,8 +385,8 @@ fn find_own_reason(agent: &AgentInfo, tag: &Text, value: ResultTag) -> Option<St
     }
 }
 
-/// Returns whether the failed members may be healthy, because the agent may be on the smaller side of a split network,
-/// or have another key.
+/// Returns whether the local agent may be the one that is cut off, so that the members it lists as failed may be
+/// healthy. This happens on the minority side of a network partition, or with a different encryption key.
 fn may_be_cut_off(cluster: &ClusterSummary, agent: &AgentInfo) -> bool {
     cluster.num_failed >= cluster.num_running || agent.contact == Some(Contact::Isolated)
 }
@@ -395,7 +401,8 @@ fn describe_age(seconds: u64) -> String {
     }
 }
 
-/// Returns a text as one word for the shell. Other hosts choose their names, and the operator may paste the advice.
+/// Quotes a text as a single shell word. Names come from other hosts and cannot be trusted, and the operator may paste
+/// the suggested command into a shell.
 fn quote(text: &Text) -> String {
     let text = text.to_lossy();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=:".contains(&byte));

@@ -25,7 +25,7 @@ pub(crate) trait Field: Sized {
     #[cfg(test)]
     const KIND: &str = "";
 
-    /// Decodes the value. Nil stands for an empty value.
+    /// Decodes the value. Nil is decoded as an empty value.
     fn read(r: &mut Reader) -> Result<Self, DecodeError>;
 
     fn write(&self, out: &mut Vec<u8>);
@@ -53,7 +53,7 @@ impl Field for () {
 
 /// Encodes a value.
 pub(crate) fn encode<T: Field>(value: &T) -> Vec<u8> {
-    /// Length that most records do not exceed, in bytes.
+    /// Initial buffer capacity in bytes, large enough for most records.
     const USUAL_LEN: usize = 128;
     let mut out = Vec::with_capacity(USUAL_LEN);
     value.write(&mut out);
@@ -65,8 +65,8 @@ pub(crate) fn decode<T: Field>(bytes: &[u8]) -> Result<T, RecordError> {
     T::read(&mut Reader::new(bytes)).map_err(|error| RecordError(error.to_string()))
 }
 
-// The following functions ignore the results of `rmp`, because writing to memory cannot fail. Lengths of more than
-// 4 GiB do not occur.
+// The following functions ignore errors from `rmp`, because writing to a `Vec` cannot fail. The casts to `u32` are
+// safe, because no value reaches 4 GiB.
 
 pub(super) fn write_str(out: &mut Vec<u8>, bytes: &[u8]) {
     let _ = rmp::encode::write_str_len(out, bytes.len() as u32);
@@ -256,8 +256,8 @@ type ReadField<'f> = dyn FnMut(&str, &mut Reader) -> Result<bool, DecodeError> +
 pub(super) fn read_record(r: &mut Reader, listed: &[&str], field: &mut ReadField) -> Result<(), DecodeError> {
     if r.is_next_a_list() {
         let len = r.read_list_len()?;
-        // Refuse a list if this record defines no field order. Otherwise the request would run with all of its options
-        // ignored.
+        // Reject a list if this record defines no field order. All items would be skipped, so the request would run
+        // with its options silently ignored.
         if listed.is_empty() && len > 0 {
             return Err(DecodeError::UnexpectedType("map"));
         }
@@ -283,9 +283,9 @@ pub(super) fn write_field<T: Field>(name: &str, value: &T, out: &mut Vec<u8>) {
     value.write(out);
 }
 
-/// Declares a record with its fields in alphabetical order, each with its name in the protocol. `listed` gives the
-/// order of the fields in HashiCorp's Go code, for requests that clients may send as a list. A record without fields
-/// declares a request without a body.
+/// Declares a record type. List the fields in alphabetical order, each preceded by its name on the wire. For requests
+/// that clients may send as a list instead of a map, `listed` gives the field order of HashiCorp's Go struct. A record
+/// without fields is a request without a body.
 macro_rules! record {
     (
         $(#[$doc:meta])* $vis:vis $name:ident { $($(#[$field_doc:meta])* $wire:literal $field:ident : $type:ty),* $(,)? }

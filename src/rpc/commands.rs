@@ -10,10 +10,10 @@
 //! 2. Add its row here, and a variant to `AgentRequest` in `server/exchange.rs`.
 //! 3. In `server/connection/requests.rs`, convert the call into the `AgentRequest`. Only `rpc_users` may send the
 //!    command, unless you list it in `server/connection/access.rs`.
-//! 4. Execute the request in `daemon/requests.rs`, with the handle of the member. If this takes longer, reply later
+//! 4. Execute the request in `daemon/requests.rs`, with the handle of the member. For a slow request, reply later
 //!    with `RpcSender::reply` and the `call_id` of the request.
-//! 5. For a command of the program, add a file to `cli/` that uses `Client::call`, a row in `cli.rs`, and the flags
-//!    and the help in that file.
+//! 5. To expose the command in the CLI, add a row to `cli.rs` and a file to `cli/`. That file defines the flags and the
+//!    help text, and sends the request with `Client::call`.
 
 use super::codec::Field;
 use super::record::*;
@@ -145,7 +145,8 @@ impl Call for HandshakeCall {
     type ReplyBody = ();
 }
 
-/// Generates the public `RpcCommand` enum. Adding a variant would break programs that match on it exhaustively.
+/// Generates the public `RpcCommand` enum. Do not add variants: that would break programs that match on the enum
+/// exhaustively.
 macro_rules! public_commands {
     ($($name:ident)*) => {
         /// Command of the RPC protocol that [`Client`](super::Client) can send.
@@ -180,7 +181,7 @@ public_commands! {
     Query Respond InstallKey UseKey RemoveKey ListKeys
 }
 
-/// Request of a command.
+/// Request type of an RPC command. Links the request to its command and to its reply type.
 pub(crate) trait Call: Field {
     /// Command that the request belongs to.
     const COMMAND: Command;
@@ -192,8 +193,8 @@ pub(crate) trait Call: Field {
 pub(super) enum ReplyTimeout {
     /// For commands that the agent can execute without waiting for other members.
     Usual,
-    /// For commands that wait for other members, such as a join to an address that does not respond.
-    /// A reload waits for the join at the start.
+    /// For commands that wait for other members, such as a `join` to an unresponsive address. `reload` also needs this
+    /// timeout, because a reload waits until the agent's initial join has finished.
     Long,
 }
 

@@ -1,5 +1,5 @@
 //! Records of the RPC protocol, with the field names of HashiCorp's Serf. The request that a client sends for a command
-//! is named a *call*. Some replies also have a body. The module `codec` encodes the records.
+//! is known as a *call*. Some replies also have a body. The module `codec` encodes the records.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -4,14 +4,14 @@
 //! | file | content |
 //! | --- | --- |
 //! | `connection` | the state of a connection; `output` is its send buffer |
-//! | `exchange` | requests to the agent, and its replies; `call_id` assigns a reply to its call |
+//! | `exchange` | requests to the agent, and its replies; `call_id` matches a reply to its call |
 //! | `filter` | filters for members |
 //! | `run_request` | validation of `run` |
 //! | `selection` | the selection of members for `run` and `jobs` |
 //! | `member_list`, `stats_writer` | encoding of the large replies |
 //!
 //! A client sends a *call*. The connection converts it into a *request* to the agent, or replies directly. A *reply*
-//! consists of a header, which may contain an error, and for some commands of a *body*.
+//! consists of a header, which may contain an error, followed by a *body* for some commands.
 
 mod call_id;
 pub(crate) mod connection;

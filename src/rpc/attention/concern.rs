@@ -1,11 +1,11 @@
-//! Concerns, each of which describes something that needs the attention of an operator.
+//! Defines `Concern`: a problem that needs an operator's attention.
 
 use serde::{Serialize, Serializer};
 
 /// Declares the kinds of concerns, each with its name in JSON and in the metrics.
 macro_rules! concern_kinds {
     ($($variant:ident = $name:literal,)+) => {
-        /// Kind of a [`Concern`]. The variants are ordered by urgency, so that a cause comes before its effects.
+        /// Kind of a [`Concern`]. The variants are sorted by urgency, and causes are listed before their symptoms.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub(crate) enum ConcernKind { $($variant,)+ }
 
@@ -52,8 +52,9 @@ impl Serialize for ConcernKind {
 }
 
 impl ConcernKind {
-    /// Returns whether the metrics count this kind. The first two exceptions arise only in the command. The metrics
-    /// can be public, so they must not reveal that the cluster has no key.
+    /// Returns whether concerns of this kind are exported as a metric. `NoAgent` and `TooFewMembers` are not, because
+    /// only the CLI detects them. `NoKey` is not, because metrics can be public and must not reveal that the cluster
+    /// has no encryption key.
     pub(crate) fn has_metric(self) -> bool {
         !matches!(self, ConcernKind::NoAgent | ConcernKind::TooFewMembers | ConcernKind::NoKey)
     }
@@ -75,40 +76,42 @@ impl ConcernKind {
     }
 }
 
-/// Key by which `serf status -watch` recognises a concern in a later report. Unlike a message, it contains no age.
+/// Stable identifier that lets `serf status -watch` match a concern across reports. The message is unsuitable for this,
+/// because it can contain a changing time such as "5 minutes ago".
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConcernKey {
-    /// Concern of one member, or of the local agent.
+    /// Key of a concern about a single host: one member, or the local agent.
     OneHost(String),
-    /// Concern that any of several members can cause. In a rolling restart, it can begin once for each host.
+    /// Key of a concern that any of several members can cause. Such a concern can reappear once per host during a
+    /// rolling restart, so it is exempt from flap detection.
     Shared(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Concern {
     pub(crate) kind: ConcernKind,
-    /// Sentence without its full stop.
+    /// One-sentence description of the problem, without a final full stop.
     pub(crate) message: String,
     /// Next step for the operator.
     pub(crate) advice: String,
     /// Tag of the affected members, as `name=value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tag: Option<String>,
-    /// Keys that identify this concern across reports. Most concerns have a key for each member, so that a flapping
-    /// member cannot hide the lasting failure of another one.
+    /// Keys that identify this concern across reports. Most concerns have one key per affected member, so that a
+    /// flapping member cannot mask the persistent failure of another member.
     #[serde(skip)]
     pub(crate) keys: Vec<ConcernKey>,
 }
 
 impl Concern {
-    /// Returns a concern that is recognised by its message.
+    /// Creates a concern that uses its message as its key.
     pub(crate) fn new(kind: ConcernKind, message: impl Into<String>, advice: impl Into<String>) -> Concern {
         let message: String = message.into();
         Concern { kind, keys: Vec::new(), message: message.clone(), advice: advice.into(), tag: None }
             .with_key(message)
     }
 
-    /// Returns the concern with this text as its only key.
+    /// Replaces the concern's keys with a single key made from `text`.
     pub(crate) fn with_key(self, text: impl Into<String>) -> Concern {
         let key = if self.kind.is_about_agent() { ConcernKey::OneHost } else { ConcernKey::Shared };
         self.with_keys(vec![key(text.into())])

@@ -1,7 +1,8 @@
-//! Finds the checks and the elections among the tags of the members.
+//! Determines which member tags represent checks and elections.
 //!
-//! Members publish them as ordinary tags, such as `web=critical` and `primary=active`. The agent knows its own checks
-//! and elections. The others are recognised by comparing the values of each tag across the cluster.
+//! Members publish check results and election roles as ordinary tags, such as `web=critical` and `primary=active`. The
+//! agent reports the names of its own checks and elections. Any other tag is classified by looking at its values across
+//! the cluster.
 
 use super::member_source::MemberSource;
 use crate::model::compact::CollectMap;
@@ -10,8 +11,9 @@ use crate::rpc::record::{AgentInfo, MemberInfo};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Maximum size of the [`ClassifiedTags`] of one response, in bytes. It is enough for about 1,000 checks and elections
-/// with different names. Further tags are shown as ordinary ones, because members can invent any number of tags.
+/// Maximum memory for the [`ClassifiedTags`] of one response, in bytes: enough for about 1,000 distinct checks and
+/// elections. The limit is needed because members can publish any number of tags. Tags beyond the limit are shown as
+/// ordinary tags.
 pub(crate) const MAX_CLASSIFIED_BYTES: usize = 64 * 1024;
 
 /// Reason to highlight a tag. The variants are ordered by urgency.
@@ -29,7 +31,8 @@ pub(crate) struct ClassifiedTags(Vec<(Text, TagKind)>);
 
 impl ClassifiedTags {
     pub(super) fn from_members(members: &dyn MemberSource, agent: &AgentInfo) -> ClassifiedTags {
-        // A tag is ordinary if none of its values is a result, so the first pass finds the few tags that need a tally.
+        // First pass: find the few tags that have a check result or an election role as their value on some member. All
+        // other tags are ordinary, so the second pass does not need to count their values.
         let mut tallies = BTreeMap::new();
         let mut bytes = 0;
         members.for_each_present_tag(&mut |name, value| {
@@ -73,7 +76,8 @@ impl ClassifiedTags {
         tags.filter_map(|(name, value)| Some((name.clone(), highlight(name, value)?))).collect_map()
     }
 
-    /// Returns the names of the tags that would show a member as healthy or as a leader after it has failed or left.
+    /// Returns the names of a failed or left member's stale tags: those that still say `passing` or mark it as a
+    /// leader.
     pub(crate) fn stale_tag_names(&self, member: &MemberInfo) -> Vec<Text> {
         let is_outdated = |(name, value): &(&Text, &Text)| match ResultTag::parse(value) {
             Some(ResultTag::PASSING) => true,

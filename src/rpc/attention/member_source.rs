@@ -1,4 +1,5 @@
-//! Lists of members in which concerns can be found: the reply to a command, or a copy of the agent's own table.
+//! Abstraction over the member lists that are searched for problems: an RPC reply, or a copy of the agent's membership
+//! table.
 
 use crate::model::{Member, Moment, Status};
 use crate::rpc::record::MemberInfo;
@@ -6,7 +7,7 @@ use crate::rpc::record::MemberInfo;
 pub(crate) trait MemberSource {
     fn for_each_member(&self, visit: &mut dyn FnMut(&MemberInfo));
 
-    /// Passes the name and the value of each tag to `visit`, except those of members that have left.
+    /// Calls `visit` with the name and value of every tag of every member that has not left.
     fn for_each_present_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8]));
 }
 
@@ -22,7 +23,8 @@ impl MemberSource for &[MemberInfo] {
     }
 }
 
-/// Copy of the agent's table. The members are decoded one by one, because decoded tags take many times more memory.
+/// Copy of the agent's membership table. Members are decoded one at a time, because decoded tags take many times more
+/// memory than encoded tags.
 pub(crate) struct TableCopy<'a> {
     /// Members, each with the time of its last status change.
     pub(crate) members: &'a [(Member, Moment)],

@@ -1,4 +1,4 @@
-//! Sums up a list of members, in a size that does not depend on their number.
+//! Summarises a member list. The size of the summary does not grow with the number of members.
 
 use super::concern::ConcernKey;
 use super::highlights::{ClassifiedTags, is_running};
@@ -9,10 +9,10 @@ use crate::rpc::record::{AgentInfo, MemberInfo, ReportedLeader};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Maximum number of members that a message names.
+/// Maximum number of member names listed in one message.
 pub(super) const MAX_NAMES: usize = 3;
 
-/// Members that have something in common.
+/// Count and first few names of the members that share a property, such as a failing check.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberGroup {
     pub(crate) count: usize,
@@ -26,7 +26,8 @@ impl MemberGroup {
         self.names.extend((self.count <= MAX_NAMES).then(|| name.clone()));
     }
 
-    /// Returns the keys for a concern of these members. The number stands for the members beyond [`MAX_NAMES`].
+    /// Returns the keys that identify a concern about this group: one key per stored name. If the group has more than
+    /// [`MAX_NAMES`] members, one more key contains the member count.
     pub(super) fn keys(&self, cause: &str) -> Vec<ConcernKey> {
         let count = (self.count > MAX_NAMES).then(|| ConcernKey::Shared(format!("{cause}, {}", self.count)));
         self.names.iter().map(|name| ConcernKey::OneHost(format!("{cause}: {name}"))).chain(count).collect()
@@ -51,7 +52,7 @@ impl fmt::Display for MemberGroup {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Expectation {
     pub(crate) selector: TagSelector,
-    /// Minimum number of selected members that are running.
+    /// Minimum number of members matching `selector` that must be running.
     pub(crate) min_running: usize,
 }
 
@@ -92,19 +93,20 @@ pub(crate) struct ClusterSummary {
     pub(crate) num_running: usize,
     pub(crate) num_failed: usize,
     pub(super) expected: ExpectedMembers,
-    /// Whether the expectation has tags, and no running or failed member matches them.
+    /// Whether a tag filter was given, but matches no running or failed member.
     pub(super) is_selection_empty: bool,
-    /// Running members with each value of a check or an election, by the name of the tag and the value.
+    /// Running members, grouped by the tag name and tag value of each check and election.
     results: BTreeMap<(Text, &'static str), MemberGroup>,
-    /// Running members with the role `failed` in each election, except for members that are out of service on purpose.
-    /// A check that is in maintenance or drained also causes that role.
+    /// Running members whose role is `failed`, keyed by election. A member also gets that role when its check is
+    /// drained or in maintenance. Such members are out of service on purpose, so they are omitted.
     pub(super) unable_to_lead: BTreeMap<Text, MemberGroup>,
-    /// Running members whose checks and elections are all in maintenance, apart from drained checks. They are grouped
-    /// by the first of those tags, so that a concern has a tag that selects its members.
+    /// Running members that are entirely in maintenance: each of their check and election tags is `maintenance` or
+    /// `drained`. A member is filed under its first `maintenance` tag, so that the concern can name a tag filter that
+    /// finds the member.
     pub(super) wholly_in_maintenance: BTreeMap<Text, MemberGroup>,
-    /// Other running members with a tag in maintenance, by that tag.
+    /// Running members that have only some of their checks and elections in maintenance, keyed by each such tag.
     pub(super) partly_in_maintenance: BTreeMap<Text, MemberGroup>,
-    /// Whether other hosts can reach any running member, whose address is then not a loopback address.
+    /// Whether any running member has a non-loopback address, which means that other hosts can reach the cluster.
     pub(super) is_in_network: bool,
 }
 
@@ -147,7 +149,7 @@ impl ClusterSummary {
         }
     }
 
-    /// Adds the tags of the checks and elections of a running member.
+    /// Adds the running member `name` to the groups that match its check results and election roles.
     fn add_results(&mut self, name: &Text, results: &[(&Text, ResultTag)]) {
         let is_withdrawn = |result: &ResultTag| matches!(result, ResultTag::Maintenance | ResultTag::Drained);
         let is_out_of_service =
@@ -174,14 +176,15 @@ impl ClusterSummary {
         self.results.get(&(tag.clone(), value.as_str())).cloned().unwrap_or_default()
     }
 
-    /// Returns the number of running members that have a check or an election.
+    /// Returns the number of running members that publish a value for the check or election `tag`.
     pub(crate) fn num_with(&self, tag: &Text) -> usize {
         let results = self.results.range((tag.clone(), "")..).take_while(|((name, _), _)| name == tag);
         results.map(|(_, group)| group.count).sum()
     }
 
-    /// Returns the leaders of each election. The votes that the agent knows take precedence over a single tag, which a
-    /// leader that is cut off keeps.
+    /// Returns the leaders of each election. If several members are tagged `active`, all of them are returned.
+    /// Otherwise the leader that the agent reports from the votes takes precedence over the tags, because a partitioned
+    /// leader keeps its stale `active` tag.
     pub(crate) fn leaders(&self, agent: &AgentInfo) -> BTreeMap<Text, MemberGroup> {
         let leaders = |name: &Text| match agent.election(name).map(|election| election.leader) {
             _ if self.members_with(name, ResultTag::ACTIVE).count > 1 => {

@@ -7,7 +7,8 @@ fn concerns(members: &[MemberInfo], entries: &str) -> Vec<Concern> {
     find_concerns(&ClusterSummary::new(&members, &agent), &agent)
 }
 
-/// Returns a member for each word, which is the value of its tag `x`. It is alive unless a status follows.
+/// Creates one member per word of `values`. A word has the form `value` or `value:status`, where `value` is the value
+/// of the tag `x`. The default status is `alive`.
 fn members(values: &str) -> Vec<MemberInfo> {
     let member = |(index, word): (usize, &str)| {
         let (value, status) = word.split_once(':').unwrap_or((word, "alive"));

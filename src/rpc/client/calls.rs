@@ -56,7 +56,7 @@ impl fmt::Debug for ClientConfig {
     }
 }
 
-/// Stream number, paired with either the received record or the error from the record's header.
+/// Stream number with either the received record, or the error that the record's header contained.
 type ReceivedRecord = (u64, Result<Record, ClientError>);
 
 /// Connection to an agent.
@@ -69,8 +69,8 @@ pub struct Client {
     scanner: FrameScanner,
     /// Number of the latest request.
     pub(super) seq: u64,
-    /// Record type of each stream. Entries are not removed when an event stream ends, because a client opens few of
-    /// them.
+    /// Record type of each stream, keyed by stream number. Entries of ended event streams are never removed, which is
+    /// harmless because a client opens only a few event streams.
     streams: BTreeMap<u64, StreamKind>,
     /// Header of a record whose body has not been received yet: `Seq`, the type of the record, and the error.
     pending_header: Option<(u64, StreamKind, String)>,
@@ -156,8 +156,8 @@ impl Client {
         Ok(self.seq)
     }
 
-    /// Asks members for their histories, which arrive like the responses to a query. Returns the number of the stream,
-    /// and the reply.
+    /// Sends a `jobs` or `versions` request, which asks members for their run histories. The histories are streamed
+    /// like query responses. Returns the stream number and the agent's reply.
     pub(crate) fn start_survey(
         &mut self,
         call: &impl Call<ReplyBody = JobsReply>,
@@ -174,8 +174,8 @@ impl Client {
         self.next_matching_record(|_| true, timeout)
     }
 
-    /// Like [`Client::next_record`], but only for one stream. Records of other streams are stored, and each of them
-    /// restarts the timeout.
+    /// Like [`Client::next_record`], but only for one stream. Records of other streams are stored for later. The
+    /// timeout restarts whenever such a record arrives.
     pub fn next_record_of(
         &mut self,
         stream: u64,
@@ -227,8 +227,8 @@ impl Client {
             .map_err(|error| ClientError::Reply { command: Command::Run.to_public_command(), error })
     }
 
-    /// Prepares a request, and returns a closure that another thread can call to send it. The command's reply must have
-    /// no body, because this client skips the reply while it reads records.
+    /// Encodes a request, and returns a closure that sends it, possibly from another thread. Only for commands whose
+    /// reply has no body, because the client skips just the reply header while it reads records.
     pub(super) fn prepare_deferred_call<C: Call<ReplyBody = ()>>(
         &mut self,
         call: &C,
@@ -322,7 +322,7 @@ impl Client {
 
     /// Receives the next MessagePack value and returns its bytes.
     fn read_value(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ClientError> {
-        // The system does not accept a timeout of zero.
+        // The OS rejects a read timeout of zero, so wait at least 1 ms.
         let timeout = timeout.map(|t| t.max(Duration::from_millis(1)));
         loop {
             if let Some(len) = self.scanner.scan(&self.input, MAX_VALUE).map_err(ClientError::Frame)? {

@@ -14,7 +14,7 @@ pub enum ClientError {
     Resolve {
         /// Address from the configuration.
         addr: String,
-        /// Error of the system.
+        /// Error from the system resolver.
         error: io::Error,
     },
     /// The client could not connect to the address.
@@ -54,7 +54,7 @@ pub enum ClientError {
     Reply {
         /// Command that was sent.
         command: RpcCommand,
-        /// Description of the error.
+        /// Decoding error.
         error: RecordError,
     },
     /// The agent ended a stream, a monitor or a query, and sent this message.
@@ -63,14 +63,14 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Returns whether the error can mean that the agent has not started yet, is restarting, or hangs.
+    /// Returns whether the error may mean that the agent has not started yet, is restarting, or is hung.
     #[cfg(feature = "programs")]
     pub(crate) fn is_agent_unavailable(&self) -> bool {
         use ClientError::{Closed, Connect, Io, Resolve, TimedOut};
         matches!(self, Resolve { .. } | Connect { .. } | Closed | TimedOut(_) | Io(_))
     }
 
-    /// Returns why the agent has refused to look at the request, or `None` for any other error.
+    /// Returns the reason if the agent rejected the request based on its header alone, or `None` for any other error.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self {
             ClientError::Server(message) => Refusal::parse(message),
@@ -79,8 +79,8 @@ impl ClientError {
     }
 }
 
-/// Reason why an agent refuses a request without looking at its body. The reply has no body either, even if the reply
-/// to the command normally has one.
+/// Reason why an agent rejects a request based on its header alone. The error reply has no body, even for commands
+/// whose reply normally has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     AuthRequired,
@@ -89,8 +89,8 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// Classifies the error message of a reply. HashiCorp's protocol has no error codes, so these words are part of the
-    /// protocol, and no agent can change them.
+    /// Classifies the error message of a reply. HashiCorp's protocol has no error codes, so these exact strings are
+    /// part of the protocol and are safe to match on.
     pub(super) fn parse(message: &str) -> Option<Refusal> {
         match message {
             "Authentication required" => Some(Refusal::AuthRequired),

@@ -8,10 +8,10 @@ use crate::rpc::record::{
 };
 use std::time::Duration;
 
-/// Iterator over the records of a run. The last item is the record `done`, or an error.
+/// Iterator over the progress records of a run. The last item is the `done` record or an error.
 ///
-/// The run has succeeded only if the `result` of each member is `ok`, and the `message` of `done` is empty. It owns the
-/// connection, so dropping it cancels the run.
+/// The run succeeded only if every member's `result` is `ok` and the `done` record has an empty `message`. The iterator
+/// owns the connection, so dropping the iterator cancels the run.
 #[derive(Debug)]
 pub struct Run {
     client: Client,
@@ -39,7 +39,8 @@ impl Client {
     /// # Ok::<(), serf::rpc::ClientError>(())
     /// ```
     ///
-    /// Streams of this client end. If the agent does not support the call or one of its options, nothing runs.
+    /// All open streams of this client are stopped first. If the agent does not support the call or one of its options,
+    /// this method fails and no handler runs.
     pub fn run(mut self, call: &RunCall) -> Result<Run, ClientError> {
         self.stop_all_streams()?;
         let is_plain = call.drain == 0 && call.expect == 0 && call.resume.is_none() && !call.dry_run;
@@ -73,8 +74,8 @@ impl Run {
         self.client.next_run_record(self.seq, Some(timeout))
     }
 
-    /// Returns a function that cancels the run, which another thread can call. Scripts that have started keep running,
-    /// and the remaining records still arrive.
+    /// Returns a function that cancels the run and can be called from another thread. After cancellation, scripts that
+    /// have already started keep running, and the remaining records still arrive.
     pub fn canceller(&mut self) -> std::io::Result<impl FnOnce() -> std::io::Result<()> + Send + use<>> {
         self.client.prepare_deferred_call(&crate::rpc::record::StopCall { stop: self.seq })
     }

@@ -77,7 +77,7 @@ impl Client {
         self.call(&StatsCall)
     }
 
-    /// Returns the values of [`Client::stats`] that the commands need, in parsed form.
+    /// Calls [`Client::stats`] and parses the values that the CLI commands need.
     pub(crate) fn agent_info(&mut self) -> Result<AgentInfo, ClientError> {
         self.stats().map(AgentInfo::from)
     }
@@ -112,7 +112,7 @@ impl Client {
     /// Ends a stream or a monitor.
     pub fn stop(&mut self, stream: u64) -> Result<(), ClientError> {
         self.call(&StopCall { stop: stream })?;
-        // HashiCorp's agent may send another record after the reply.
+        // Discard further records, because HashiCorp's agent may send one more after its reply to `stop`.
         self.discard_stream(stream);
         Ok(())
     }

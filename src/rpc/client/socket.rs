@@ -12,15 +12,15 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// Connects to an agent. `timeout` applies to the connection and to each write.
+/// Connects to an agent. `timeout` applies to connecting and to each write.
 ///
-/// A Unix socket is returned as a `TcpStream`, too, because both kinds have the same system calls for reading, writing
-/// and timeouts.
+/// A Unix socket is also wrapped in a `TcpStream`. This works because both socket types use the same system calls for
+/// reads, writes and timeouts.
 pub(super) fn dial(addr: &str, timeout: Duration) -> Result<TcpStream, ClientError> {
     let connect = |error| ClientError::Connect { addr: addr.to_string(), error };
     if let Some(path) = addr.strip_prefix("unix:") {
-        // Check the path for links first. The socket can be in a folder of the agent's user, who could redirect root to
-        // another service.
+        // Check the path for unsafe symlinks first. The agent's user may own the socket's directory, and could use a
+        // symlink to redirect a client that runs as root to another service.
         let socket =
             links::resolve(Path::new(path)).and_then(|_| UnixStream::connect(path)).map_err(connect)?;
         socket.set_write_timeout(Some(timeout)).map_err(ClientError::Io)?;

@@ -54,7 +54,7 @@ pub enum QueryAnswer {
 }
 
 impl StreamKind {
-    /// Decodes a streamed record. The error names the command that has started the stream.
+    /// Decodes a streamed record. A decoding error names the command that started the stream.
     pub(super) fn decode_record(self, value: &[u8]) -> Result<Record, ClientError> {
         let (command, record) = match self {
             StreamKind::Log => (RpcCommand::Monitor, decode(value).map(|LogRecord { log }| Record::Log(log))),

@@ -1,7 +1,7 @@
-//! A typed view of the reply to `stats`, which `daemon/stats.rs` writes.
+//! A typed view of the `stats` reply, which `daemon/stats.rs` produces.
 //!
-//! The reply is a map of texts, and each release has other keys in it. Only this file knows the keys that the commands
-//! decide on, the form of their values, and what replaces them for earlier releases and for HashiCorp's agent.
+//! The reply is a map of strings whose keys differ between releases. This file is the only place that parses the keys
+//! on which CLI commands base decisions. It also contains the fallbacks for earlier releases and HashiCorp's agent.
 
 use super::members::Stats;
 use super::startup::Startup;
@@ -17,42 +17,47 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AgentInfo {
     pub(crate) name: Option<Text>,
-    /// Release of this program. HashiCorp's agent has the version of Go in its place, which is left out.
+    /// Version of the agent. `None` for HashiCorp's agent, which reports its Go version under the same key.
     pub(crate) version: Option<Text>,
     /// Time since the start, rounded down to seconds. Reported since 1.2.0.
     pub(crate) uptime: Option<Duration>,
     pub(crate) is_encrypted: Option<bool>,
-    /// Whether the agent encrypts what it sends. Not reported up to 1.2.0.
+    /// Whether the agent encrypts what it sends. Reported only by releases after 1.2.0.
     pub(crate) encrypts_outgoing: Option<bool>,
-    /// Whether the agent refuses messages without encryption. Before 1.4.0, it is assumed of an agent with a key.
+    /// Whether the agent rejects unencrypted messages. Releases before 1.4.0 do not report this, so it is assumed to be
+    /// true if they have a key.
     pub(crate) requires_key: Option<bool>,
-    /// Whether another agent claims the name of this one. Reported since 1.4.0.
+    /// Whether another agent is using this agent's node name. Reported since 1.4.0.
     pub(crate) is_name_contested: Option<bool>,
     /// Time since an event handler last missed an event. Reported since 1.4.0.
     pub(crate) last_drop: Option<Duration>,
-    /// Whether the agent has refused its last reload. Not reported up to 1.4.0.
+    /// Whether the last reload was rejected. Reported only by releases after 1.4.0.
     pub(crate) has_failed_reload: Option<bool>,
-    /// Whether the last reload has found that the agent would not start again. Not reported up to 1.6.0.
+    /// Whether the last reload found a problem that would prevent the agent from restarting. Reported only by releases
+    /// after 1.6.0.
     pub(crate) has_start_obstacle: Option<bool>,
-    /// Whether `checks` or `leader` is in text that the agent has ignored. Not reported up to 1.6.0.
+    /// Whether a `checks` or `leader` setting is in an ignored part of a configuration file, such as text after the
+    /// JSON object. Reported only by releases after 1.6.0.
     pub(crate) has_ignored_settings: Option<bool>,
-    /// Number of keys that the agent accepts. Not reported up to 1.4.0.
+    /// Number of keys that the agent accepts. Reported only by releases after 1.4.0.
     pub(crate) keyring_size: Option<u64>,
     /// Whether the setting `rpc_users` is in effect. Reported since 1.2.0.
     pub(crate) has_rpc_users: Option<bool>,
-    /// Whether the agent looks for members, from its settings or its snapshot. Reported since 1.2.0.
+    /// Whether the agent has seeds to join, from its settings or its snapshot. Reported since 1.2.0.
     pub(crate) has_seeds: Option<bool>,
     /// Whether the agent uses multicast DNS, or has a seed other than itself.
     pub(crate) expects_peers: Option<bool>,
     /// Whether the agent's list has ever contained another member. Reported since 1.2.0.
     pub(crate) has_joined: Option<bool>,
-    /// Whether the agent belongs to a cluster, which it may know only from its snapshot. Not reported up to 1.2.0.
+    /// Whether the agent belongs to a cluster, even if only its snapshot says so. Reported only by releases after
+    /// 1.2.0.
     pub(crate) has_cluster: Option<bool>,
-    /// Whether a recent restart or upgrade may have removed stopped members from the list. Not reported up to 1.2.0.
+    /// Whether failed or left members may be missing from the member list, for example after a recent restart or
+    /// upgrade. Reported only by releases after 1.2.0.
     pub(crate) has_lost_list: Option<bool>,
-    /// Checksum of the settings that are in effect. Reported since 1.3.0, to clients that may command.
+    /// Checksum of the active settings. Reported since 1.3.0, but not to read-only clients.
     pub(crate) settings_checksum: Option<SettingsChecksum>,
-    /// Checksum of the keys in the agent's memory. Reported like that of the settings.
+    /// Checksum of the encryption keys in the agent's memory. Reported since 1.3.0, but not to read-only clients.
     pub(crate) keys_checksum: Option<u32>,
     pub(crate) members: Option<MemberCounts>,
     /// Health score, where 0 is healthy.
@@ -61,10 +66,10 @@ pub(crate) struct AgentInfo {
     pub(crate) contact: Option<Contact>,
     /// Number of broadcasts in all queues that the agent reports.
     pub(crate) queued_messages: Option<u64>,
-    /// Sum of the counters of [`counters::LOSSES`].
+    /// Total number of messages and events dropped because a queue was full: the sum of [`counters::LOSSES`].
     pub(crate) dropped_messages: Option<u64>,
     pub(crate) resident_bytes: Option<u64>,
-    /// The reply, for the groups whose keys are names of members or elections.
+    /// Raw `stats` reply, kept for lookups in the groups that are keyed by member or election name.
     stats: Stats,
 }
 
@@ -88,7 +93,7 @@ impl MemberCounts {
 pub(crate) struct ElectionInfo<'a> {
     pub(crate) leader: ReportedLeader<'a>,
     pub(crate) confirmation: Confirmation,
-    /// Whether the agent itself is the leader. This is more recent than the agent's tag.
+    /// Whether the agent itself is the leader. The agent's election tag can lag behind this value.
     pub(crate) is_leader: bool,
 }
 
@@ -135,14 +140,15 @@ impl Transport {
 /// Event handler whose last run could not start its program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BrokenHandler {
-    /// Filters as the group `event_handlers` has them, with a colon also after a filter without a name.
+    /// Event filters, formatted as in the `event_handlers` stats group: `event:name`, or `event:` without a name.
     pub(crate) filters: Vec<String>,
-    /// Position among the broken handlers with the same filters, from 1.
+    /// 1-based index that distinguishes broken handlers with identical filters.
     pub(crate) number: usize,
 }
 
 impl BrokenHandler {
-    /// Returns the filters, separated by commas. Keys must not repeat, so a number other than 1 follows as `#2`.
+    /// Returns the handler's key in the `stats` reply: its filters, separated by commas. Keys must be unique, so
+    /// further handlers with the same filters get the suffix `,#2`, `,#3` and so on.
     pub(crate) fn to_stats_key(&self) -> String {
         let number = (self.number > 1).then(|| format!("#{}", self.number));
         self.filters.iter().cloned().chain(number).collect::<Vec<_>>().join(",")
@@ -158,7 +164,7 @@ impl BrokenHandler {
 }
 
 impl fmt::Display for BrokenHandler {
-    /// Writes the filters as the configuration has them, and a number other than 1.
+    /// Writes the filters in configuration syntax, followed by the handler's number if it is greater than 1.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let filters: Vec<&str> = self.filters.iter().map(|it| it.strip_suffix(':').unwrap_or(it)).collect();
         f.write_str(&filters.join(","))?;
@@ -166,7 +172,7 @@ impl fmt::Display for BrokenHandler {
     }
 }
 
-/// Member that the votes confirm as the leader.
+/// Leader of an election according to the votes, as reported by the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReportedLeader<'a> {
     Named(&'a Text),
@@ -203,7 +209,7 @@ impl From<Stats> for AgentInfo {
             number("serf", "query_queue"),
             number("native", "membership_queue"),
         ];
-        // The agent leaves out the counters that are 0. HashiCorp's agent does not have their group.
+        // Counters that are 0 are omitted from the reply. HashiCorp's agent has no `counters` group at all.
         let losses =
             counters::LOSSES.iter().filter_map(|name| number("counters", &counters::stats_key(name)));
         let contact = text("serf", "contact");
@@ -243,7 +249,7 @@ impl From<Stats> for AgentInfo {
     }
 }
 
-/// Result of [`AgentInfo::leader_change`] or [`AgentInfo::latest_lapse`].
+/// Latest leader change or floating address outage. See [`AgentInfo::leader_change`] and [`AgentInfo::latest_lapse`].
 pub(crate) struct ElectionEvent<'a> {
     pub(crate) age: Duration,
     pub(crate) election: &'a Text,
@@ -251,7 +257,7 @@ pub(crate) struct ElectionEvent<'a> {
 }
 
 impl AgentInfo {
-    /// Returns whether the agent reports that it misses most acks.
+    /// Returns whether the agent's health score shows that most of its probes get no ack.
     pub(crate) fn reports_bad_health(&self) -> bool {
         self.health_score.is_some_and(|score| score >= u64::from(Awareness::UNHEALTHY))
     }
@@ -261,7 +267,8 @@ impl AgentInfo {
         self.has_seeds == Some(true) && self.has_joined == Some(false)
     }
 
-    /// Returns the facts about the first join, unless the agent has no seeds or does not report them.
+    /// Returns the state needed to tell whether the agent's first join is still pending. Returns `None` if the agent
+    /// has no seeds or does not report that state.
     pub(crate) fn first_join(&self) -> Option<FirstJoin> {
         self.has_seeds?.then_some(FirstJoin {
             has_joined: self.has_joined?,
@@ -270,7 +277,8 @@ impl AgentInfo {
         })
     }
 
-    /// Returns how the agent was started. Agents report that since 1.3.0, to clients that may command.
+    /// Returns the flags, files and addresses that the agent was started with. Reported since 1.3.0, but not to
+    /// read-only clients.
     pub(crate) fn startup(&self) -> Option<Startup> {
         Startup::parse(|key| Some(find_entry(&self.stats, "startup", key.as_bytes())?.to_lossy().to_string()))
     }
@@ -294,7 +302,7 @@ impl AgentInfo {
             None => Confirmation::Unreported,
         };
         let Some(leader) = entry("leader_names") else {
-            // Agents before 1.2.0 have only a description for people, which begins with their role.
+            // Agents before 1.2.0 report only a human-readable description, which starts with the agent's role.
             let is_leader = entry("leader")?.starts_with(Role::Active.as_str());
             return Some(ElectionInfo { leader: ReportedLeader::Unreported, confirmation, is_leader });
         };
@@ -305,12 +313,14 @@ impl AgentInfo {
         })
     }
 
-    /// Returns the voters of an election of the agent, unless it is a pair or has only one. Not reported up to 1.4.0.
+    /// Returns the voter counts of one of the agent's elections, or `None` for a two-host `pair` election or a single
+    /// voter. Reported only by releases after 1.4.0.
     pub(crate) fn voters(&self, election: &Text) -> Option<VoterCounts> {
         VoterCounts::from_stats_value(find_entry(&self.stats, "leader_voters", election.as_bytes())?)
     }
 
-    /// Returns the number of hosts that respond in an election of the agent, including the agent, if it is a pair.
+    /// Returns how many hosts of a two-host `pair` election are responding, including the agent itself. Returns `None`
+    /// for other elections.
     pub(crate) fn pair_hosts(&self, election: &Text) -> Option<usize> {
         find_entry(&self.stats, "leader_pair_hosts", election.as_bytes())?.to_lossy().parse().ok()
     }
@@ -320,17 +330,18 @@ impl AgentInfo {
         self.group("leader").map(|(name, _)| name)
     }
 
-    /// Returns the elections that have warnings, each with their text for people.
+    /// Returns the name and the human-readable warnings of each election that has any.
     pub(crate) fn election_warnings(&self) -> impl Iterator<Item = (&Text, &Text)> {
         self.group("leader_warnings")
     }
 
-    /// Returns the latest change of a leader. Not reported up to 1.6.0.
+    /// Returns the most recent leader change in any election. Reported only by releases after 1.6.0.
     pub(crate) fn leader_change(&self) -> Option<ElectionEvent<'_>> {
         self.election_event("leader_change")
     }
 
-    /// Returns the latest lapse of a floating address on the agent's host. Not reported up to 1.8.0.
+    /// Returns the most recent time that the agent's host temporarily lost a floating address. Reported only by
+    /// releases after 1.8.0.
     pub(crate) fn latest_lapse(&self) -> Option<ElectionEvent<'_>> {
         self.election_event("leader_lapse")
     }
@@ -341,45 +352,48 @@ impl AgentInfo {
         Some(ElectionEvent { age, election: text("election")?, message: text("message")? })
     }
 
-    /// Returns the elections whose address lapses often, each with the latest cause. Not reported up to 1.8.0.
+    /// Returns the elections in which the host repeatedly loses its floating address, each with the cause of the latest
+    /// loss. Reported only by releases after 1.8.0.
     pub(crate) fn frequent_lapses(&self) -> impl Iterator<Item = (&Text, LapseCause)> {
         let parse = |word: &Text| LapseCause::ALL.into_iter().find(|cause| *word == cause.as_str());
         self.group("frequent_lapses").filter_map(move |(name, word)| Some((name, parse(word)?)))
     }
 
-    /// Returns the elections whose `stop` script cannot be launched. Not reported up to 1.7.0.
+    /// Returns the elections whose `stop` script cannot be launched. Reported only by releases after 1.7.0.
     pub(crate) fn blocked_stops(&self) -> impl Iterator<Item = &Text> {
         self.group("blocked_stops").map(|(name, _)| name)
     }
 
-    /// Returns the elections whose `start` script has failed. Not reported up to 1.6.0.
+    /// Returns the elections whose `start` script has failed. Reported only by releases after 1.6.0.
     pub(crate) fn failed_starts(&self) -> impl Iterator<Item = &Text> {
         self.group("failed_starts").map(|(name, _)| name)
     }
 
-    /// Returns the elections in which a failure has turned the agent's priority off. Not reported up to 1.7.0.
+    /// Returns the elections in which the agent's `priority` setting is ignored because the agent failed as the leader.
+    /// Reported only by releases after 1.7.0.
     pub(crate) fn lowered_priorities(&self) -> impl Iterator<Item = &Text> {
         self.group("lowered_priorities").map(|(name, _)| name)
     }
 
-    /// Returns the elections whose `stop` script has failed. Not reported up to 1.5.0.
+    /// Returns the elections whose `stop` script has failed. Reported only by releases after 1.5.0.
     pub(crate) fn failed_stops(&self) -> impl Iterator<Item = &Text> {
         self.group("failed_stops").map(|(name, _)| name)
     }
 
-    /// Returns the names of the agent's checks, each with a description for people.
+    /// Returns the name and a human-readable description of each of the agent's checks.
     pub(crate) fn checks(&self) -> impl Iterator<Item = (&Text, &Text)> {
         self.group("checks")
     }
 
-    /// Returns why a check of the agent has this state, unless the agent hides that from the client.
+    /// Returns the reason why the agent's `check` is in `state`. Returns `None` if the check is in another state, or if
+    /// the agent hides the reason from this client.
     pub(crate) fn reason_of_check(&self, check: &Text, state: CheckState) -> Option<String> {
         let description = find_entry(&self.stats, "checks", check.as_bytes())?.to_lossy();
         Some(description.strip_prefix(state.as_str())?.strip_prefix(": ")?.into())
     }
 
-    /// Drops the output of check scripts, which can contain secrets. Agents up to 1.8.0 do not report which checks have
-    /// no script, so the reasons of all their checks are dropped.
+    /// Removes the output of check scripts, because it can contain secrets. The output of HTTP and TCP checks is kept.
+    /// Agents up to 1.8.0 do not report which checks those are, so the output of all their checks is removed.
     pub(crate) fn hide_script_output(&mut self) {
         let network_checks = self.stats.get("network_checks").cloned().unwrap_or_default();
         let checks = self.stats.get_mut("checks").into_iter().flatten();
@@ -388,7 +402,7 @@ impl AgentInfo {
             .for_each(|(_, text)| *text = Text::default());
     }
 
-    /// Returns why the agent is not the leader of an election, for people.
+    /// Returns a human-readable reason why the agent is not the leader of an election.
     pub(crate) fn reason_of_role(&self, election: &Text) -> Option<String> {
         let state = find_entry(&self.stats, "leader", election.as_bytes())?.to_string();
         let (_role, details) = state.split_once(": ")?;
@@ -396,33 +410,38 @@ impl AgentInfo {
         Some(format!("{reason} ({voters})"))
     }
 
-    /// Returns why the last join has failed, until a member has reached the agent. Not reported up to 1.8.0.
+    /// Returns the error of the last failed join. The agent stops reporting the error once another member has contacted
+    /// it. Reported only by releases after 1.8.0.
     pub(crate) fn join_error(&self) -> Option<&Text> {
         find_entry(&self.stats, "native", b"join_error")
     }
 
-    /// Returns the loopback address at which the agent listens although it advertises another one. Not reported up to
-    /// 1.9.0.
+    /// Returns the agent's bind address if it is a loopback address but the advertised address is not. Reported only by
+    /// releases after 1.9.0.
     pub(crate) fn loopback_bind(&self) -> Option<&Text> {
         find_entry(&self.stats, "native", b"loopback_bind")
     }
 
-    /// Returns the keys of the changed settings that wait for a restart. Not reported up to 1.8.0.
+    /// Returns the keys of changed settings that take effect only after a restart. Reported only by releases after
+    /// 1.8.0.
     pub(crate) fn settings_that_need_restart(&self) -> impl Iterator<Item = &Text> {
         self.group("needs_restart").map(|(key, _)| key)
     }
 
-    /// Returns the checks in the agent's settings, even before it has begun to run them. Not reported up to 1.6.0.
+    /// Returns the names of all configured checks, including checks that have not started yet. Reported only by
+    /// releases after 1.6.0.
     pub(crate) fn configured_checks(&self) -> impl Iterator<Item = &Text> {
         self.group("configured").filter(|(_, kind)| **kind == "check").map(|(name, _)| name)
     }
 
-    /// Returns the elections in the agent's settings, even before it takes part in them. Not reported up to 1.6.0.
+    /// Returns the names of all configured elections, including elections that the agent has not joined yet. Reported
+    /// only by releases after 1.6.0.
     pub(crate) fn configured_elections(&self) -> impl Iterator<Item = &Text> {
         self.group("configured").filter(|(_, kind)| **kind == "election").map(|(name, _)| name)
     }
 
-    /// Returns whether a rollout has drained a check, even if its tag shows a maintenance. Not reported up to 1.5.0.
+    /// Returns whether a rollout has taken the check out of service (drained it). This can be true even while the
+    /// check's tag says `maintenance`. Reported only by releases after 1.5.0.
     pub(crate) fn is_drained(&self, check: &Text) -> bool {
         find_entry(&self.stats, "drains", check.as_bytes()).is_some()
     }
@@ -436,7 +455,7 @@ impl AgentInfo {
         self.group("broken_handlers").map(|(key, _)| BrokenHandler::from_stats_key(key))
     }
 
-    /// Returns what the agent has failed to store, such as `tags`, as words for people.
+    /// Returns the human-readable names of the data that the agent failed to write to disk, such as `tags`.
     pub(crate) fn unwritten_contents(&self) -> impl Iterator<Item = &Text> {
         self.group("unwritten").map(|(content, _)| content)
     }
@@ -451,28 +470,28 @@ impl AgentInfo {
         has("checks").then_some(TagKind::Check).or(has("leader").then_some(TagKind::Election))
     }
 
-    /// Returns the meaning of the agent's own tag of this name. A check has no tag until it has a result.
+    /// Parses the agent's own `tag` as a check result or election role. Returns `None` for a check that has no result
+    /// yet, because its tag is not set until then.
     pub(crate) fn result_in_tag(&self, tag: &Text) -> Option<ResultTag> {
         ResultTag::parse(find_entry(&self.stats, "tags", tag.as_bytes())?)
     }
 
-    /// Returns the role in the agent's own tag of this name.
+    /// Parses the agent's own `tag` as an election role.
     pub(crate) fn role_in_tag(&self, tag: &Text) -> Option<Role> {
         ResultTag::parse_role(find_entry(&self.stats, "tags", tag.as_bytes())?)
     }
 
-    /// Returns whether the agent suspects a member whose tags claim a leadership.
+    /// Returns whether `member` is tagged as a leader, but the agent suspects that it has failed.
     pub(crate) fn suspects_leader(&self, member: &Text) -> bool {
         find_entry(&self.stats, "suspected_leaders", member.as_bytes()).is_some()
     }
 
-    /// Returns a description of the probes of a member for people, if some of them have failed.
+    /// Returns a human-readable summary of the probes sent to `member`, or `None` if no probe has failed.
     pub(crate) fn probe_trouble(&self, member: &Text) -> Option<&Text> {
         find_entry(&self.stats, "probe_trouble", member.as_bytes())
     }
 
-    /// Returns the view of a reply with these entries, which are written as `group.key=value` and separated by spaces.
-    /// In a value, `~` stands for a space.
+    /// Builds an `AgentInfo` from space-separated `group.key=value` entries. In a value, `~` stands for a space.
     #[cfg(test)]
     pub(crate) fn from_entries(entries: &str) -> AgentInfo {
         let mut stats = Stats::new();

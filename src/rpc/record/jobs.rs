@@ -1,5 +1,5 @@
-//! Records of the commands `jobs` and `versions`. After the reply, the agent streams the histories as the responses to a
-//! query.
+//! Records of the commands `jobs` and `versions`. After the reply, the agent streams each member's run history in the
+//! same format as query responses.
 
 use crate::model::{Audience, NodeName, Text};
 use crate::rpc::codec::record;
@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 record! {
     /// Request of `jobs`.
     pub(crate) JobsCall {
-        /// Names of the members to select, or empty for all members. The filters only determine the field `Selected` of
-        /// the reply. All members are still asked, because any member can have results of the selected members.
+        /// Names of the members to select, or empty for all members. The filters affect only the `Selected` field of
+        /// the reply. Every member is still queried, because any member may hold results for the selected members.
         "FilterNodes" filter_nodes: Vec<Text>,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
-        /// Id of the only run to report, with its output.
+        /// If set, only the run with this id is reported, including its output.
         "ID" id: Option<u32>,
-        /// Ids of the runs to report, if `ID` is not set. If the list is empty, each member reports only an outline of
-        /// its history.
+        /// Ids of the runs to report, if `ID` is not set. If the list is empty, each member reports only the ids, dates
+        /// and targets of all its runs.
         "Runs" runs: Vec<u32>,
-        /// Members that are not asked.
+        /// Members to exclude from the request.
         "Skip" skip: Vec<Text>,
     }
 }
@@ -32,19 +32,19 @@ record! {
 record! {
     /// Body of the reply to `jobs` and `versions`.
     pub(crate) JobsReply {
-        /// Members that are asked.
+        /// Members to which the request was sent.
         "Asked" asked: Vec<Text>,
-        /// Members that have failed, the latest first.
+        /// Failed members, most recent failure first.
         "Down" down: Vec<Text>,
-        /// Members of `Unsupported` that run HashiCorp's agent. Not reported up to 1.5.0.
+        /// Subset of `Unsupported` that runs HashiCorp's agent. Reported only by releases after 1.5.0.
         "Hashicorp" hashicorp: Vec<Text>,
-        /// Members that have left, the latest first.
+        /// Members that have left, most recent first.
         "Left" left: Vec<Text>,
-        /// Whether the responses lack payloads, messages and output, because the client may only read.
+        /// Whether payloads, messages and output are omitted from the responses because the client is read-only.
         "Restricted" restricted: bool,
         /// Members that match the filters.
         "Selected" selected: Vec<Text>,
-        /// Members whose release does not keep a history.
+        /// Members whose release does not record a run history.
         "Unsupported" unsupported: Vec<Text>,
     }
 }

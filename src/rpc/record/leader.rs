@@ -15,11 +15,12 @@ record! {
 record! {
     /// Body of the reply to `leader-history`.
     pub(crate) LeaderHistoryReply {
-        /// Time for which the agent has taken part in the election, in nanoseconds.
+        /// Time since the agent began to take part in the election, in nanoseconds.
         "Age" age: u64,
-        /// Changes, the oldest first.
+        /// Leader changes, oldest first.
         "Changes" changes: Vec<LeaderChangeRecord>,
-        /// Lapses of the floating address on the agent's host, the oldest first. Missing up to 1.8.0.
+        /// Times when the agent's host temporarily lost the floating address, oldest first. Reported only by releases
+        /// after 1.8.0.
         "Lapses" lapses: Vec<LapseRecord>,
     }
 }
@@ -33,9 +34,9 @@ record! {
         "Former" former: Text,
         /// Leader after the change, or empty if none is known.
         "Leader" leader: Text,
-        /// Sentence for people, which includes the reason.
+        /// Human-readable description of the change, including the reason.
         "Message" message: String,
-        /// Reason for people, or empty for the first leader.
+        /// Human-readable reason for the change. Empty when the first leader is elected.
         "Reason" reason: String,
     }
 }
@@ -43,13 +44,15 @@ record! {
 impl Item for LeaderChangeRecord {}
 
 record! {
-    /// Loss of a floating address that has returned to the same host.
+    /// Temporary outage of a floating address: the address disappeared from a host, and was later restored on that
+    /// host.
     pub(crate) LapseRecord {
         /// Time since the loss, in nanoseconds.
         "Age" age: u64,
-        /// `stall`, `late-votes` or `other-program`.
+        /// Cause of the outage: `stall` (the agent did not run in time), `late-votes`, or `other-program` (another
+        /// program removed the address).
         "Cause" cause: String,
-        /// Sentence for people, which includes the length and the cause.
+        /// Human-readable description of the outage, including its duration and cause.
         "Message" message: String,
     }
 }

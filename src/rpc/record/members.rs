@@ -53,9 +53,9 @@ record! {
         "Port" port: u16,
         /// Version of the memberlist protocol in use.
         "ProtocolCur" protocol_cur: u8,
-        /// Highest supported version of the memberlist protocol. Members that use the native dialect announce a number
-        /// above all real versions. A HashiCorp agent reports that number unchanged, whereas this agent replaces it
-        /// with the highest real version.
+        /// Highest supported version of the memberlist protocol. Members that use the native dialect signal this by
+        /// gossiping a number above all real versions. A HashiCorp agent reports that number unchanged, whereas this
+        /// agent reports the highest real version.
         "ProtocolMax" protocol_max: u8,
         /// Lowest supported version of the memberlist protocol.
         "ProtocolMin" protocol_min: u8,
@@ -208,7 +208,8 @@ record! {
 record! {
     /// Request of `retire`.
     pub(crate) RetireCall {
-        /// Whether the agent exits without leaving, because its name belongs to another member.
+        /// Whether to exit without broadcasting a leave. Set when another member has the same name, because the leave
+        /// message would apply to that member too.
         "SkipLeave" skip_leave: bool,
     }
 }
@@ -223,7 +224,7 @@ record! {
     pub(crate) ReadyReply {
         /// Whether the agent is ready.
         "Ready" is_ready: bool,
-        /// Reason why the agent is not ready, for people. If it is ready, this is a warning, or empty.
+        /// Human-readable reason why the agent is not ready. For a ready agent, either a warning or empty.
         "Reason" reason: String,
     }
 }

@@ -15,7 +15,7 @@ record! {
         "Changed" changed: Vec<Text>,
         /// Keys of the settings whose new values take effect only after a restart.
         "NeedsRestart" needs_restart: Vec<Text>,
-        /// Warnings about the configuration, for people.
+        /// Human-readable warnings about the configuration.
         "Warnings" warnings: Vec<Text>,
     }
 }

@@ -1,4 +1,4 @@
-//! Records of `rotate-key`, with which `serf keys -rotate` sends its queries.
+//! Records of the `rotate-key` command, which `serf keys -rotate` uses to send its queries.
 
 use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::rotation_query::{
@@ -18,7 +18,8 @@ record! {
     pub(crate) RotateKeyCall {
         /// Key in base64. Empty for `list`.
         "Key" key: String,
-        /// Checksums of the keys that a member may have. A member with another key refuses the change.
+        /// Checksums of the keys that members are expected to have. A member that holds any other key rejects the
+        /// change.
         "KnownKeys" known_keys: Vec<u32>,
         /// `list`, `install`, `use` or `remove`.
         "Operation" operation: String,
@@ -28,7 +29,7 @@ record! {
 record! {
     /// Body of the reply to `rotate-key`.
     pub(crate) RotateKeyReply {
-        /// All members, also those that have failed or left.
+        /// All members, including failed and left ones, grouped by status and response.
         "Groups" groups: Vec<MemberGroup>,
         /// Keys of all members in base64. Only for `list`.
         "Keys" keys: Vec<Text>,
@@ -124,7 +125,7 @@ impl From<RotateKeyReply> for RotationReport {
     fn from(reply: RotateKeyReply) -> RotationReport {
         let mut members = Vec::new();
         for group in &reply.groups {
-            // Treat an unknown status as failed, because it does not show that the member is running.
+            // Treat an unknown status as failed, because there is no evidence that the member is running.
             let status = Status::from_name(&group.status).unwrap_or(Status::Failed);
             for name in &group.names {
                 members.push(MemberReport { name: name.clone(), status, response: group.response() });

@@ -14,9 +14,10 @@ record! {
         "Batch" batch: String,
         /// Name of the check that has to pass on each target after the script has run, or empty for no check.
         "Check" check: Text,
-        /// Time for which each target is out of the check's tag before its script starts, in nanoseconds.
+        /// Time to drain each target before its script starts, in nanoseconds. While a target is drained, the tag of
+        /// `Check` marks it as out of service.
         "Drain" drain: i64,
-        /// Whether the agent only asks the targets, and reports the batches that it would start.
+        /// Whether to only contact the targets and report the planned batches, without running any script.
         "DryRun" dry_run: bool,
         /// Minimum number of targets that have to be alive at the start.
         "Expect" expect: u64,
@@ -26,29 +27,29 @@ record! {
         "FilterStatus" filter_status: Text,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
-        /// With `Resume`: names of the targets that have already succeeded.
+        /// Names of the targets that have already succeeded. Used only with `Resume`.
         "Finished" finished: Vec<Text>,
-        /// Maximum number of targets with the result `failed` after which a rollout still goes on.
+        /// Maximum number of `failed` targets that a rollout tolerates before it stops.
         "MaxFailures" max_failures: u64,
         /// Name that selects the event handlers to run.
         "Name" name: Text,
-        /// Time between two batches in nanoseconds, in which the finished targets have to stay healthy.
+        /// Pause between batches, in nanoseconds. The finished targets must stay healthy during the pause.
         "Pause" pause: i64,
         /// Standard input of the handlers.
         "Payload" payload: Vec<u8>,
         /// Whether the agent of each target has to restart after the script.
         "Reboot" reboot: bool,
-        /// `ID` of a rollout whose script has restarted the local agent. The rollout continues with this agent's
-        /// result.
+        /// `ID` of the rollout to resume after its script has restarted the local agent. The rollout picks up at the
+        /// local agent's result.
         "Resume" resume: Option<u32>,
-        /// Maximum time for each batch in nanoseconds. 0 means one minute, plus the time that the check needs to pass
-        /// `successes` times.
+        /// Timeout for each batch, in nanoseconds. 0 selects the default: one minute, plus the time that the check
+        /// needs to pass `successes` times.
         "Timeout" timeout: i64,
     }
 }
 
-/// Defines a request that has the fields of `run`, but another command name. An agent ignores unknown fields, and
-/// refuses unknown commands.
+/// Defines a request with the same fields as `run` but a different command name. Older agents silently ignore unknown
+/// fields but reject unknown commands, so a new name keeps them from ignoring a new option.
 macro_rules! renamed_run_call {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -74,17 +75,20 @@ macro_rules! renamed_run_call {
 }
 
 renamed_run_call! {
-    /// Request of `rollout`. Release 1.1.0 would ignore `DryRun`, and so turn a dry run into a real one.
+    /// Request of `rollout`. It has its own command name because release 1.1.0 would ignore `DryRun` in a `run`
+    /// request, and perform a real run.
     RolloutCall
 }
 
 renamed_run_call! {
-    /// Request of `rollout-with-pause`. Release 1.2.0 would ignore `Pause`.
+    /// Request of `rollout-with-pause`. It has its own command name because release 1.2.0 would silently ignore
+    /// `Pause`.
     PausingRolloutCall
 }
 
 renamed_run_call! {
-    /// Request of `rollout-with-failures`. Release 1.6.0 would ignore `MaxFailures`.
+    /// Request of `rollout-with-failures`. It has its own command name because release 1.6.0 would silently ignore
+    /// `MaxFailures`.
     TolerantRolloutCall
 }
 
@@ -106,7 +110,7 @@ record! {
         "ExitStatus" exit_status: Option<u8>,
         /// Members that the record is about.
         "Members" members: Vec<Text>,
-        /// Explanation of a result. In the record `done`, the reason if the run has failed as a whole.
+        /// Explanation of a result. In the `done` record, the reason why the run as a whole failed, or empty.
         "Message" message: Text,
         /// Standard output and standard error of the script.
         "Output" output: Vec<u8>,
@@ -134,7 +138,7 @@ impl RunRecord {
     pub const OUTPUT: &str = "output";
     /// Type of the record with the result of members.
     pub const RESULT: &str = "result";
-    /// Type of the record whose message describes what the run waits for. An empty message ends the wait.
+    /// Type of the record whose message says what the run is waiting for. An empty message means that the wait is over.
     pub const WAITING: &str = "waiting";
     /// Type of the record that announces the failure of a rollout, while scripts may still be running.
     pub const STOPPING: &str = "stopping";
@@ -162,8 +166,8 @@ impl RunRecord {
                 signal: outcome.signal,
                 ..about(RunRecord::RESULT, &names)
             },
-            // List no members, because clients of release 1.2.0 would treat the members in a record of an unknown type
-            // as started.
+            // Leave `members` empty. Clients of release 1.2.0 do not know this record type, and would assume that any
+            // listed members have started.
             RunProgress::Waiting(description) => {
                 RunRecord { message: description.unwrap_or_default(), ..about(RunRecord::WAITING, &[]) }
             }

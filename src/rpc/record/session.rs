@@ -18,8 +18,8 @@ record! {
 record! {
     /// Request of `handshake` with additional fields, which HashiCorp's agents ignore.
     pub(crate) ExtendedHandshakeCall {
-        /// Whether the client handles records in the order of arrival. If not, the agent delays the record that ends a
-        /// query, so that it cannot overtake the last responses in the client.
+        /// Whether the client processes records in the order of arrival. If false, the agent delays a query's final
+        /// record, so that the client does not process it before the last responses.
         "InOrder" in_order: bool,
         "Version" version: i32,
     }
@@ -64,7 +64,7 @@ record! {
 record! {
     /// Request of `stop`.
     pub StopCall {
-        /// Value of `Seq` in the `stream` or `monitor` request that started the stream.
+        /// Value of `Seq` in the request that started the stream, monitor or run.
         "Stop" stop: u64,
     }
     listed "Stop"

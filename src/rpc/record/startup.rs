@@ -1,5 +1,5 @@
-//! The group `startup` in the reply to `stats`. `serf init` can read the configuration files, but only the running agent
-//! shows what the flags of the service add to them, and which ports it holds.
+//! The `startup` group of the `stats` reply. `serf init` can read the configuration files itself, but needs this group
+//! to learn the running agent's command-line flags and listening ports.
 
 use crate::config::{AgentConfig, Flags, StoredFiles};
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ pub(crate) struct Startup {
 }
 
 impl Startup {
-    /// Returns the entries of the group.
+    /// Returns the key/value pairs of the `startup` group in the `stats` reply.
     pub(crate) fn describe(config: &AgentConfig, flags: &Flags) -> Vec<(&'static str, String)> {
         let paths: Vec<String> =
             flags.config_paths().iter().map(|path| path.to_lossy().to_string()).collect();
@@ -36,7 +36,8 @@ impl Startup {
         entries
     }
 
-    /// Reads the entries of the group. Returns `None` if the agent has not sent them.
+    /// Parses the `startup` group, using `entry` to look up each key. Returns `None` if the agent did not send the
+    /// group.
     pub(super) fn parse(entry: impl Fn(&str) -> Option<String>) -> Option<Startup> {
         let path = |key| entry(key).map(PathBuf::from);
         Some(Startup {

@@ -49,7 +49,7 @@ fn member_is_encoded_like_hashicorp_agent_with_additional_fields() {
         \xabDelegateMin\x02\xa4Name\xa1a\xa4Port\xcd\x1f\x14\xabProtocolCur\x02\xabProtocolMax\x05\
         \xabProtocolMin\x01\xa6Status\xa5alive\xa4Tags\x81\xa1k\xa1v";
     let mut ours = MembersReply { members: vec![MemberInfo::from(&member())] };
-    // HashiCorp's agent does not send the additional fields, and its clients skip them.
+    // This agent adds the fields `Dialect` and `StatusAge` to HashiCorp's encoding. HashiCorp's clients ignore them.
     let mut with_more = captured.to_vec();
     let at = captured.windows(5).position(|w| w == b"\xa4Name").unwrap();
     with_more.splice(at..at, *b"\xa7Dialect\xa9hashicorp");
@@ -91,7 +91,7 @@ fn key_and_coordinate_responses_are_encoded_like_hashicorp_agent() {
     };
     let captured = b"\x85\xa4Keys\xc0\xa8Messages\x81\xa1a\xd9)Keyring is empty (encryption not enabled)\
         \xa6NumErr\x01\xa8NumNodes\x01\xa7NumResp\x01";
-    // HashiCorp's agent does not send the additional field, and its clients skip it.
+    // This agent adds the field `PrimaryKeys` to HashiCorp's encoding. HashiCorp's clients ignore it.
     let mut ours = captured.to_vec();
     ours[0] = 0x86;
     ours.extend_from_slice(b"\xabPrimaryKeys\xc0");
@@ -173,7 +173,7 @@ fn all_encodings_of_text_and_bytes_are_accepted() {
     assert_eq!(raw.payload, b"\xff\xfe");
 }
 
-/// The client library serfio sends the tags to set instead of the list of tags to delete.
+/// The client library serfio sends its map of new tags in `DeleteTags`, where a list is expected.
 #[test]
 fn map_is_accepted_as_list_of_keys_and_values() {
     for map in [&b"\x81\xa1a\xa1b"[..], b"\xde\x00\x01\xa1a\xa1b", b"\xdf\x00\x00\x00\x01\xa1a\xa1b"] {

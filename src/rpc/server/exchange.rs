@@ -17,8 +17,8 @@ use std::fmt::Display;
 #[derive(Clone, Debug)]
 pub enum Request {
     Agent(AgentRequest),
-    /// Start a monitor for log lines up to this level. The thread that serves the connection supplies the recent log
-    /// lines. See `Connection::start_monitor`.
+    /// Start streaming log lines of this severity or higher. The RPC thread supplies the recent log lines; see
+    /// `Connection::start_monitor`.
     Monitor(Level),
 }
 
@@ -28,7 +28,7 @@ pub enum AgentRequest {
     /// List the members that match the filter.
     Members(MemberFilter),
     Stats {
-        /// Right of the client, or `None` without `rpc_users`.
+        /// Whether the client has full rather than read-only access. `None` if `rpc_users` is not set.
         may_command: Option<bool>,
     },
     /// Return whether the agent is ready.
@@ -40,7 +40,7 @@ pub enum AgentRequest {
     ForceLeave(ForceLeaveCall),
     Join(JoinCall),
     Leave,
-    /// Leave, and ask the other members to remove this one from their lists.
+    /// Leave the cluster, and ask the other members to remove this member from their lists.
     Retire {
         skip_leave: bool,
     },
@@ -52,7 +52,7 @@ pub enum AgentRequest {
     Respond(QueryKey, Vec<u8>),
     Keys(KeyCommand),
     Run(Box<RunRequest>),
-    /// Ask the members for their histories.
+    /// Ask the members for their run histories.
     Jobs(Box<JobsRequest>),
 }
 
@@ -60,7 +60,7 @@ pub enum AgentRequest {
 #[derive(Clone, Debug)]
 pub struct JobsRequest {
     pub(crate) selection: Selection,
-    /// Members that are not asked.
+    /// Members to exclude from the request.
     pub(crate) skipped: Vec<Text>,
     pub(crate) request: HistoryRequest,
 }

@@ -7,8 +7,8 @@ use crate::rpc::record::MemberInfo;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Maximum total memory of all member lists, in bytes, which is enough for two lists of 20,000 members. A list may
-/// exceed the limit if it is the only one. Names and tags do not count, because the lists share them with the
+/// Maximum total memory of all member lists being sent, in bytes: enough for two lists of 20,000 members. A single list
+/// may exceed the limit if no other list exists. Names and tags are not counted, because they are shared with the
 /// membership table.
 pub(crate) const MAX_LIST_BYTES: usize = 3 << 20;
 
@@ -61,8 +61,8 @@ impl MemberList {
         Ok(MemberList { members: Arc::new(members), created: now, written: None, _reservation: reservation })
     }
 
-    /// Returns up to `max_count` further members, for callers that encode the list in a format other than MessagePack.
-    /// Returns an empty slice at the end of the list.
+    /// Returns the next members, at most `max_count`, for callers that encode the list in a format other than
+    /// MessagePack. Returns an empty slice at the end of the list.
     pub(crate) fn next_members(&mut self, max_count: usize) -> &[(Member, Moment)] {
         let start = self.written.unwrap_or(0);
         let end = start.saturating_add(max_count).min(self.members.len());

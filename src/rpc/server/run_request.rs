@@ -16,7 +16,7 @@ pub struct RunRequest {
 }
 
 impl RunRequest {
-    /// Validates a `run` request of this user.
+    /// Validates a `run` request. `user` is the name of the client's local user, if known.
     pub(super) fn new(call: RunCall, user: Option<Text>) -> Result<RunRequest, Problem> {
         if call.name.is_empty() || call.name.starts_with("_serf_") || call.name.as_bytes().contains(&0) {
             return Err(problem!("{:?} cannot be the name of a handler", call.name));

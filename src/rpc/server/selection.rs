@@ -10,12 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Selection {
     nodes: BTreeSet<Text>,
     tags: TagSelector,
-    /// Expression for the status. `None` excludes the members that are leaving or have left, unless they are named.
+    /// Regular expression for the status. If `None`, leaving and left members are excluded unless they are listed in
+    /// `nodes`.
     status: Option<Expression>,
 }
 
 impl Selection {
-    /// Validates the filters. An empty filter matches all members.
+    /// Validates and compiles the filters. An empty name or tag filter matches all members.
     pub(super) fn new(
         nodes: Vec<Text>,
         tags: BTreeMap<Text, Text>,
@@ -33,8 +34,8 @@ impl Selection {
             && (self.tags.selects_all() || self.tags.matches(&member.meta.tags().0))
     }
 
-    /// Returns whether a member may be selected. If the request lists members by name, only the name is checked here,
-    /// and [`Selection::select`] applies the filters.
+    /// Returns whether a member passes the pre-filter for [`Selection::select`]. If the request lists members by name,
+    /// only the name is checked here, and `select` applies the tag and status filters later.
     pub(crate) fn may_select(&self, member: &Member) -> bool {
         if !self.nodes.is_empty() {
             return self.nodes.contains(member.name.as_bytes());
@@ -43,7 +44,8 @@ impl Selection {
         !(has_left && self.status.is_none()) && self.matches(member)
     }
 
-    /// Selects among the members for which [`Selection::may_select`] is true.
+    /// Returns the names of the matching members. `members` must be pre-filtered with [`Selection::may_select`]. Fails
+    /// if the request names a member that does not exist.
     pub(crate) fn select(mut self, members: impl Iterator<Item = Member>) -> Result<Vec<NodeName>, Problem> {
         let mut selected = Vec::new();
         for member in members {

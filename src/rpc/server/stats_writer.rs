@@ -1,5 +1,5 @@
-//! Encodes the reply to `stats` directly while the values are collected. Monitoring tools send this command often, and
-//! building the maps of [`Stats`](crate::rpc::record::Stats) first would take most of the time of each request.
+//! Encodes the `stats` reply on the fly as the values are collected. Monitoring tools poll this command often, and
+//! building the [`Stats`](crate::rpc::record::Stats) maps first would dominate the cost of each request.
 
 use crate::rpc::codec::{write_map_head, write_str};
 use crate::rpc::server::exchange::RpcReply;

@@ -1,18 +1,18 @@
-//! Rights of a client, which follow from the settings `rpc_auth` and `rpc_users`.
+//! Access control for RPC clients, based on the settings `rpc_auth` and `rpc_users`.
 
 use super::state::{ClientUser, Connection, Rights};
 use crate::rpc::commands::Command;
 use std::sync::Arc;
 
 impl Command {
-    /// Returns whether `rpc_auth` applies to this command. The health check of a container cannot send the auth key, and
-    /// `ready` reveals no more than `/readyz`.
+    /// Returns whether this command requires the auth key when `rpc_auth` is set. `ready` is exempt, because a
+    /// container health check cannot send the key, and the reply reveals no more than the `/readyz` endpoint.
     pub(super) fn needs_auth_key(self) -> bool {
         !matches!(self, Command::Handshake | Command::Auth | Command::Ready)
     }
 
-    /// Returns whether users outside `rpc_users` may send this command. Their streams may contain only member events,
-    /// their `stats` hide the scripts, and their `jobs` hide payloads and output.
+    /// Returns whether read-only clients (users not in `rpc_users`) may send this command. Some replies are restricted
+    /// for them: `stream` delivers only member events, `stats` hides scripts, and `jobs` hides payloads and output.
     pub(crate) fn is_for_readers(self) -> bool {
         use Command::*;
         matches!(
@@ -34,8 +34,9 @@ impl Command {
 }
 
 impl Connection {
-    /// Applies `rpc_users` and `rpc_auth`, at the start of the connection and after each reload. `user` is `None` for
-    /// an agent without `rpc_users`. Returns false if the client has lost its rights, and has to be disconnected.
+    /// Updates the client's rights from `rpc_users` and `rpc_auth`. Called when the connection opens and after each
+    /// reload. `user` is `None` if `rpc_users` is not set. Returns false if the client has lost rights and must be
+    /// disconnected.
     pub(crate) fn set_access(&mut self, user: Option<ClientUser>, auth_key: &Arc<str>) -> bool {
         // Without `rpc_users`, a new auth key applies only to new connections.
         if user.is_none() && self.user.is_none() {
@@ -48,8 +49,8 @@ impl Connection {
         !self.handshaken || self.rights() >= old_rights
     }
 
-    /// Ends the connection of a client that has lost its rights. A client that has asked for the reload still gets its
-    /// reply, after which the RPC thread closes the connection.
+    /// Disconnects a client that has lost its rights. If this client requested the reload that revoked them, it still
+    /// gets its reply first, and the RPC thread closes the connection afterwards.
     pub(crate) fn revoke(&mut self) {
         match self.awaiting_reply {
             Some((_, Command::Reload)) => self.is_revoked = true,
@@ -74,7 +75,7 @@ impl Connection {
         self.rights() == Rights::Command
     }
 
-    /// Returns the user for a message, if `rpc_users` is set.
+    /// Describes the client's user for use in messages. Returns `None` if `rpc_users` is not set.
     pub(crate) fn describe_user(&self) -> Option<String> {
         let name = self.user.as_ref()?.name.as_ref();
         Some(name.map_or("an unknown user".into(), |name| format!("the user '{name}'")))

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// Maximum size of a request, in bytes. The limit is generous because address lists and query responses can be large.
 pub(crate) const MAX_FRAME: usize = 1024 * 1024;
-/// Maximum size of a request before the handshake and the authentication, in bytes.
+/// Maximum size of a request from a client that is read-only or has not completed the handshake and authentication, in
+/// bytes.
 pub(crate) const MAX_FRAME_BEFORE_AUTH: usize = 4 * 1024;
 /// Maximum size of a reply body or a streamed record, in bytes. For comparison, a member event for 10,000 members with
 /// maximum-size tags takes 7 MB. The limit does not apply to member lists, which are encoded incrementally.
@@ -14,8 +15,8 @@ pub(crate) const OUTPUT_PAUSE: usize = 64 * 1024;
 /// Maximum unsent output of a connection, in bytes. At this limit, the next streamed record is dropped and its stream
 /// ends.
 pub(crate) const MAX_STREAM_BACKLOG: usize = 256 * 1024;
-/// Maximum total size of pipelined requests that wait until the current request is complete, in bytes. Above this size,
-/// no more input is read from the client.
+/// Maximum total size of pipelined requests queued behind the current request, in bytes. At this limit, the connection
+/// stops reading from the client.
 pub(crate) const MAX_PIPELINE: usize = 64 * 1024;
 /// Maximum number of event streams per client.
 pub(crate) const MAX_STREAMS: usize = 64;
@@ -26,8 +27,8 @@ pub(crate) const MAX_QUERIES: usize = 256;
 /// agent needs no delay, because it always waits for the query's deadline. The delay is skipped for clients that set
 /// `InOrder` in the handshake.
 pub(crate) const QUERY_END_DELAY: Duration = Duration::from_millis(100);
-/// Maximum number of received queries that a client may still respond to. If there are more, the oldest ones are
-/// removed.
+/// Maximum number of streamed queries that are remembered so that the client can respond. Beyond this limit, the oldest
+/// queries are evicted.
 pub(crate) const MAX_PENDING_QUERIES: usize = 1024;
 /// Number of wrong auth keys after which the connection is closed.
 pub(crate) const MAX_AUTH_FAILURES: u32 = 3;
@@ -35,15 +36,15 @@ pub(crate) const MAX_AUTH_FAILURES: u32 = 3;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time from the first to the last byte of a request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time that a client may go without reading while more than twice [`MAX_STREAM_BACKLOG`] bytes are waiting for
-/// it. Once the client has closed its sending side, the timeout applies to any amount of waiting output.
+/// Timeout for a client that stops reading its output. It applies while more than twice [`MAX_STREAM_BACKLOG`] bytes
+/// are unsent. Once the client has half-closed the connection, it applies to any amount of unsent output.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that a client may go without reading while a member list is being sent. This is shorter than
 /// [`STALL_TIMEOUT`], because a stalled list holds memory from a budget that all clients share.
 pub(crate) const LIST_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for the client to read the last reply before the connection is closed.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that the agent waits after its last reply for the client to close the connection. Closing at once could lose
-/// the reply in two ways. Closing a socket with unread input resets the connection. And if the reply and the close
-/// arrive together, HashiCorp's client handles them in random order.
+/// Time to wait after the last reply for the client to close the connection. Closing first could lose the reply for two
+/// reasons. First, closing a socket with unread input resets the connection. Second, if the reply and the EOF arrive
+/// together, HashiCorp's client handles them in random order.
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -19,7 +19,8 @@ use crate::telemetry::{counters, parse_level};
 use std::time::Duration;
 use subtle::ConstantTimeEq;
 
-/// Result of a call: a request for the agent, `None` if the call has been executed, or an error message.
+/// Result of handling a call: a request to forward to the agent, `None` if the connection handled the call itself, or
+/// an error message.
 type Outcome = Result<Option<Request>, Problem>;
 
 impl Connection {
@@ -267,7 +268,8 @@ impl Connection {
         Ok(None)
     }
 
-    /// Returns an error if the client cannot start a further stream of responses with this `Seq`.
+    /// Checks that the client may start another query: `seq` must be unused, and the limit on running queries not
+    /// reached.
     pub(super) fn check_room_for_query(&self, seq: u64) -> Result<(), Problem> {
         if self.queries.contains_key(&seq) {
             return Err("Query with given sequence exists".into());

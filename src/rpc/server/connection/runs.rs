@@ -33,15 +33,16 @@ impl Connection {
         self.request_survey(seq, call, runs)
     }
 
-    /// Asks for no run at all, because each response contains the release of its member.
+    /// Handles `versions` as a history request for an empty list of runs. This works because every response includes
+    /// the member's version.
     pub(super) fn handle_versions(&self, seq: u64) -> Result<AgentRequest, Problem> {
         self.request_survey(seq, JobsCall::default(), RunSelection::Listed(Vec::new()))
     }
 
     fn request_survey(&self, seq: u64, call: JobsCall, runs: RunSelection) -> Result<AgentRequest, Problem> {
         self.check_room_for_query(seq)?;
-        // Select members in every status, including left ones, because the callers of past runs still have their
-        // results.
+        // Select members of any status, including left. The results of a member that has left are still stored on the
+        // members that started its runs.
         let selection = Selection::new(call.filter_nodes, call.filter_tags, ".*".into())?;
         let audience = if self.may_command() { Audience::Operator } else { Audience::Reader };
         let request = HistoryRequest { runs, audience };
@@ -53,9 +54,9 @@ impl Connection {
         self.phase == ConnectionPhase::Open && self.runs.get(&seq) == Some(&true)
     }
 
-    /// Sends a progress record for a `run` request. These records never have to be dropped: the agent accepts large
-    /// script outputs only as fast as the client reads them, and the number of target members and the timeout bound
-    /// the other records.
+    /// Sends a progress record for a `run` request. These records are never dropped, because their volume is already
+    /// bounded. Large script output is subject to backpressure: the agent accepts it only as fast as the client reads.
+    /// The other records are limited by the number of targets and the timeout.
     pub(crate) fn deliver_run_progress(&mut self, call_id: CallId, progress: RunProgress) {
         self.large_response_bytes += progress.output_size();
         if let RunProgress::Started(targets) = &progress {

@@ -18,7 +18,8 @@ use std::time::Duration;
 pub(crate) enum ConnectionPhase {
     #[default]
     Open,
-    /// No more requests are read. The remaining output is sent until it is complete or the given deadline passes.
+    /// The connection is closing. No more requests are read, and the remaining output is flushed until the given
+    /// deadline.
     Draining(Moment),
     /// All output has been sent. Input is discarded until the client closes the connection, or the given deadline
     /// passes.
@@ -48,12 +49,12 @@ pub(super) struct Monitor {
 /// Local user of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClientUser {
-    /// `None` if the client is on another host, or had already closed its socket.
+    /// User name. `None` if the client is on another host, or closed its socket before the user was looked up.
     pub(crate) name: Option<Text>,
     pub(crate) may_command: bool,
 }
 
-/// What a client may do. Each variant includes the rights of those before it.
+/// Access level of a client. Each variant includes the rights of the previous variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rights {
     /// The client has to send the auth key first.
@@ -111,16 +112,17 @@ pub struct Connection {
     pub(crate) ended_streams: u32,
     /// Number of records dropped because the client read too slowly. The RPC thread reads and resets this counter.
     pub(crate) dropped_records: u64,
-    /// Whether the client has lost its rights, and only waits for the reply to its `reload`.
+    /// Whether a reload has revoked the client's rights. The connection stays open only to send the reply to that
+    /// `reload`.
     pub(crate) is_revoked: bool,
     /// Warning for the RPC thread to log, which explains why the connection is being closed.
     pub(crate) warning: Option<String>,
 }
 
 impl Connection {
-    /// Creates the state for a client that has connected at the time `now`. `auth_key` is the value of `rpc_auth`, or
-    /// empty if no auth key is required. Later changes affect the connection only if `rpc_users` is set. `id` must be
-    /// unique.
+    /// Creates the state for a client that connected at `now`. `id` must be unique. `auth_key` is the value of
+    /// `rpc_auth`, or empty if no auth key is required. Later changes to `rpc_auth` affect this connection only if
+    /// `rpc_users` is set.
     pub fn new(id: u64, auth_key: Arc<str>, now: Moment) -> Connection {
         Connection { id, auth_key, opened: now, ..Connection::default() }
     }
@@ -198,8 +200,8 @@ impl Connection {
         self.output.unsent_bytes()
     }
 
-    /// Records that the socket has accepted `count` bytes. Also has to be called with 0 if the socket has accepted
-    /// none.
+    /// Records that `count` bytes were written to the socket. Call this even if `count` is 0, so that a stalled client
+    /// is detected.
     pub fn handle_sent(&mut self, count: usize, now: Moment) {
         self.output.consume(count);
         self.stalled_since = match self.stalled_since {
@@ -219,8 +221,8 @@ impl Connection {
     /// Closes the connection: queued replies are still sent, but no more requests are processed.
     pub(crate) fn close(&mut self, now: Moment) {
         if self.phase == ConnectionPhase::Open {
-            // Queries that have already ended get their final record now, without the usual delay. Running queries get
-            // none.
+            // Send the delayed final records of finished queries immediately. Queries that are still running get no
+            // final record.
             self.deliver_query_ends(Moment::NEVER);
             self.phase = ConnectionPhase::Draining(now + DRAIN_TIMEOUT);
             self.streams.clear();
@@ -314,8 +316,9 @@ impl Connection {
     }
 
     fn stall_deadline(&self) -> Option<Moment> {
-        // A stream that the client does not read is simply ended, so it needs no timeout. The timeout applies only if
-        // ordinary replies pile up, or if the client has closed its sending side.
+        // The timeout applies only while a member list is being sent, while ordinary replies pile up, or after the
+        // client has half-closed the connection. Streams need no timeout, because they are ended when their backlog is
+        // full.
         let is_sending_list = self.output.is_sending_member_list();
         let is_piling_up = self.output.num_unsent_bytes() > 2 * MAX_STREAM_BACKLOG;
         let can_time_out = is_sending_list || is_piling_up || self.peer_closed;
@@ -353,8 +356,8 @@ impl ReceivedQueries {
         Some(key)
     }
 
-    /// Removes expired queries once the limit is reached. Then removes the oldest queries until a quarter of the
-    /// capacity is free, so that the next scan is not needed soon.
+    /// Makes room once the limit is reached: removes expired queries, and then the oldest ones until a quarter of the
+    /// capacity is free. The headroom avoids a full scan on every insert.
     fn remove_expired(&mut self, now: Moment) {
         if self.queries.len() < MAX_PENDING_QUERIES {
             return;

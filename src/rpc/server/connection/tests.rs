@@ -154,7 +154,7 @@ fn key_is_required_before_other_commands() {
     let mut t = connect("secret");
     t.ask(1, &HandshakeCall { version: 1 });
     assert_eq!(t.header(), (1, String::new()));
-    // The header of the request is rejected, and its body is skipped.
+    // The request is rejected based on its header, and its body is skipped.
     assert!(t.ask(2, &JoinCall::default()).is_none());
     assert_eq!(t.header(), (2, "Authentication required".into()));
     assert!(t.is_quiet());
@@ -473,7 +473,7 @@ fn unread_stream_ends_after_complete_record() {
     }
     assert_eq!(last[&1], STREAM_ENDED);
     assert_eq!(last[&2], MONITOR_ENDED);
-    // The connection can be used again.
+    // The connection is still usable.
     t.ask(1, &StreamCall::default());
     assert_eq!(t.header(), (1, String::new()));
 }
@@ -504,7 +504,7 @@ fn monitor_receives_recent_lines_and_each_new_line_once() {
     t.header();
     t.connection.deliver_log_line(&line(9, Level::Error, "late"));
     assert!(t.is_quiet());
-    // If there are too many recent lines, the latest ones are sent completely.
+    // If the recent lines exceed the limit, the oldest lines are omitted and the newest are sent in full.
     let many: Vec<_> = (0..1000).map(|i| line(i, Level::Info, &format!("{i:01000}"))).collect();
     let (call_id, _) = t.ask(5, &MonitorCall { log_level: "info".into() }).unwrap();
     t.connection.start_monitor(call_id, Level::Info, &many);
@@ -527,7 +527,8 @@ fn too_large_reply_is_replaced_by_error() {
     assert!(t.body::<MembersReply>().members.is_empty());
 }
 
-/// Receives the input in parts and replies to each request with an error. Returns the requests as text, and the output.
+/// Feeds `pieces` to a new connection and replies to each request with an error. Returns the formatted requests and the
+/// connection's output.
 fn transcript(pieces: &[&[u8]]) -> (Vec<String>, Vec<u8>) {
     let mut connection = Connection::new(1, "k".into(), START);
     let mut requests = Vec::new();

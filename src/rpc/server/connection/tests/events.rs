@@ -44,7 +44,8 @@ impl TestClient {
         assert_eq!(self.header(), (seq, String::new()));
     }
 
-    /// Reads all output. Returns the number of records of `seq` without an error, and the errors of the others.
+    /// Reads all output. Returns the number of error-free records of the stream `seq`, and the errors of the other
+    /// records.
     fn records(&mut self, seq: u64) -> (u64, Vec<String>) {
         let mut records = 0;
         let mut errors = Vec::new();
@@ -61,7 +62,7 @@ impl TestClient {
     }
 }
 
-/// Expected bytes as sent by the agent 0.8.2 from Debian.
+/// The expected bytes were captured from HashiCorp's agent 0.8.2, as packaged by Debian.
 #[test]
 fn records_are_encoded_like_hashicorp_agent() {
     let mut t = open();
@@ -103,7 +104,7 @@ fn queries_have_a_different_number_for_each_client() {
         t.stream(1, "*");
         t.stream(2, "user,query");
     }
-    // The first client has received queries before, so its next number is larger.
+    // Deliver two extra queries to the first client, so that the two clients assign different ids to the next query.
     one.deliver(&query(1, Moment::NEVER));
     one.deliver(&query(2, Moment::NEVER));
     one.records(0);
@@ -207,7 +208,7 @@ fn end_of_query_is_delayed() {
     assert_eq!(t.header(), (1, String::new()));
     assert_eq!(t.body::<QueryRecord>().kind, "done");
     assert_eq!(t.connection.deadline(), Moment::NEVER);
-    // The end is not delayed if the connection is closed.
+    // Closing the connection sends the query's final record without the usual delay.
     t.start_query(2);
     t.connection.deliver_query_progress(2, &QueryProgress::Done, end);
     t.connection.close(end);
