@@ -18,7 +18,7 @@
 //! | `stored_files` | the files in which an agent stores its state |
 //! | `error_text` | prepares error messages for output |
 //!
-//! Architecture invariant: this module does not print, open sockets or end the process. `cli/` does.
+//! Architecture invariant: this module does not print, open sockets or end the process. That is left to `cli/`.
 
 mod addresses;
 mod agent;

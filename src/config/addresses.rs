@@ -68,8 +68,9 @@ fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<Socket
     let invalid = |why: Problem| problem!("Invalid {option} address: {why}");
     let HostPort { host, port } = HostPort::parse(text, default_port).map_err(invalid)?;
     let unresolved = |reason: String| invalid(problem!("cannot resolve '{host}': {reason}"));
-    // While the name server is down, `getent` gets the host's own name from the module `myhostname`, which returns any
-    // local address. The agent would stay at that address, although it may be a public one.
+    // Do not fall back to `getent` for this host's own name. If DNS is down, `getent` resolves that name through the
+    // NSS module `myhostname`, which returns an arbitrary local address. The agent would then keep using that address,
+    // even if it is a public one.
     let found = if is_own_host_name(&host) {
         let advice = "If no name server has this name, add it to /etc/hosts, or use an IP address";
         ask_c_library(&host, port).map_err(|e| unresolved(format!("{e}. {advice}")))?
@@ -91,7 +92,7 @@ fn is_own_host_name(host: &str) -> bool {
     host_name().is_some_and(|own| own.trim_end_matches('.').eq_ignore_ascii_case(host.trim_end_matches('.')))
 }
 
-/// Kind of the error of a lookup that no name server has answered, so that the name may well exist.
+/// Error kind for a lookup that failed because no name server replied. The name may still exist.
 pub(crate) const NO_ANSWER: io::ErrorKind = io::ErrorKind::TimedOut;
 
 /// Returns all addresses of a host. Blocks until the system's resolver has replied.
@@ -102,13 +103,13 @@ pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
     }
 }
 
-/// Resolves a host with the C library of this program. A numeric host that is not a valid IP address is rejected,
-/// because the resolver would interpret it in unexpected ways.
+/// Resolves a host name with the C library's resolver. A numeric host that is not a valid IP address is rejected first,
+/// because the resolver would interpret it in surprising ways.
 fn ask_c_library(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if !is_valid_host(host) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, invalid_host_error(host)));
     }
-    // The standard library passes on only the text for EAI_AGAIN, in the words of glibc or musl.
+    // Detect EAI_AGAIN by its glibc or musl message, because the standard library does not expose the error code.
     let is_temporary =
         |text: String| text.ends_with("Temporary failure in name resolution") || text.ends_with("Try again");
     match (host, port).to_socket_addrs() {

@@ -29,12 +29,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Declares the configuration struct with the functions that load and reload its fields. A new setting needs only one
-/// line here.
+/// Declares the configuration struct, and generates the functions that load and reload its fields. A new setting needs
+/// only one line in the invocation below.
 ///
-/// The name of a field is the key of the setting. If several settings form one field, `as` names one of them. A field
-/// is parsed according to its type ([`Setting`]), or by the expression after `=`. Fields are parsed in order, so an
-/// expression can use the fields before it.
+/// A field's name is the key of its setting. If a field combines several settings, `as "key"` names one of them. A
+/// field is parsed according to its type ([`Setting`]), or by the expression after `=`. Fields are parsed in order, so
+/// an expression can refer to earlier fields.
 macro_rules! agent_config {
     (
         $(#[$about:meta])*
@@ -99,7 +99,8 @@ agent_config! {
         rpc_addr: RpcAddress = read_rpc_addr(raw)?;
         /// Auth key that RPC clients must send. There is no flag for it, because flags are visible in the process list.
         rpc_auth: Option<String>;
-        /// Local users and groups that may command the agent, besides root and its own user. `None` allows everybody.
+        /// Local users and groups with full RPC access, in addition to root and the agent's own user. `None` allows all
+        /// users.
         rpc_users: Option<Vec<String>> = read_rpc_users(raw)?;
         /// Encryption keys for gossip.
         keys as "encrypt_key": KeySource = read_key_source(raw)?;
@@ -109,7 +110,7 @@ agent_config! {
         encrypt_verify_outgoing: bool;
         /// Label of the cluster. Gossip with another label is rejected.
         label: Label;
-        /// Tags of this member. Their encoded size fits into an `Alive` message.
+        /// Tags of this member. Validation ensures that the encoded tags fit into an `Alive` message.
         tags: Tags = read_tags(raw)?;
         /// File that stores tags that were changed at run time.
         tags_file: Option<PathBuf>;
@@ -145,8 +146,8 @@ agent_config! {
         mdns as "mdns.interface": MdnsConfig = read_mdns_config(raw)?;
         /// Target time for detecting that an unresponsive member has failed. `None` selects the profile's default.
         detection_time: Option<Duration>;
-        /// Time after which a member that refuses connections is reported as failed. Zero disables this rule. `None`
-        /// derives the time from `detection_time`.
+        /// Time after which a member whose host refuses connections is declared failed, because its agent has probably
+        /// crashed. Zero disables this fast path. `None` derives the time from `detection_time`.
         crash_patience: Option<Duration>;
         /// Time between attempts to reconnect to a failed member.
         reconnect_interval: Duration;
@@ -156,7 +157,8 @@ agent_config! {
         tombstone_timeout: Duration;
         /// Whether network coordinates are disabled.
         disable_coordinates: bool;
-        /// Whether the agent keeps running when another member has the same name and wins the name conflict.
+        /// Whether name conflict resolution is off, so that the agent keeps running even if it would lose a name
+        /// conflict.
         disable_name_resolution: bool;
         /// Whether names of members may contain only letters, digits, dashes and dots, and at most 128 characters.
         validate_node_names: bool;
@@ -206,14 +208,14 @@ agent_config! {
 /// Result of [`AgentConfig::load_with_sources`].
 pub(crate) struct LoadedConfig {
     pub(crate) config: AgentConfig,
-    /// Warnings of one line each.
+    /// Warnings about the configuration, one line each.
     pub(crate) warnings: Vec<String>,
     pub(crate) sources: ConfigSources,
 }
 
 impl AgentConfig {
     /// Loads the configuration files in the order of their flags, then applies the other flags and validates the
-    /// result. Returns the configuration with warnings of one line each.
+    /// result. Returns the configuration and a list of one-line warnings.
     ///
     /// For a reload, pass the same flags and set `is_reload`.
     pub(crate) fn load(flags: &Flags, is_reload: bool) -> Result<(AgentConfig, Vec<String>), Problem> {
@@ -288,9 +290,11 @@ impl AgentConfig {
         warnings
     }
 
-    /// Builds the configuration of an embedded member from the given settings and the defaults, without reading files
-    /// or the environment. A library cannot print warnings, so they are returned as errors. Empty values are errors,
-    /// too. Each setting consists of its key, the method of `Config` that errors name, and its values.
+    /// Builds the configuration of an embedded member from `settings` and the defaults, without reading files or the
+    /// environment. Each item of `settings` holds the key, the name of the `Config` method (for error messages), and
+    /// the values.
+    ///
+    /// Warnings are turned into errors, because a library cannot print them. Empty values are errors too.
     pub(crate) fn from_settings(
         settings: impl IntoIterator<Item = (&'static str, &'static str, Vec<Text>)>,
     ) -> Result<AgentConfig, Problem> {
@@ -313,7 +317,7 @@ impl AgentConfig {
         self.discover.is_some() || !self.start_join.is_empty() || !self.retry_join.is_empty()
     }
 
-    /// Returns the settings besides `bind` with which the agent listens on a port, and their addresses.
+    /// Returns the key and address of each configured listener other than `bind`, such as `rpc_addr`.
     pub(crate) fn listeners(&self) -> Vec<(&'static str, SocketAddr)> {
         let rpc_addr = if let RpcAddress::Tcp(addr) = self.rpc_addr { Some(addr) } else { None };
         let listeners = [
@@ -360,7 +364,7 @@ pub(crate) struct Changes {
 impl Changes {
     /// Records a changed setting. Returns whether the change takes effect immediately.
     pub(super) fn record_change(&mut self, row: &'static OptionSpec) -> bool {
-        // For settings within an object, only the key of the object is listed.
+        // For a nested setting such as `mdns.interface`, record only the top-level key.
         let key = row.key().split('.').next().unwrap_or_default();
         let changed = if row.is_reloadable { &mut self.applied } else { &mut self.at_restart };
         changed.push(key);

@@ -70,8 +70,8 @@ pub(super) fn read_rpc_addr(raw: &RawConfig) -> Result<RpcAddress, Problem> {
     address.map_err(|problem| raw.error_message("rpc_addr", problem))
 }
 
-/// Returns the users and groups that may command the agent, or `None` if all may. An unknown name causes only a
-/// warning, so that deleting a user does not keep the agent from starting.
+/// Returns the users and groups with full RPC access, or `None` if access is unrestricted. An unknown name causes only
+/// a warning, so that deleting a user does not prevent the agent from starting.
 pub(super) fn read_rpc_users(raw: &mut RawConfig) -> Result<Option<Vec<String>>, Problem> {
     const ROW: &OptionSpec = setting_spec("rpc_users");
     let names: Vec<String> = Vec::read(raw, ROW)?;
@@ -117,7 +117,7 @@ pub(super) fn tags_error(source: &ValueSource, error: &TagsError) -> Problem {
 pub(super) fn read_protocol_version(raw: &RawConfig) -> Result<u8, Problem> {
     const LEAST: u8 = Versions::SERF_PROTOCOL_MIN;
     const MOST: u8 = Versions::SERF_PROTOCOL_MAX;
-    // As in HashiCorp's Serf, numbers below 1 count as not set.
+    // As in HashiCorp's Serf, numbers below 1 are treated as unset.
     let number = |value: &Value| value.text.to_lossy().parse().ok().filter(|number: &i64| *number > 0);
     let given =
         raw.all_values("protocol").iter().rev().find_map(|value| Some((number(value)?, &value.source)));

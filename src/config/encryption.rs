@@ -56,8 +56,8 @@ pub(super) fn read_key_source(raw: &mut RawConfig) -> Result<KeySource, Problem>
             .map_err(|e| raw.error_message("encrypt_key_file", e))?,
         (None, None) => match environment {
             None => return Ok(KeySource::None),
-            // An empty variable is probably a mistake. For example, it may have been filled from a file that is
-            // missing.
+            // Warn, because an empty variable is probably a mistake, such as a script reading the key from a missing
+            // file.
             Some(text) if text.is_empty() => {
                 raw.warn(format!("{KEY_VARIABLE} is empty and has no effect"));
                 return Ok(KeySource::None);

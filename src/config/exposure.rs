@@ -1,7 +1,8 @@
-//! Determines who can reach an agent and make it run its event handlers.
+//! Determines who can reach an agent and trigger its event handlers.
 //!
-//! `scripts/packaging/configure` implements the same rules with a parser of its own, because it cannot run this program
-//! when it installs for another architecture. The table `tests/packages/exposure` tests both.
+//! The installer script `scripts/packaging/configure` duplicates these rules with its own parser, because it cannot run
+//! this program when it installs for another architecture. Both implementations are tested against the cases in
+//! `tests/packages/exposure`.
 
 use super::addresses::RpcAddress;
 use super::agent::AgentConfig;
@@ -9,8 +10,9 @@ use super::encryption::KeySource;
 use crate::model::Protection;
 
 impl AgentConfig {
-    /// Returns whether only hosts of the cluster can send events. Binding to a loopback address does not replace a key,
-    /// because any local user can start an agent that joins there.
+    /// Returns `Protected` if outsiders cannot send events to this agent: gossip requires an encryption key, and RPC is
+    /// not open to other hosts. Binding to a loopback address is no substitute for a key, because any local user could
+    /// start an agent and join.
     pub(crate) fn protection(&self) -> Protection {
         if self.requires_key() && !self.is_rpc_open() {
             Protection::Protected
@@ -30,7 +32,7 @@ impl AgentConfig {
         !self.event_handlers.is_empty() && self.is_open_to_local_users()
     }
 
-    /// Returns whether every user of this host can command the agent.
+    /// Returns whether every local user has full RPC access to the agent.
     pub(super) fn is_open_to_local_users(&self) -> bool {
         self.rpc_users.is_none()
             && self.rpc_auth.is_none()
@@ -41,7 +43,8 @@ impl AgentConfig {
         self.keys != KeySource::None && self.encrypt_verify_incoming
     }
 
-    /// Returns whether the agent gossips on a loopback address. The interface `lo` can also have routed addresses.
+    /// Returns whether the agent gossips on a loopback address. `interface: lo` is enough only with a wildcard `bind`,
+    /// because `lo` can also carry routable addresses.
     pub(crate) fn is_gossip_local(&self) -> bool {
         let ip = self.bind.ip();
         ip.is_loopback() || ip.is_unspecified() && self.interface.as_deref() == Some("lo")

@@ -25,7 +25,7 @@ pub(super) fn read_config_paths(paths: &[Text], raw: &mut RawConfig) -> Result<(
             let path = path.display();
             raw.warn(format!("no file in '{path}' ends in .json: nothing is read from there"));
         }
-        // The files after an invalid one are read too, because they may say that errors go to syslog.
+        // Keep reading after an invalid file. A later file may enable syslog, and the error must then be logged there.
         let mut result = Ok(());
         for file in &files {
             result = result.and(read_config_file(file, raw));

@@ -1,5 +1,6 @@
-//! Parses arguments like Go's `flag` package: one dash or two, `-k v` or `-k=v`, up to the first argument that is not a
-//! flag. Go silently ignores some misspelled flags. This parser rejects arguments that look like such a mistake.
+//! Parses command-line arguments like Go's `flag` package: flags start with one or two dashes, take values as `-k v` or
+//! `-k=v`, and end at the first positional argument. Go silently ignores some mistyped flags, but this parser rejects
+//! arguments that look like such a mistake.
 //!
 //! This file does not interpret the values.
 
@@ -38,7 +39,7 @@ pub(crate) enum Parsed {
 }
 
 impl Flags {
-    /// Returns the flags of an agent that reads this file or folder.
+    /// Returns flags that make an agent load the configuration file or directory at `path`.
     pub(crate) fn for_config_path(path: &str) -> Flags {
         Flags { given: vec![("config-dir", path.into())], ..Flags::default() }
     }
@@ -58,7 +59,8 @@ impl Flags {
         self.all_values(&[flag.spec.name()])
     }
 
-    /// Returns whether a flag was given several times with different values. An earlier empty value does not count.
+    /// Returns whether a flag was repeated with different values. An empty value that is overridden later is not a
+    /// conflict.
     pub(crate) fn has_conflicting_values(&self, flag: &Flag<Text>) -> bool {
         self.all_values(&[flag.spec.name()])
             .iter()
@@ -90,7 +92,7 @@ impl Flags {
         }
     }
 
-    /// Returns the first argument after the flags that looks like a flag, unless `--` precedes it.
+    /// Returns the first positional argument that looks like a flag. Returns `None` if `--` ended the flags.
     pub(crate) fn flag_among_operands(&self) -> Option<&Text> {
         self.rest.iter().find(|word| !self.has_terminator && guess_flag_name(&word.to_lossy()).is_some())
     }
@@ -100,7 +102,7 @@ impl Flags {
         self.given.iter().map(|(name, _)| *name).collect()
     }
 
-    /// Returns the configuration files and folders that the flags of an agent name.
+    /// Returns the paths given with `-config-file` and `-config-dir`, in command-line order.
     pub(crate) fn config_paths(&self) -> Vec<Text> {
         self.all_values(&["config-file", "config-dir"])
     }
@@ -144,8 +146,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
     while !command.options.is_empty()
         && let Some(argument) = arguments.next()
     {
-        // `--` ends the flags. If the command takes no positional arguments, the arguments after `--` were probably
-        // meant as flags, so they are checked for misplaced flags below.
+        // `--` ends the flags. A command without positional arguments is an exception: whatever follows `--` was
+        // probably meant as flags, so it goes through the check for misplaced flags below.
         if argument == "--" && command.operands != Operands::None {
             flags.rest.extend(arguments);
             return Ok(Parsed::Run(Flags { has_terminator: true, ..flags }));
@@ -154,7 +156,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
             argument.as_bytes().strip_prefix(b"-").filter(|body| ![&b""[..], b"-"].contains(body))
         else {
             flags.rest.push(argument);
-            // A fixed word cannot be a payload, so flags may follow it, as in `serf maintenance on -force`.
+            // If the positional argument is a keyword rather than free text, flags may follow it, as in `serf
+            // maintenance on -force`.
             if matches!(command.operands, Operands::Words(_)) {
                 continue;
             }
@@ -204,8 +207,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
     Ok(Parsed::Run(flags))
 }
 
-/// Returns an error if a flag follows a positional argument, where it would have no effect. If the command accepts
-/// positional arguments, a word counts as a flag only if the command has a flag of that name.
+/// Returns an error if a flag follows a positional argument, where it would be ignored. For commands that accept
+/// positional arguments, only the command's own flag names are rejected.
 fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), Problem> {
     if matches!(command.operands, Operands::Ignored | Operands::Words(_)) {
         return Ok(());
@@ -255,7 +258,8 @@ fn unknown_flag_error(word: &Text) -> Problem {
 fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, Problem> {
     let shown = text.to_lossy();
     let (value, expected) = match option.kind.syntax() {
-        // Tags are public, so an encryption key must not become the name of a tag.
+        // Reject an encryption key here. Because of its trailing `=`, it would be parsed as a tag name, and tags are
+        // public.
         Syntax::Pair if KeyText::parse(&shown).is_ok() => return Err(STRAY_KEY.into()),
         Syntax::Text | Syntax::Pair => return Ok(text),
         // These are the values that Go's `strconv.ParseBool` accepts.
@@ -285,7 +289,7 @@ mod tests {
 
     const REPLAY: OptionSpec = option(SettingKind::Switch, "--replay", "");
     const RPC_ADDR: OptionSpec = option(SettingKind::Text, "--rpc-addr", "");
-    // Commands with each kind of operands, similar to those in `cli/`.
+    // Test commands, one for each kind of positional argument, modelled on the real commands in `cli/`.
     const JOIN: CommandSpec =
         CommandSpec { operands: Operands::Others, options: &[REPLAY, RPC_ADDR], ..AGENT };
     const EVENT: CommandSpec =
@@ -432,7 +436,7 @@ mod tests {
         refused(&JOIN, &["a", "-rpc-addr=other"], "flag -rpc-addr must come before 'a'");
         refused(&EVENT, &["deploy", "-coalesce=false"], "flag -coalesce must come before 'deploy'");
         refused(&FORCE_LEAVE, &["–prune", "n1"], "not a flag: '–prune'");
-        // Other arguments may begin with a dash, and all arguments after `--` are accepted.
+        // Positional arguments may start with a dash unless they name a known flag. After `--`, anything is accepted.
         for rest in [["deploy", "-5"], ["deploy", "-bogus"], ["–x", "- name"]] {
             assert_eq!(flags(&EVENT, &rest).rest, rest);
         }

@@ -1,26 +1,27 @@
-//! Text in a configuration file that has no effect: the earlier value of a repeated key, and whatever follows the JSON
-//! object. HashiCorp's Serf accepts such files, so they cannot be refused at the start.
+//! Tracks the parts of a configuration file that are ignored: the earlier value of a repeated key, and any text after
+//! the JSON object. HashiCorp's Serf accepts such files, so the agent must not reject them at startup.
 
 use super::options::settings;
 use crate::model::{FNV_START, fnv1a};
 
-/// Settings whose loss takes a service or a floating address away.
+/// Settings that are dangerous to ignore, because a service or a floating address would become unavailable.
 const VITAL_KEYS: [&str; 2] = ["checks", "leader"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IgnoredText {
-    /// File, line and cause. It does not quote the text, which may be secret.
+    /// File, line, and reason why the text is ignored. The text itself is not quoted, because it may contain secrets.
     pub(crate) description: String,
-    /// Hash by which a reload recognises the text, even after it has been moved or indented.
+    /// Hash of the text without whitespace. It lets a reload recognise the same text even if it was moved or
+    /// reindented.
     pub(crate) fingerprint: u64,
     /// Whether the text is or contains the key `checks` or `leader`.
     pub(crate) is_vital: bool,
-    /// Key of the first setting in text that follows the JSON object.
+    /// First known setting in the ignored text after the JSON object, if any.
     pub(crate) cut_off_setting: Option<&'static str>,
 }
 
 impl IgnoredText {
-    /// Describes the earlier value of a repeated key. `key` includes the keys of the enclosing objects.
+    /// Creates the entry for a value that is ignored because its key is repeated later. `key` is the full dotted path.
     pub(super) fn replaced_value(key: &str, value: &str, description: String) -> IgnoredText {
         IgnoredText {
             description,
@@ -30,7 +31,7 @@ impl IgnoredText {
         }
     }
 
-    /// Describes the text after the JSON object, which need not be valid JSON.
+    /// Creates the entry for ignored text after the JSON object. The text does not have to be valid JSON.
     pub(super) fn remainder(text: &str, description: String) -> IgnoredText {
         let pieces = || text.split('"');
         let pairs = pieces().zip(pieces().skip(1));
@@ -44,7 +45,7 @@ impl IgnoredText {
     }
 }
 
-/// Returns the name of the setting, or of the group of settings, that a key stands for.
+/// Returns the top-level setting name that matches `key`, ignoring case.
 fn find_setting(key: &str) -> Option<&'static str> {
     settings().filter_map(|option| option.key().split('.').next()).find(|name| name.eq_ignore_ascii_case(key))
 }

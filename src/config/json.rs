@@ -89,8 +89,7 @@ impl<'a> JsonReader<'a, '_> {
         Ok(first)
     }
 
-    /// Returns the keys and values of a JSON object. If a key occurs twice, the last value counts, as in HashiCorp's
-    /// Serf.
+    /// Returns the keys and values of a JSON object. If a key is repeated, the last value wins, as in HashiCorp's Serf.
     fn object_entries(
         &mut self,
         group: &str,
@@ -202,7 +201,8 @@ impl<'a> JsonReader<'a, '_> {
                     let place = || shorten_for_message(&format!("{key}.{name}"));
                     let text = text.ok_or_else(|| self.type_error(place(), item, false, &expected))?;
                     if option.kind.object_example().is_some() {
-                        // The object is interpreted later, when the lines of its repeated keys are no longer known.
+                        // Warn about repeated keys in the nested object now. The object is parsed later, when line
+                        // numbers are no longer available.
                         self.object_entries(&place(), item.get())?;
                     }
                     self.push_value(option, item, Some(name.into()), text);

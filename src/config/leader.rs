@@ -51,7 +51,7 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
         let (address, own_interface) =
             parse_address(text).ok_or_else(|| format!("address: '{text}' (expected {expected})"))?;
         let is_reserved = match address.ip {
-            // The first and the last address of a network stand for the network itself.
+            // Reject the network address and the broadcast address of the subnet.
             IpAddr::V4(ip) if address.prefix_len < 31 => {
                 address.first() == address.ip
                     || !address.contains(IpAddr::V4(ip.to_bits().wrapping_add(1).into()))
@@ -69,11 +69,12 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
                 "address: '{text}' is link-local, so it fits every interface; set \"interface\""
             ));
         }
-        // The agent may add a route to the network, which would take the traffic for much of the Internet.
+        // Reject very short prefixes. The agent may add a route for the subnet, and that route would capture traffic
+        // for a large part of the Internet.
         if address.prefix_len < 8 {
             return Err(problem!("address: '{text}' has a prefix that is too short (expected /8 or longer)"));
         }
-        // In one election, the IP address identifies an address, even if it is link-local.
+        // Within one election, each IP address must be unique, even a link-local address on different interfaces.
         if addresses.iter().any(|known: &Network| known.ip == address.ip) {
             return Err(problem!("address: {} is configured twice", address.ip));
         }
@@ -127,13 +128,15 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     let optional_script = |key| values.parse_value(key, TEXT, parse_json_string);
     let script = |key| match &address {
         _ if is_witness => Ok(Text::default()),
-        // One script without the other is probably a mistake, which could leave a service running on two hosts.
+        // Require both `start` and `stop` if either is set. Omitting one is probably a mistake, and could leave a
+        // service running on two hosts.
         None if optional_script("start")?.or(optional_script("stop")?).is_some() => values.required_text(key),
         _ => Ok(optional_script(key)?.unwrap_or_default().into()),
     };
     let second = Duration::from_secs(1);
-    // Without a `stop` script, stepping down only removes the address, which takes no time. The defaults then only have
-    // to let the leader keep the address through a short pause.
+    // Without a `stop` script, a leader steps down instantly by removing the floating address. `stop_time` then
+    // defaults to zero, and `spare_time` adds just enough slack for the leader to keep the address through a short
+    // pause.
     let needs_no_time = address.is_some() && script("stop")?.is_empty();
     let default_stop_time = if needs_no_time { Duration::ZERO } else { second };
     let stop_time = values.duration_or_default("stop_time", default_stop_time, Duration::ZERO)?;
@@ -175,7 +178,7 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     Ok(ElectionConfig { name, start, stop, interval, address, check, if_check_fails, is_witness, rules })
 }
 
-/// Returns an address that occurs twice. A link-local address may occur once for each interface.
+/// Returns an IP address that is configured more than once. A link-local address may be used once per interface.
 fn find_repeated_address(elections: &[ElectionConfig]) -> Option<IpAddr> {
     let mut seen = Vec::new();
     for config in elections.iter().filter_map(|election| election.address.as_ref()) {

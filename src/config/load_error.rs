@@ -1,4 +1,4 @@
-//! The error of a configuration that cannot be loaded, with the facts that callers need to judge and to report it.
+//! Error type for a configuration that cannot be loaded, with the details that callers need to classify and log it.
 
 use super::options::{SettingKind, setting_spec, settings};
 use super::raw::RawConfig;
@@ -13,9 +13,10 @@ use std::path::{Path, PathBuf};
 pub(crate) enum LoadFailure {
     /// A mistake that only the operator can correct.
     Invalid,
-    /// A file does not exist, or a host name cannot be resolved. During a boot, that can end by itself.
+    /// A file is missing, or a host name cannot be resolved. During boot, this may be temporary.
     MissingInput,
-    /// An input is a pipe or a device, so only the start of the agent can show whether it is valid.
+    /// An input file is a pipe or a device. Its content can be read only once, so it cannot be validated before the
+    /// agent starts.
     Stream,
 }
 
@@ -23,9 +24,9 @@ pub(crate) enum LoadFailure {
 pub(crate) struct LoadError {
     pub(crate) problem: Problem,
     pub(crate) failure: LoadFailure,
-    /// Facility for syslog, if the flags or the readable files turn syslog on.
+    /// Syslog facility for logging the error, if the flags or the files that could be read enable syslog.
     pub(crate) syslog: Option<Facility>,
-    /// Entries of configuration directories that have not been read.
+    /// Entries of configuration directories that were skipped, for example because their names do not end in `.json`.
     pub(crate) skipped_files: Vec<PathBuf>,
 }
 
@@ -70,7 +71,7 @@ fn judge_path(path: &Text) -> Option<LoadFailure> {
     }
 }
 
-/// Returns whether an address of the agent itself is a host name that cannot be resolved.
+/// Returns whether a listen address or the advertise address contains a host name that cannot be resolved.
 fn has_unknown_host(raw: &RawConfig) -> bool {
     let rows =
         settings().filter(|row| matches!(row.kind, SettingKind::Listen(_)) || row.key() == "advertise");

@@ -1,8 +1,7 @@
 //! Stores the values of all settings with their sources, and applies the defaults and limits of the option table.
 //!
-//! Values from files come first, in the order in which the files are loaded, followed by values from flags. If a
-//! setting has one value, the last one counts, so flags take precedence over files. If a setting is a list, all values
-//! count.
+//! Values from files come first, in the order in which the files are loaded, followed by values from flags. For a
+//! single-valued setting, the last value wins, so flags take precedence over files. For a list, the values accumulate.
 
 use super::flags::Flags;
 use super::ignored_text::IgnoredText;
@@ -20,18 +19,19 @@ pub struct RawConfig {
     /// Value of the environment variable for the encryption key.
     pub(super) key_variable: Option<Text>,
     pub(super) settings: BTreeMap<&'static str, Vec<Value>>,
-    /// Settings that were given an empty or zero value, which counts as not set, with the source of each value.
+    /// Settings that were given an empty or zero value and are therefore treated as unset, each with the value's
+    /// source.
     pub(super) empty_values: BTreeMap<&'static str, ValueSource>,
     /// Files that have been read.
     pub(super) files: Vec<PathBuf>,
-    /// Entries of configuration directories that have not been read.
+    /// Entries of configuration directories that were skipped, for example because their names do not end in `.json`.
     pub(super) skipped_files: Vec<PathBuf>,
     pub(super) ignored_texts: Vec<IgnoredText>,
     /// Warnings about the configuration, one line each.
     pub(super) warnings: Vec<ConfigWarning>,
 }
 
-/// Warning about a configuration that is used nevertheless.
+/// Non-fatal problem in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConfigWarning {
     /// Words that are printed before the text, such as `Warning`.
@@ -49,8 +49,9 @@ impl RawConfig {
         self.ignored_texts.push(text);
     }
 
-    /// Warns about each entry of the setting `key` that a file replaces with another one of the same name. Users may
-    /// expect the keys of both entries to be merged. `kind` is the word for an entry.
+    /// Warns if two different entries of the setting `key` have the same name. The later entry replaces the earlier one
+    /// entirely, whereas users may expect the two to be merged. `kind` is the noun used in the warning, such as
+    /// "check".
     pub(super) fn warn_about_replaced_entries(&mut self, key: &str, kind: &str) {
         let mut latest = BTreeMap::new();
         let mut warnings = Vec::new();
@@ -72,8 +73,8 @@ impl RawConfig {
         self.warnings.iter().map(|ConfigWarning { heading, text }| format!("{heading}: {text}")).collect()
     }
 
-    /// Adds a value of a setting. As in HashiCorp's Serf, an empty text counts as not set. Zero also counts as not set,
-    /// unless `allows_zero` is true for the setting. Items of a list are always added.
+    /// Adds a value for a setting. As in HashiCorp's Serf, an empty string is treated as unset. So is zero, unless the
+    /// setting has `allows_zero`. List items are always added.
     pub(super) fn push_value(&mut self, row: &OptionSpec, value: Value) {
         let is_zero = || match row.kind.syntax() {
             Syntax::Number => value.text == "0",
@@ -95,8 +96,8 @@ impl RawConfig {
                 self.push_value(option, Value { name: None, text, source: ValueSource::Flag(option.name()) });
             }
         }
-        // As in HashiCorp's Serf, `-disable-compression` alone decides whether compression is on. Even without the
-        // flag, `enable_compression` in a configuration file is overridden.
+        // As in HashiCorp's Serf, only the flag `-disable-compression` controls compression. `enable_compression` in a
+        // configuration file is always overridden, even if the flag is absent.
         let flag = "disable-compression";
         let row = const { setting_spec("enable_compression") };
         let text = if flags.is_set_to_true(flag) { "false" } else { "true" };

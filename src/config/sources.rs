@@ -1,4 +1,4 @@
-//! The files from which a configuration was read: their paths, the line of each value, and a checksum of the values.
+//! Records where a configuration came from: the file paths, the line of each value, and a checksum of the values.
 
 use super::addresses::host_name;
 use super::ignored_text::IgnoredText;
@@ -7,9 +7,9 @@ use crate::model::{FNV_START, Problem, Text, fnv1a, problem};
 use std::fmt::Display;
 use std::path::PathBuf;
 
-/// Checksum of the settings in the configuration files. `serf init` uses it to detect that the running agent needs no
-/// restart. It omits the command-line flags, which only the service manager has. The checksum covers secret settings,
-/// and is not a cryptographic hash.
+/// Checksum of the settings in the configuration files. `serf init` compares it with the running agent's checksum to
+/// avoid a needless restart. Command-line flags are excluded, because only the service manager has them. The checksum
+/// includes secret settings, and is not a cryptographic hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SettingsChecksum(pub(crate) u64);
 
@@ -40,7 +40,7 @@ pub(crate) struct ConfigSources {
 }
 
 impl ConfigSources {
-    /// Returns the files that have been read, including that of `encrypt_key_file`.
+    /// Returns the paths of all files that were read, including the key file named by `encrypt_key_file`.
     pub(crate) fn files(&self) -> &[PathBuf] {
         &self.raw.files
     }
@@ -69,7 +69,8 @@ impl ConfigSources {
         Some(value.source.to_string())
     }
 
-    /// Returns the message of a problem with a setting, which names the file if the setting is from one.
+    /// Formats an error about the setting `key`. If the value came from a file, the message starts with the file and
+    /// line.
     pub(crate) fn locate_problem(&self, key: &str, problem: &dyn Display) -> Problem {
         match self.raw.value_source(key) {
             ValueSource::File { path, line, .. } => problem!("'{}', line {line}: {problem}", path.display()),

@@ -6,22 +6,22 @@ use super::encryption::KeySource;
 use crate::system::atomic_file::{append_to_file_name, temporary_path};
 use std::path::{Path, PathBuf};
 
-/// File or folder whose name is that of the snapshot with a suffix.
+/// File or directory stored next to the snapshot. Its path is the snapshot's path plus a suffix.
 #[derive(Clone, Copy)]
 pub(crate) struct BesideSnapshot {
     suffix: &'static str,
 }
 
 impl BesideSnapshot {
-    /// Lock against a second agent with the same snapshot.
+    /// Lock file that prevents two agents from using the same snapshot.
     pub(crate) const LOCK: BesideSnapshot = BesideSnapshot { suffix: ".lock" };
-    /// Folder for the jobs and the drains of `serf run`.
+    /// Directory for the state of `serf run`: its jobs, and the checks that a rollout has taken out of service.
     pub(crate) const JOBS: BesideSnapshot = BesideSnapshot { suffix: ".jobs" };
-    /// Record for `serf jobs`.
+    /// File with the run history that `serf jobs` shows.
     pub(crate) const HISTORY: BesideSnapshot = BesideSnapshot { suffix: ".history" };
-    /// Empty file that exists while the record for `serf jobs` lacks entries, because it could not be written.
+    /// Empty marker file. It exists while the history file is out of date because a write failed.
     pub(crate) const HISTORY_MARK: BesideSnapshot = BesideSnapshot { suffix: ".history-outdated" };
-    /// Elections whose `stop` script has failed since the host has booted.
+    /// File that lists the elections whose `stop` script has failed since the host booted.
     pub(crate) const FAILED_STOPS: BesideSnapshot = BesideSnapshot { suffix: ".failed-stops" };
 
     const ALL: &[BesideSnapshot] = &[
@@ -37,7 +37,7 @@ impl BesideSnapshot {
     }
 }
 
-/// Paths of the files that an agent replaces while it runs.
+/// Paths of the state files that an agent rewrites while it runs.
 #[derive(Clone, Default)]
 pub(crate) struct StoredFiles {
     pub(crate) keyring: Option<PathBuf>,
@@ -51,7 +51,7 @@ impl StoredFiles {
         StoredFiles { keyring, snapshot: config.snapshot_path.clone(), tags: config.tags_file.clone() }
     }
 
-    /// Returns the paths that the settings name. They can be links or devices.
+    /// Returns the configured paths of the keyring, snapshot and tags files. A path may refer to a symlink or a device.
     pub(crate) fn configured_paths(&self) -> Vec<PathBuf> {
         let StoredFiles { keyring, snapshot, tags } = self.clone();
         [keyring, snapshot, tags].into_iter().flatten().collect()

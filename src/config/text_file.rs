@@ -98,12 +98,13 @@ impl TextFile {
         if is_reload && !metadata.is_file() {
             return Err(unreadable("a pipe or a device is read only when the agent starts"));
         }
-        // The buffer is allocated at its full size, because a growing buffer would leave copies of keys in memory.
+        // Allocate the full buffer up front, because reallocation would leave copies of encryption keys in freed
+        // memory.
         let room = usize::try_from(metadata.len()).unwrap_or(max_size).min(max_size);
         let mut text =
             Zeroizing::new(Vec::with_capacity(1 + if metadata.is_file() { room } else { max_size }));
-        // Configuration files belong to the administrator. Other files can be in a folder of the agent's user, so they
-        // are opened without following that user's links.
+        // Configuration files are owned by the administrator and can be opened normally. Other files may be in a
+        // directory of the agent's user, so a process that runs as root must not follow symlinks there.
         let file =
             if kind == FileKind::Settings { File::open(path) } else { links::open(path, OFlags::RDONLY) };
         // The file may grow in the meantime, so the size is checked again after reading.
@@ -132,7 +133,8 @@ impl TextFile {
         problem!("Error in {}'{}'{problem}", self.kind.name_content_and_limit().0, self.path.display())
     }
 
-    /// Returns whether this is a regular file, which can be replaced by a new version.
+    /// Returns whether this is a regular file. Unlike a pipe or a device, a regular file can be replaced with a new
+    /// version.
     pub(crate) fn is_regular_file(&self) -> bool {
         self.metadata.is_file()
     }
@@ -154,7 +156,8 @@ impl TextFile {
     }
 }
 
-/// Returns whether the path is a pipe, a device or an inherited file descriptor, whose content only one process gets.
+/// Returns whether the path is a pipe, a device or an inherited file descriptor. Only one process can read the content
+/// of such a file.
 pub(crate) fn is_stream(path: &Path) -> bool {
     ["/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|start| path.starts_with(start))
         || fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
@@ -197,7 +200,7 @@ pub(super) fn locate_syntax_error(
     if let Some((found, expected)) =
         what.strip_prefix("invalid type: ").and_then(|what| what.rsplit_once(", expected "))
     {
-        // The value of the string is omitted, because it may be secret.
+        // Strip the quoted string value from the message, because it may be a secret.
         let found = found.split(" \"").next().unwrap_or_default();
         let plain = |text: &str| {
             text.replace("sequence", "list").replace("a map", "an object").replace("map", "object")
@@ -216,7 +219,7 @@ pub(super) fn locate_syntax_error(
     FileProblem { column, ..FileProblem::on_line(line, what) }
 }
 
-/// Common cause of a syntax error, which the message of the parser does not name.
+/// Common mistake behind a JSON syntax error. The parser's own message does not identify these mistakes.
 enum Slip {
     Comment,
     TrailingComma,
@@ -224,7 +227,7 @@ enum Slip {
 }
 
 impl Slip {
-    /// Recognises the cause by the text around an error. `after` begins with the unexpected character.
+    /// Guesses the mistake from the text around a syntax error. `after` starts at the unexpected character.
     fn recognise(before: &[u8], after: &[u8]) -> Option<Slip> {
         let previous = before.trim_ascii_end().last();
         match after {

@@ -132,8 +132,8 @@ fn log_levels_profiles_and_protocols_are_validated() {
     assert_eq!(load_error(&["-protocol=258"]), "Protocol version '258' too high. Must be in range: [2, 5]");
 }
 
-/// As in HashiCorp's Serf, an empty text counts as not set. For a key, this disables the encryption, so there is a
-/// warning.
+/// As in HashiCorp's Serf, an empty string means that the setting is unset. An empty encryption key would silently
+/// disable encryption, so it causes a warning.
 #[test]
 fn empty_key_causes_a_warning() {
     let warnings = |arguments: &[&str]| build(arguments).unwrap().1;
@@ -202,7 +202,7 @@ proptest! {
         texts in proptest::collection::vec("[a-z0-9:.=\\[\\]-]{0,10}", 8),
         protocol in any::<i64>(),
     ) {
-        // Letters are removed, because the test would have to resolve host names.
+        // Remove letters from the addresses, so that the test never has to resolve a host name.
         let numeric = |t: &String| t.replace(|c: char| c.is_ascii_alphabetic(), "");
         let arguments = vec![
             format!("-node={}", texts[0]).into(),

@@ -34,8 +34,8 @@ const MIN_BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum time between attempts to reach a member, the same as `minRetryInterval` in HashiCorp's Serf. More frequent
 /// attempts would only cause load.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum and maximum of `detection_time`. Below the minimum, packet loss alone would get healthy members marked as
-/// failed.
+/// Minimum and maximum of `detection_time`. Below the minimum, packet loss alone would cause healthy members to be
+/// declared failed.
 const DETECTION_TIME_RANGE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(600));
 /// Maximum size of a user event in HashiCorp's Serf, in bytes.
 const MAX_USER_EVENT_SIZE: i64 = 9 * 1024;
@@ -403,7 +403,7 @@ const FLAGS: &[OptionSpec] = &[
 
 /// Settings of `serf agent` that have no flag, sorted by key. `manual/settings.md` describes them.
 pub(crate) const FILE_ONLY: &[OptionSpec] = &[
-    // The key has no effect, and is spelled as in newer versions of HashiCorp's Serf.
+    // Accepted only for compatibility with newer versions of HashiCorp's Serf, hence the spelling. It has no effect.
     file_setting(Switch, "MsgpackUseNewTimeFormat"),
     file_setting(Duration, "crash_patience")
         // If `detection_time` is set, the default is derived from that setting.
@@ -454,7 +454,7 @@ pub fn settings() -> impl Iterator<Item = &'static OptionSpec> {
 pub(crate) const fn setting_spec(key: &str) -> &'static OptionSpec {
     let mut i = 0;
     loop {
-        // If the key is unknown, this index is out of bounds, which is a compile error in a constant.
+        // For an unknown key, the index eventually goes out of bounds. In a const context, that is a compile error.
         let row = if i < FLAGS.len() { &FLAGS[i] } else { &FILE_ONLY[i - FLAGS.len()] };
         if let Some(found) = row.key
             && bytes_equal(found.as_bytes(), key.as_bytes())

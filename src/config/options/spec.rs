@@ -13,13 +13,13 @@ use std::time::Duration;
 pub(crate) enum Syntax {
     /// A boolean flag. It takes no value, or `=true`, `=false` or one of Go's short forms such as `=t` and `=0`.
     Switch,
-    /// Any text. An empty text counts as not set.
+    /// Any text. An empty string is treated as unset.
     Text,
-    /// An integer. On the command line, it follows the syntax of Go's `flag` package. Zero counts as not set, unless
+    /// An integer. On the command line, it follows the syntax of Go's `flag` package. Zero is treated as unset, unless
     /// `OptionSpec::allows_zero` is true.
     Number,
-    /// A duration in Go's syntax. An empty text counts as not set. Zero also counts as not set, unless
-    /// `OptionSpec::allows_zero` is true.
+    /// A duration in Go's syntax. An empty string is treated as unset. So is zero, unless `OptionSpec::allows_zero` is
+    /// true.
     Duration,
     /// `key=value` on the command line. A configuration file contains one object with all pairs.
     Pair,
@@ -125,9 +125,9 @@ pub struct OptionSpec {
     /// Flag with two dashes, such as `--bind`. Empty for a setting that only configuration files can contain.
     pub(crate) long: &'static str,
     pub(crate) kind: SettingKind,
-    /// Placeholder for the value in the help. If it is empty, the placeholder of the kind is used.
+    /// Placeholder for the value in the help text. If empty, the default placeholder for `kind` is used.
     placeholder: &'static str,
-    /// Whether the option can be repeated to form a list. Otherwise the last value counts.
+    /// Whether the option can be repeated to form a list. If false, the last value wins.
     pub(crate) repeatable: bool,
     /// Default value.
     pub(crate) default: DefaultValue,
@@ -139,7 +139,7 @@ pub struct OptionSpec {
     pub key: Option<&'static str>,
     /// Whether the value is secret and must not appear in messages.
     pub(crate) secret: bool,
-    /// Whether zero is a valid value. If not, zero counts as not set, as it does in HashiCorp's Serf.
+    /// Whether zero is a valid value. If false, zero is treated as unset, as in HashiCorp's Serf.
     pub(crate) allows_zero: bool,
     /// Whether a reload applies changes of the setting. Other changes take effect after a restart.
     pub(crate) is_reloadable: bool,
@@ -196,8 +196,8 @@ impl OptionSpec {
         }
     }
 
-    /// Parses a duration. A negative duration is an error, unless the setting has a minimum. In that case it is raised
-    /// to the minimum, as in HashiCorp's Serf.
+    /// Parses a duration. A negative duration is an error, unless the setting has a minimum. In that case, 1 ns is
+    /// returned, which the caller later raises to the minimum, as HashiCorp's Serf does.
     pub(crate) fn parse_duration(&self, text: &str) -> Result<Duration, Problem> {
         match (text.strip_prefix('-'), self.limits) {
             (Some(length), Limits::AtLeast(_)) if !length.starts_with('+') => {
@@ -280,8 +280,8 @@ impl OptionSpec {
         self
     }
 
-    /// Converts the option to a flag with the value type `T`. In a constant, a `T` that does not match the kind of the
-    /// option is a compile error.
+    /// Converts the option to a typed flag. In a const context, compilation fails if `T` does not match the option's
+    /// kind.
     pub(crate) const fn into_flag<T: FlagValue>(self) -> Flag<T> {
         assert!(self.kind.syntax() as u8 == T::SYNTAX as u8 && self.repeatable == T::IS_LIST);
         Flag { spec: self, value: PhantomData }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Tests values that can be written in several ways. `rows.rs` tests that each setting reaches the configuration.
+/// Tests values that have several valid notations. `rows.rs` separately tests that every setting is loaded.
 #[test]
 fn file_values_are_parsed_like_in_hashicorp_serf() {
     let scratch = Scratch::new();
@@ -72,7 +72,7 @@ fn later_values_take_precedence_and_lists_are_combined() {
     assert_eq!(given.start_join, ["one", "two", "three", "four"]);
     let scripts: Vec<_> = given.event_handlers.iter().map(|handler| handler.script.to_string()).collect();
     assert_eq!(scripts, ["x", "y"]);
-    // The reverse order, with both flags.
+    // Load the directory first and the file last, which reverses the precedence.
     let given = config(&["-config-dir", &folder, "-config-file", &first]);
     assert_eq!(given.start_join, ["two", "three", "one"]);
     assert_eq!(given.tags.to_string(), "a=1,b=1");
@@ -120,7 +120,7 @@ fn unusable_files_are_rejected() {
     assert!(scratch.load_error(&deep).contains("EOF while parsing"), "{}", scratch.load_error(&deep));
     let deep = format!("{{\"tags\": {{\"a\": {}1{}}}}}", "[".repeat(200_000), "]".repeat(200_000));
     assert!(scratch.load_error(&deep).ends_with("(expected text in quotes)"));
-    // A running agent must not block on a pipe without data.
+    // A reload rejects pipes and devices, because reading them could block the running agent.
     let Ok(Parsed::Run(flags)) = parse_arguments(&AGENT, vec!["-config-file=/dev/zero".into()]) else {
         panic!()
     };
@@ -170,7 +170,7 @@ fn mistakes_that_hashicorp_serf_accepts_cause_a_warning() {
         warning,
         "Warning: 'one.json', line 1: key 'tags.a' is set again on line 2; the last value is used"
     );
-    // The last list replaces the others, too.
+    // If the key of a list is repeated, the last list replaces the earlier ones instead of extending them.
     let (given, _) = load(b"{\"retry_join\": [\"a\"], \"retry_join\": [\"b\"]}");
     assert_eq!(given.retry_join, ["b"]);
 

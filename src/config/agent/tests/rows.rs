@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 const KEY: &str = "enjTwAFRe4IE71bOFhirzQ==";
 
-/// Returns settings that others depend on.
+/// Returns the base settings for every test file. Some settings are valid only together with these.
 fn base() -> Map<String, Value> {
     let Value::Object(base) = json!({ "discover": "c", "rpc_addr": "unix:/run/serf.sock" }) else { panic!() };
     base
@@ -96,7 +96,7 @@ fn as_flag(row: &OptionSpec, value: &Value) -> String {
 fn settings_reach_the_configuration_and_reload_as_their_rows_define() {
     let scratch = Scratch::new();
     let load = |row, value, flags: &[String]| load_with(&scratch, row, value, flags).unwrap().0;
-    // As in HashiCorp's Serf, only the flag has an effect on compression.
+    // These keys have no effect in a file. As in HashiCorp's Serf, compression is controlled only by its flag.
     let without_effect = ["enable_compression", "MsgpackUseNewTimeFormat"];
     for row in settings().filter(|row| !without_effect.contains(&row.key())) {
         let key = row.key();
@@ -112,7 +112,7 @@ fn settings_reach_the_configuration_and_reload_as_their_rows_define() {
         assert_eq!(applied.len() + at_restart.len(), 1, "{key}: {applied:?} {at_restart:?}");
         assert_eq!(applied.len() == 1, row.is_reloadable, "{key}");
         assert_eq!(reloaded, if applied.is_empty() { old } else { new.clone() }, "{key}");
-        // Changes that need a restart are reported by each reload.
+        // A change that needs a restart is reported again on every reload.
         assert_eq!(reloaded.reload(new), Changes { applied: vec![], at_restart }, "{key}");
     }
 }
@@ -161,7 +161,7 @@ fn limits_are_enforced() {
                 for inside in [least, most] {
                     assert!(load(row, json!(inside)).is_ok(), "{key} = {inside}");
                 }
-                // Zero counts as not set, and for `protocol` negative numbers do, too.
+                // Skip values that mean "unset" and cause no error: zero, and for `protocol` also negative numbers.
                 let below = [least - 1, -1].into_iter().filter(|n| *n != 0 && (*n > 0 || key != "protocol"));
                 for outside in below.chain([most + 1, i64::MAX]) {
                     let error = refused(json!(outside));
@@ -241,7 +241,8 @@ fn values_of_the_wrong_type_are_rejected_with_their_position() {
                 (Syntax::Duration, _) => false,
             };
             if !fits {
-                // Each key is on a line of its own, before, between or after the keys of `base`.
+                // Pretty-print the file so that each key is on its own line. The tested key's line then varies with its
+                // sort position.
                 let text = format!("{:#}", file_with(row, Some(wrong.clone())));
                 let key = format!("\"{}\":", row.key().rsplit('.').next().unwrap());
                 let line = 1 + text.lines().position(|line| line.contains(&key)).unwrap();

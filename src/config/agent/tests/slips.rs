@@ -1,4 +1,4 @@
-//! Tests of mistakes after which a file can still be read.
+//! Tests typos in a configuration file that do not cause a syntax error.
 
 use super::*;
 
