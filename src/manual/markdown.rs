@@ -1,5 +1,5 @@
-//! Parses the part of Markdown that the manual uses: headings, paragraphs, lists without nesting, tables, and examples
-//! that are indented by four spaces.
+//! Parses the subset of Markdown that the manual uses: headings, paragraphs, flat lists, tables, and examples indented
+//! by four spaces.
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Block {

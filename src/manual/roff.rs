@@ -7,8 +7,8 @@ use std::fmt::Write;
 /// Maximum length of a line in bytes, not counting an escape sequence that may be prepended to it.
 const LINE: usize = 78;
 
-/// Formats the sections of a manual page. Each heading of the first level begins a section, which is named after the
-/// text before the colon.
+/// Converts Markdown to man page sections. Each level-1 heading starts a section, whose name is the heading's text
+/// before the colon.
 pub(crate) fn render_sections(markdown: &str) -> String {
     let mut out = String::new();
     for block in parse_blocks(markdown) {
@@ -77,7 +77,7 @@ fn wrap_text(text: &str) -> String {
 /// Escapes all characters with a special meaning in roff.
 fn escape_roff(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    // These characters are special only at the start of a line.
+    // A leading `.` or `'` would make roff treat the line as a macro call.
     if text.starts_with(['.', '\'']) {
         out.push_str("\\&");
     }
@@ -90,9 +90,9 @@ fn escape_roff(text: &str) -> String {
             '`' => out.push_str("\\(ga"),
             '^' => out.push_str("\\(ha"),
             '~' => out.push_str("\\(ti"),
-            // In the locale C, groff would drop this character.
+            // Replace the ellipsis with three dots, because groff drops it in the C locale.
             '…' => out.push_str("\\&..."),
-            // This includes `NO_BREAK_SPACE`, which `render_inline` replaces afterwards.
+            // `NO_BREAK_SPACE` is an ASCII character, so it passes through here. `render_inline` replaces it later.
             c if c.is_ascii() => out.push(c),
             c => drop(write!(out, "\\[u{:04X}]", u32::from(c))),
         }

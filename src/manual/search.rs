@@ -7,14 +7,14 @@ use std::cmp::Reverse;
 
 /// Weight of a match in a title. A match in the text of a section has the weight 1.
 const TITLE_WEIGHT: usize = 10;
-/// Words that are ignored, so that `pair` is the whole title of "A pair".
+/// Articles are ignored in searches, so that `pair` is an exact match for the title "A pair".
 const ARTICLES: [&str; 3] = ["a", "an", "the"];
 
-/// Place in which a section has the search words, from the weakest to the strongest.
+/// Where in a section the search words were found, ordered from the weakest match to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     Text,
-    /// The name and the description of the topic have all words. Applies only to the introduction.
+    /// All search words are in the topic's name and description. Used only for a topic's introduction.
     Description,
     PartOfTitle,
     WholeTitle,
@@ -25,7 +25,7 @@ pub(crate) enum Place {
 pub(crate) struct Match {
     pub(crate) section: Section,
     pub(crate) place: Place,
-    /// Number of occurrences of the rarest search word, and of all search words together.
+    /// Ranking score: the weighted occurrence count of the rarest search word, then the total for all search words.
     score: (usize, usize),
 }
 
@@ -44,8 +44,8 @@ pub(crate) fn search_sections(topics: &[Topic], words: &str) -> Vec<Match> {
     found
 }
 
-/// Splits sorted matches into the answer to the search, and the other matches. There is no answer if the first two
-/// matches have the words in the same place.
+/// Splits sorted matches into the clear best match and the rest. There is no best match if the top two have the same
+/// `Place`, for example if both match only in the body text.
 pub(crate) fn split_answer(found: &[Match]) -> (Option<&Match>, &[Match]) {
     match found {
         [first, others @ ..] if others.iter().all(|other| other.place < first.place) => (Some(first), others),
@@ -79,7 +79,7 @@ fn split_into_stems(text: &str) -> Vec<String> {
     words.filter(|word| !word.is_empty() && !ARTICLES.contains(word)).map(|word| stem(word).into()).collect()
 }
 
-/// Reduces a word to the part that its singular and plural have in common.
+/// Strips a plural ending, so that the singular and the plural of a word match each other.
 fn stem(word: &str) -> &str {
     let singular = word.strip_suffix("es").filter(|rest| rest.ends_with("ss"));
     let singular = singular.or(word.strip_suffix('s').filter(|rest| rest.len() > 2 && !rest.ends_with('s')));

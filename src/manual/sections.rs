@@ -5,14 +5,14 @@ use super::markdown::{Block, parse_blocks};
 use super::plain::render_blocks;
 use super::text::plain_text;
 
-/// Number of words from which a topic is printed with a list of its sections.
+/// Minimum word count at which a topic is printed with a list of its sections.
 const LONG_TOPIC_WORDS: usize = 600;
 
 /// A heading of the manual with the text up to the next heading.
 #[derive(Debug)]
 pub(crate) struct Section {
     pub(crate) topic: Topic,
-    /// Text of the heading. For an introduction, that is the name and the description of the topic.
+    /// Text of the heading. For a topic's introduction, the heading consists of the topic's name and description.
     pub(super) title: String,
     /// The heading and the text.
     blocks: Vec<Block>,
@@ -53,12 +53,12 @@ impl Section {
         )
     }
 
-    /// Returns whether the text has this command, as in `serf members`.
+    /// Returns whether the section mentions the command `serf NAME`.
     pub(crate) fn shows_command(&self, name: &str) -> bool {
         self.searchable_text().contains(&format!("serf {name}"))
     }
 
-    /// Returns the text below the heading, in Markdown without its structure.
+    /// Returns the section's body for searching: without the heading and block structure, but with inline Markdown.
     pub(super) fn searchable_text(&self) -> String {
         let texts = self.blocks[1..].iter().map(|block| match block {
             Block::Heading(_, text) | Block::Paragraph(text) | Block::Item(_, text) => text.clone(),
@@ -69,7 +69,7 @@ impl Section {
     }
 }
 
-/// Formats the commands that print these sections, one per line. They are indented less than examples.
+/// Formats the `serf help` command for each section, one per line, with a smaller indent than examples have.
 pub(crate) fn format_commands<'a>(sections: impl IntoIterator<Item = &'a Section>) -> String {
     sections.into_iter().map(|section| format!("  {}", section.command())).collect::<Vec<_>>().join("\n")
 }

@@ -1,4 +1,4 @@
-//! Removes Markdown markup within a text, and wraps the text.
+//! Strips inline Markdown markup, and wraps text.
 
 /// Maximum width of a line in columns. Examples may be wider.
 pub(super) const WIDTH: usize = 80;
