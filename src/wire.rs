@@ -1,18 +1,19 @@
 //! Messages, and their encoding and decoding. This module does no I/O.
 //!
-//! * [`message`]: types of all messages; [`ballot`]: those of elections.
+//! * [`message`]: types of all messages; [`ballot`]: election messages.
 //! * `native`: the native dialect; `hashicorp`: the dialect of HashiCorp agents. The dialect is chosen for each
 //!   receiver separately, see [`Dialect`].
 //! * `bounded`: limits for the memory of decoded lists.
 //! * [`datagram`]: encoding and decoding of datagrams with one or more messages, with a checksum and a size limit. An
 //!   [`EncodedMessage`] is encoded once for all receivers.
 //! * [`compression`]: memberlist's compression.
-//! * [`stream`]: messages over TCP; [`delta`]: messages of a delta sync; [`call_back`]: those of `serf init -join`.
+//! * [`stream`]: messages over TCP; [`delta`]: messages of a delta sync; [`call_back`]: the connectivity check
+//!   of `serf init -join`.
 //! * [`coordinate`]: network coordinates in acks.
 //! * [`envelope`]: cluster label and encryption of datagrams and streams; [`seal`]: encryption and keyrings.
-//! * [`key_text`]: encryption keys in base64, without their ciphers.
-//! * `msgpack`: MessagePack, for HashiCorp's messages, tags and RPC; [`frame`]: the end of a value in a stream.
-//! * `stamps`: the clocks of a cluster and the stamps of events in a sync.
+//! * [`key_text`]: encryption keys as base64 text, for code that does not encrypt.
+//! * `msgpack`: MessagePack, for HashiCorp's messages, tags and RPC; [`frame`]: finds where a value ends in a stream.
+//! * `stamps`: the timestamps of user events in a state sync, and the cluster-wide clocks that they refer to.
 //! * `tags`: tags in alive messages.
 //! * [`base64_text`]: keys in base64.
 //! * [`payload`]: payloads of internal queries, which are the same in both dialects.

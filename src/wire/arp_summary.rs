@@ -8,20 +8,21 @@ use std::net::IpAddr;
 /// Maximum length of the lists `answers` and `neighbours` in a [`ArpSummary`].
 pub const MAX_SUMMARY_HOSTS: usize = 8;
 
-/// Maximum number of hardware addresses in a [`LeaderNote`]. Each of 64 floating addresses can have its own interface.
+/// Maximum number of hardware addresses in a [`LeaderNote`]. In the worst case, an election has 64 floating addresses,
+/// each on a different interface.
 pub const MAX_LEADER_HARDWARE: usize = 64 + MAX_SUMMARY_HOSTS;
 
 /// Information from the leader that the candidates need to interpret ARP replies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderNote {
-    /// Hardware addresses from which the leader replies for the floating addresses.
+    /// Hardware addresses that the leader uses when it answers ARP requests for the floating addresses.
     pub hardware: Vec<HardwareAddress>,
-    /// ARP reply for a floating address that the leader has received from another host.
+    /// Address conflict that the leader has detected: an ARP reply in which another host claims a floating address.
     pub intruder: Option<Claim>,
 }
 
-/// Result of a candidate's recent ARP requests or neighbour solicitations on one interface. `T` is a
-/// `Moment` in memory, and an age in milliseconds in a message.
+/// Results of a candidate's recent ARP requests (or IPv6 neighbour solicitations) on one interface. `T` is the type of
+/// the timestamps: a `Moment` in memory, or an age in milliseconds on the wire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArpSummary<T> {
     /// First floating address of the interface, which identifies the network segment.
@@ -30,14 +31,14 @@ pub struct ArpSummary<T> {
     pub hardware: HardwareAddress,
     /// Time of the last ARP request whose result is known.
     pub last_asked: T,
-    /// Time of the oldest of the recent ARP requests. `None` until the candidate has sent several requests, because a
-    /// single one can get lost.
+    /// Start of the observation window: the time of the oldest ARP request that is still evaluated. `None` until the
+    /// candidate has sent several requests, because a single unanswered request may just be packet loss.
     pub window_start: Option<T>,
-    /// Time since which the candidate itself has held the addresses without an interruption.
+    /// Start of the current period in which the candidate itself holds the floating addresses, if it holds them.
     pub held_since: Option<T>,
     /// Time of the last ARP request to which the leader has replied.
     pub last_answered: Option<T>,
-    /// Same time as `last_answered`. Only release 1.3.0 reads this field.
+    /// Copy of `last_answered`, kept for compatibility. Only release 1.3.0 reads this field.
     pub all_answered: Option<T>,
     /// Latest ARP reply from each host that has replied recently.
     pub answers: Vec<Answer<T>>,
@@ -62,8 +63,8 @@ pub struct Answer<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbour {
     pub hardware: HardwareAddress,
-    /// Whether several ARP requests from the neighbour have arrived. A single request may only show that an outage of
-    /// the whole network has just ended.
+    /// Whether this neighbour's ARP requests have arrived repeatedly. A single request does not prove a stable link,
+    /// because the whole network may have been down until just before that request.
     pub is_steady: bool,
 }
 
@@ -85,8 +86,8 @@ impl<T: Copy> ArpSummary<T> {
         }
     }
 
-    /// Returns the time since which the leader has replied to no ARP request. Returns `None` if it has replied
-    /// recently, or if too few requests were sent to rule out frame loss.
+    /// Returns the start of the observation window if the leader has not answered any ARP request in that window.
+    /// Returns `None` if the leader has answered, or if too few requests were sent to rule out packet loss.
     pub fn unanswered_since(&self) -> Option<T>
     where
         T: Ord,

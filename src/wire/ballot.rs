@@ -30,8 +30,8 @@ pub enum BallotKind {
     Request {
         /// Time at which the request was sent, on the candidate's clock, in nanoseconds. The response repeats it.
         sent: u64,
-        /// Time for which the voter must not vote for another process, in milliseconds. A value of 0 means that the
-        /// sender only tests whether the voter responds.
+        /// Duration of the requested vote, in milliseconds. During this time, the voter must not vote for another
+        /// process. A value of 0 requests no vote, and only checks that the voter is reachable.
         hold_ms: u32,
         /// Time since a quorum last confirmed the sender as the leader, in milliseconds. `None` if the sender is not
         /// the leader.
@@ -41,12 +41,12 @@ pub enum BallotKind {
     Response {
         sent: u64,
         is_granted: bool,
-        /// The voter's own offer to become the leader, or `None` if it is not ready to lead.
+        /// Priority and health of the voter, if the voter is itself ready to become the leader. Otherwise `None`.
         offer: Option<Offer>,
     },
     /// Releases the receiver's vote before it expires, so that the receiver can vote for another candidate.
     Release(Precedence),
-    /// Tells a voter the sender's settings, so that it can warn about a difference.
+    /// Carries the sender's election settings, so that the receiver can log a warning if its own settings differ.
     Settings {
         settings: SharedSettings,
         /// Whether the receiver has to respond with its own settings.
@@ -56,34 +56,38 @@ pub enum BallotKind {
     Inquiry {
         /// Time at which the inquiry was sent, on the sender's clock, in nanoseconds. The response repeats it.
         sent: u64,
-        /// Checksum of the floating addresses. A member with other addresses does not respond.
+        /// Checksum of the sender's floating addresses. The receiver responds only if it is configured with the same
+        /// addresses.
         address_digest: u32,
-        /// Hardware addresses of the leader, and any other host that it has seen reply. `None` unless the sender holds
-        /// the addresses.
+        /// The leader's hardware addresses, and any conflicting ARP reply that the leader has received from another
+        /// host. Set only if the sender holds the floating addresses.
         note: Option<LeaderNote>,
     },
-    /// Response to an `Inquiry`, with the ARP results for one interface of the sender. The leader also forwards the
-    /// results of a candidate that gets answers to the candidates that get none. It then uses its own process id.
+    /// Response to an `Inquiry`, with the ARP results for one interface of the sender.
+    ///
+    /// The leader also sends this message, with its own process id, to candidates whose ARP requests go unanswered. In
+    /// that case, the message carries the results of another candidate that does receive ARP replies.
     ArpSummary { sent: u64, summary: Box<ArpSummary<u32>> },
 }
 
-/// Value of [`SharedSettings::voters`] for a pair. Releases before 1.5.0 report it as a number that differs from
-/// theirs.
+/// Special value of [`SharedSettings::voters`] for an election with the `pair` setting (two voters, each of which can
+/// lead alone). Releases before 1.5.0 read the value as a voter count, and report a settings mismatch.
 pub const VOTERS_OF_PAIR: u32 = u32::MAX;
 
 /// Settings of an election that have to be the same on all voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedSettings {
-    /// The setting `voters`, 0 if it is missing, or [`VOTERS_OF_PAIR`].
+    /// Value of the `voters` setting, or 0 if it is not set. [`VOTERS_OF_PAIR`] if the `pair` setting is used instead.
     pub voters: u32,
-    /// Duration of the lease, in milliseconds. It is 0 for a witness, whose times do not matter.
+    /// Duration of the lease, in milliseconds. A witness (a voter that never leads) sends 0, because its timing
+    /// settings do not have to match.
     pub lease_ms: u32,
     pub stop_time_ms: u32,
     /// Checksum of the floating addresses, or 0 if there are none.
     pub address_digest: u32,
 }
 
-/// Offer of a voter to become the leader.
+/// Announcement by a voter that it is ready to become the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub priority: u32,
@@ -91,7 +95,7 @@ pub struct Offer {
     pub is_steady: bool,
 }
 
-/// Tells a voter whose vote is released how soon it may become a candidate itself, relative to the other voters.
+/// Order in which the voters may run for leader after the sender has released their votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precedence {
     /// The sender has not chosen a successor, so the names of the candidates determine the order.

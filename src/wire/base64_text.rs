@@ -29,8 +29,8 @@ pub fn decode(text: &str) -> Result<Zeroizing<Vec<u8>>, NotBase64> {
     Ok(bytes)
 }
 
-/// Returns the position of the first invalid byte, as reported by Go: a character that does not belong to base64, the
-/// start of an incomplete group of four, or an error in the padding.
+/// Returns the error position that Go's base64 decoder would report, or `None` if the text is valid. The position is
+/// that of an illegal character, an incomplete group of four characters, or wrong padding.
 fn find_invalid_byte(text: &[u8]) -> Option<usize> {
     let mut bytes = text.iter().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
     let mut in_group = 0;

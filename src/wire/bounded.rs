@@ -40,7 +40,7 @@ impl<T> BoundedList<T> {
                 self.items.push(item);
             }
             None => {
-                // Skip all later items as well, so that the list contains the first items of the message without gaps.
+                // Drop all later items too, even smaller ones that would fit, so that the list has no gaps.
                 self.remaining = 0;
                 counters::ENTRIES_LEFT_OUT.inc();
             }

@@ -1,9 +1,9 @@
-//! Messages of the *call back*: before a host becomes a member, it asks a member to ping it, in order to check its
-//! name, its keys and the network.
+//! Messages of the *call back*, a check that a new host runs before it joins. The host asks an existing member to ping
+//! it back. The exchange shows whether the host's name is free, its keys match, and the network works.
 //!
-//! The request is a TCP ping for the name [`CALL_BACK`], whose source is the future member. The reply is an ack whose
-//! payload is a [`CallBackReply`] in the native encoding. Release 1.2.0 sends the same request with another sequence
-//! number, and expects and sends replies as text. `text_form` has everything that concerns earlier releases.
+//! The request is a TCP ping to the special name [`CALL_BACK`], with the new host as its source. The reply is an ack
+//! whose payload is a [`CallBackReply`] in the native encoding. Release 1.2.0 sends the same request with a different
+//! sequence number, and uses text replies. The module `text_form` handles these earlier releases.
 
 mod reply;
 mod text_form;
@@ -15,19 +15,19 @@ use super::native;
 use super::stream_message::StreamMessage;
 use crate::model::NodeName;
 
-/// Name that a ping has to be addressed to in order to request a call back.
+/// Special node name. A ping to this name asks the receiver to ping the sender back.
 pub const CALL_BACK: &str = "_serf_call_back";
-/// Sequence number of a call-back request. Release 1.2.0 uses another number, so the member can tell that this sender
-/// expects a [`CallBackReply`] rather than text.
+/// Sequence number of a call-back request, which also selects the format of the reply. Requests with this number get a
+/// binary [`CallBackReply`]. Release 1.2.0 sends a different number, and gets a text reply.
 const REQUEST_SEQ_NO: u32 = 2;
 
-/// Returns the request of the future member `source`.
+/// Builds a call-back request. `source` is the name and address of the host that wants to join.
 pub fn request(source: Source) -> StreamMessage {
     let node = NodeName::new(CALL_BACK).unwrap_or_else(|_| unreachable!("it is a valid name"));
     StreamMessage::Ping(Ping { seq_no: REQUEST_SEQ_NO, node, source })
 }
 
-/// Returns the reply in the form that the sender of the request can read.
+/// Encodes the reply in the format that the requester understands: text for release 1.2.0, and binary otherwise.
 pub fn write_reply(request: &Ping, reply: &CallBackReply) -> StreamMessage {
     if text_form::is_expected_by(request) {
         return text_form::write_reply(request, reply);
@@ -37,7 +37,7 @@ pub fn write_reply(request: &Ping, reply: &CallBackReply) -> StreamMessage {
     StreamMessage::Ack(Ack { seq_no: request.seq_no, digest: None, payload })
 }
 
-/// Decodes the response of an agent of any release.
+/// Decodes the response to a call-back request, including the formats of earlier releases.
 pub fn read_response(message: StreamMessage) -> CallBackResponse {
     match message {
         // Try the native encoding first. A text reply cannot be mistaken for it, because text begins with an ASCII

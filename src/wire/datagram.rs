@@ -46,8 +46,8 @@ pub const MAX_DATAGRAM: usize = 65_507;
 pub enum Dialect {
     /// Dialect of native members: bincode with little-endian varints.
     Native,
-    /// Native dialect for receivers from before 1.3.0, which cannot read the stamps of events. A received message is
-    /// never classified as this dialect.
+    /// Native dialect without the timestamps of user events, for receivers older than release 1.3.0. Used only for
+    /// sending: received messages are never classified as this dialect.
     NativeWithoutStamps,
     /// Dialect of memberlist and Serf, based on MessagePack. Native members can read it as well.
     Hashicorp,
@@ -109,10 +109,11 @@ pub fn may_be_broadcast(bytes: &[u8]) -> bool {
 }
 
 /// Returns the id of a broadcast: a hash of its native encoding, which is the same on all hosts and in all versions.
-/// The hash has to resist forgery. If an attacker could send a different message with the id of a future broadcast, its
-/// receivers would later drop the real broadcast as a duplicate.
+/// The hash must make collisions hard to craft. Otherwise an attacker could send a message with the id of a future
+/// broadcast, and the receivers would later drop the real broadcast as a duplicate.
 ///
-/// The stamp of an event is left out, because members without stamps relay the same event without it.
+/// The timestamp of a user event is not hashed. Older members relay the event without its timestamp, and both copies
+/// need the same id.
 pub fn broadcast_id(bytes: &[u8]) -> BroadcastId {
     SipHasher24::new().hash(native::without_stamp(bytes))
 }
@@ -306,7 +307,8 @@ impl Packer {
             return false;
         }
         self.lengths.push(len);
-        // A single message is sent from this buffer, behind the checksum.
+        // Reserve room for the checksum too. If the datagram has only one message, this buffer becomes the datagram,
+        // and the checksum is inserted at its start.
         self.parts.reserve(CHECKSUM_OVERHEAD + message.len());
         self.parts.extend_from_slice(message);
         true

@@ -41,8 +41,8 @@ pub struct Hello {
     pub full_digest: u64,
     /// Digest that the sender also includes in its acks. It covers fewer fields than `full_digest`.
     pub digest: u64,
-    /// Whether to compare the rows even if the digests are equal. The digests have no secret key, so an attacker can
-    /// craft different rows with equal digests.
+    /// Whether to compare the rows even if the digests are equal. Equal digests are no proof, because the digests are
+    /// unkeyed hashes for which an attacker can craft collisions.
     pub force_compare: bool,
     /// Sender's Lamport clock for join and leave intents.
     pub ltime: LamportTime,
@@ -53,13 +53,14 @@ pub struct Hello {
     pub events_hash: u64,
     /// Hashed names of some members that the sender lists as failed. The receiver reports which of them have left.
     pub failed_hashes: Vec<u32>,
-    /// Clocks of the sender's cluster. `None` if the sender or the receiver does not support stamps.
+    /// The sender's readings of the cluster-wide clocks that timestamp user events. `None` if the sender or the
+    /// receiver does not support event timestamps.
     #[serde(skip)]
     pub cluster: Option<ClusterView>,
 }
 
 impl Hello {
-    /// Returns the sender's clocks, as a history without events.
+    /// Returns an `EventHistory` that contains the sender's clocks and no events.
     pub fn event_clocks(&self) -> EventHistory {
         EventHistory {
             event_ltime: self.event_ltime,
@@ -99,7 +100,7 @@ pub struct Ids {
     pub event_history: Option<EventHistory>,
 }
 
-/// Chunk of the rows that the other side lacks.
+/// Batch of membership table rows that the receiver is missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rows {
     #[serde(deserialize_with = "super::bounded::deserialize_rows")]

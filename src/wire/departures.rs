@@ -1,13 +1,14 @@
-//! Messages with which a member learns the departures that it has not witnessed: the members that have failed or left,
-//! and those that an operator has pruned. They exist only in the native dialect, for members that support stamps.
+//! Messages for syncing *departures*: records of members that have failed, left or been pruned by an operator. A member
+//! uses them to fetch the departures that it has not observed itself. The messages exist only in the native dialect,
+//! and require a release that supports event timestamps.
 //!
 //! ```text
 //! DepartureRequest   checksums of its own departures   →
 //!                                                      ←   DeparturePage   departures in the buckets that differ
 //! ```
 //!
-//! The rows of a sync cannot carry this information. They have no age, and a failed row may also stand for a member that
-//! its sender has already reaped.
+//! The rows of a normal state sync cannot carry this information. A row does not say how long ago the member departed,
+//! and a failed row may describe a member that the sender has already reaped.
 
 use super::delta::Salt;
 use crate::model::{Incarnation, LamportTime, Meta, NodeName, Versions};
@@ -16,12 +17,13 @@ use std::net::SocketAddr;
 
 /// Size at which a [`DeparturePage`] is full, in bytes.
 pub const PAGE_BYTES: usize = 64 * 1024;
-/// Maximum size of an encoded page, in bytes. It leaves room for the departure that exceeds [`PAGE_BYTES`].
+/// Maximum size of an encoded page, in bytes. The last entry of a page can extend past [`PAGE_BYTES`], so the limit has
+/// some headroom.
 pub(super) const MAX_PAGE_FRAME: usize = PAGE_BYTES + 4096;
 /// Maximum size of an encoded departure without its name and tags, in bytes.
 const DEPARTURE_BYTES: usize = 64;
 
-/// Data of a member at the time of its departure.
+/// Last known state of a member that has failed or left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastKnown {
     pub addr: SocketAddr,
@@ -30,7 +32,7 @@ pub struct LastKnown {
     pub incarnation: Incarnation,
 }
 
-/// Way in which a member has departed.
+/// Reason why a member is no longer in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
     Failed(LastKnown),
@@ -43,8 +45,8 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// Returns whether no member has witnessed the failure. An agent assumes a failure if a member from its snapshot does
-    /// not appear, and gives the record no incarnation.
+    /// Returns whether the failure was only assumed, and not detected by probing. After a restart, an agent assumes
+    /// that a member from its snapshot has failed if the member does not reappear. Such a record has incarnation 0.
     pub fn is_assumed_failure(&self) -> bool {
         matches!(self, Fate::Failed(member) if member.incarnation == Incarnation::default())
     }
@@ -81,18 +83,17 @@ pub struct AgedDeparture {
     pub age_ms: u64,
 }
 
-/// Request for the departures that the sender lacks.
+/// Request for the records of failed, left and pruned members that the sender is missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DepartureRequest {
     pub node: NodeName,
-    /// Name after which the page begins: only departures whose names sort later are compared. `None` for the first
-    /// page.
+    /// Pagination cursor: only members whose names sort after this name are compared. `None` for the first page.
     pub after: Option<NodeName>,
     /// Key for the hash function from which the checksums are calculated.
     pub salt: Salt,
     /// Checksum of the sender's departures in each bucket. The number of buckets is a power of two.
     pub sums: Vec<u32>,
-    /// Whether the receiver may send a request of its own if the checksums differ.
+    /// Whether the receiver may request the sender's departures in return, if the checksums differ.
     pub invites_request: bool,
 }
 
@@ -101,9 +102,10 @@ pub struct DepartureRequest {
 pub struct DeparturePage {
     /// Departures in the order of their names.
     pub departures: Vec<AgedDeparture>,
-    /// Whether the page was full, so that further departures may follow the last one.
+    /// Whether the page reached its size limit, in which case more pages may follow.
     pub has_more: bool,
-    /// Time for which the sender has maintained its incomplete member list, in milliseconds. `None` if the list is
-    /// complete. Release 1.3.0 also sends `None` if it has not detected that members are missing.
+    /// Set if the sender's list of failed and left members may be incomplete. The value is how far back the sender's
+    /// records go, in milliseconds. `None` means that the list is complete, except from release 1.3.0, which sends
+    /// `None` whenever it has not noticed any missing members.
     pub loss_age_ms: Option<u64>,
 }

@@ -5,10 +5,10 @@
 //! stream     [244  length  label]  10  length, u32 big-endian  sealed(content)
 //! ```
 //!
-//! The label separates clusters that could otherwise merge by accident. It is not encrypted. On a stream, only the side
-//! that has opened the stream sends the label. The label is authenticated together with the content. On streams, the
-//! type and length before the content are authenticated as well. A message can therefore not be replayed in another
-//! cluster with the same keys. Nested labels and nested encryption are rejected.
+//! The label separates clusters that could otherwise merge by accident. The label is sent in plaintext, and on a stream
+//! only by the side that opened the connection. Encryption authenticates the label together with the content (on
+//! streams, also the type and the length). This prevents a message from being replayed in another cluster that has the
+//! same keys. Nested labels and nested encryption are rejected.
 //!
 //! To enable encryption in a running cluster, restart each member three times with different settings. First, members
 //! accept encrypted messages, but do not send them (`verify_incoming` and `verify_outgoing` are off). Then they send
@@ -170,8 +170,8 @@ impl Envelope {
         self.encrypt_frame(&self.label, frame, Vec::new())
     }
 
-    /// Encrypts the error message with which this agent rejects a stream. If the peer uses a different label, the
-    /// peer's label is used as the authenticated data. Otherwise the peer could not decrypt the error.
+    /// Encrypts the error reply for a rejected stream. If the stream was rejected for a wrong label, the reply is
+    /// authenticated with the peer's label instead of the local one, so that the peer can decrypt the reply.
     pub fn wrap_error(&self, frame: Vec<u8>, error: &WireError) -> Result<Vec<u8>, NoEntropy> {
         match error {
             WireError::Label(remote_label) => self.encrypt_frame(remote_label, frame, Vec::new()),

@@ -9,7 +9,7 @@ use super::msgpack::{DecodeError, value_sizes};
 /// Error that makes it impossible to find the end of the value. The connection has to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The value exceeds this size limit in bytes, or one of its headers announces a length that does.
+    /// The actual or announced size of the value exceeds the limit. Contains the limit in bytes.
     #[error("message is larger than {0} bytes")]
     TooLarge(usize),
     /// The value contains the byte 0xc1, which MessagePack does not use.

@@ -2,8 +2,9 @@
 //! members and HashiCorp agents can form one cluster.
 //!
 //! A message consists of a type byte and a MessagePack map. Data that only native members support is omitted, for
-//! example the digest in an ack. The stamps of events and the clocks of a cluster are the exception, because native
-//! members also use this dialect for joins and for suspects. They are additional fields, which other agents ignore.
+//! example the digest in an ack. Event timestamps and cluster clocks are an exception: they are sent as extra fields,
+//! which HashiCorp agents ignore. Native members need these fields, because they also use this dialect with each other,
+//! when they join and when the receiver is suspect.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -33,9 +34,9 @@ pub(crate) fn encode(message: &Message) -> Vec<u8> {
     }
 }
 
-/// Returns the size of a user event, query or query response in HashiCorp's dialect, in bytes. As in Serf, memberlist's
-/// type byte is not counted. Size limits apply to this size in both dialects, so that all members accept the same
-/// messages. The stamp of an event is not counted either.
+/// Returns the size of a user event, query or query response in HashiCorp's dialect, in bytes. The size excludes
+/// memberlist's type byte (as in Serf) and the timestamp of an event. Size limits are checked against this size even
+/// for native messages, so that all members accept the same messages.
 pub fn serf_encoded_size(message: &SerfMessage) -> usize {
     let bytes = match message {
         SerfMessage::UserEvent(event) => serf::write_user_event(event, None),

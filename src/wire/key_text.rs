@@ -1,5 +1,5 @@
-//! Encryption keys for code that only passes them on. Such code avoids [`Key`](super::seal::Key), whose ciphers would
-//! become part of `serf-ctl`.
+//! Text form of encryption keys, for code that passes keys around but never encrypts. Using [`Key`](super::seal::Key)
+//! there would link the AES code into the `serf-ctl` binary.
 
 use super::base64_text;
 use super::seal::KeyError;
@@ -26,8 +26,8 @@ impl KeyText {
         &self.0
     }
 
-    /// Returns a number that identifies the key during a rotation. The hash is not cryptographic, so send the number
-    /// only to receivers that may read the keys.
+    /// Returns a checksum that identifies the key during a key rotation. The hash is not cryptographic and leaks
+    /// information about the key, so send it only to receivers that are allowed to see the key.
     pub fn checksum(&self) -> u32 {
         (fnv1a(FNV_START, self.0.as_bytes()) >> 32) as u32
     }

@@ -27,7 +27,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Returns the name that stands in for a sender whose message has no name. HashiCorp agents from before 2020 do not
+    /// Returns the placeholder name for messages that lack the sender's name. HashiCorp agents from before 2020 do not
     /// send their name.
     pub fn placeholder_name() -> NodeName {
         NodeName::new("?").unwrap_or_else(|_| unreachable!("it is not empty"))
@@ -148,8 +148,8 @@ pub struct LeaveIntent {
     pub ltime: LamportTime,
     /// Name of the leaving member.
     pub node: NodeName,
-    /// Whether receivers remove the member from their membership tables. A receiver does so only after it has listed
-    /// the member as failed or left for a few seconds.
+    /// Whether receivers also delete the member from their membership tables (`force-leave -prune`). The deletion
+    /// happens after the member has been listed as failed or left for a few seconds.
     pub prune: bool,
 }
 
@@ -202,11 +202,11 @@ impl Query {
 /// Kind of a [`QueryResponse`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResponseKind {
-    /// The query has arrived, and a response may follow.
+    /// Acknowledges the query. A response may follow.
     Ack,
-    /// The query has arrived, and no response will follow. Native dialect only.
+    /// Acknowledges the query, and announces that no response will follow. Native dialect only.
     AckOnly,
-    /// The member has received the query, but will not respond to it. Native dialect only.
+    /// Announces that the member will not respond, so that the query's sender can stop waiting. Native dialect only.
     Declined,
     Payload,
 }
@@ -246,10 +246,10 @@ pub struct Relay {
 /// Id of a broadcast: a hash of its encoding in the native dialect.
 pub type BroadcastId = u64;
 
-/// Message of a tree broadcast. It tells the receiver to forward the broadcasts in the same datagram to a range of
-/// members on a ring, from the receiver's own position up to `end`.
+/// Forwarding instruction for a tree broadcast, in which all members are ordered on a hash ring. The receiver must
+/// forward the broadcasts in the same datagram to the members between its own ring position and `end`.
 ///
-/// The range always starts at the receiver, so that a forged message cannot choose the start of the range.
+/// The message has no start position, so a forged message cannot make the range start anywhere but at the receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forward {
     pub ring: u8,
@@ -261,8 +261,8 @@ pub struct Forward {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IHave {
     pub ids: Vec<BroadcastId>,
-    /// Whether the receiver has to respond with an IHAVE that lists which of these broadcasts it has too. Broadcasts in
-    /// the same datagram are processed first, so that the response includes their ids.
+    /// Whether the receiver must confirm which of these broadcasts it has, by responding with its own IHAVE. The
+    /// receiver first processes any broadcasts in the same datagram, so that the response includes them.
     pub wants_response: bool,
 }
 
@@ -288,8 +288,9 @@ pub struct QueryAge {
     pub age_ms: u32,
 }
 
-/// Time on the clock with which the sender stamps its events. It accompanies acks, so that a clock that is behind or
-/// missing is corrected within seconds, and not only by the next sync.
+/// Current time of the cluster-wide clock that the sender uses to timestamp user events. The message is piggybacked on
+/// acks. A receiver whose clock is behind or unset can thus catch up within seconds, without waiting for the next state
+/// sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterClock([u8; Stamp::BYTES]);
 
@@ -298,7 +299,7 @@ impl ClusterClock {
         ClusterClock(stamp.to_bytes())
     }
 
-    /// Returns `None` if the message is invalid.
+    /// Decodes the id and the time of the clock. Returns `None` if the message is invalid.
     pub fn stamp(self) -> Option<Stamp> {
         Stamp::from_bytes(&self.0)
     }

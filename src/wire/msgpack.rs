@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a raw byte.
     pub(crate) fn read_raw_byte(&mut self) -> Result<u8, DecodeError> {
-        // `ok_or` would create and drop an error for each byte in a program that is optimised for size.
+        // Avoid `ok_or` here. In a size-optimised build, it would construct and drop an error for every byte read.
         let Some((&first, rest)) = self.rest.split_first() else { return Err(DecodeError::UnexpectedEnd) };
         self.rest = rest;
         Ok(first)
@@ -211,8 +211,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Returns a reader for the next value, and skips that value. The caller can thus continue after a value with
-    /// unexpected content.
+    /// Returns a separate reader for the next value, and advances past that value. If the value turns out to be
+    /// invalid, the caller can still continue with the following one.
     pub(crate) fn next_value(&mut self) -> Result<Reader<'a>, DecodeError> {
         let start = self.rest;
         self.skip_value()?;
@@ -288,7 +288,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Creates a writer whose output begins with the type of a message.
+    /// Creates a writer whose output begins with the message type byte `tag`.
     pub(crate) fn with_type(tag: u8) -> Self {
         Writer { out: vec![tag] }
     }
@@ -314,8 +314,8 @@ impl Writer {
         if elements == 0 { self.out.extend_from_slice(NIL) } else { self.write_list_len(elements) }
     }
 
-    /// Writes bytes or a string with MessagePack's old "raw" type, as HashiCorp agents do. `rmp` is not used here,
-    /// because it would write some strings as `str 8`.
+    /// Writes bytes or a string with MessagePack's old "raw" type, as HashiCorp agents do. The header is written by
+    /// hand, because `rmp` would use the newer `str 8` type for some lengths.
     pub(crate) fn write_bytes(&mut self, bytes: &[u8]) {
         let len = bytes.len();
         match u16::try_from(len) {

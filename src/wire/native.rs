@@ -80,8 +80,8 @@ messages! {
     }
 }
 
-/// Type byte of the prefix that contains the stamp of a user event. The event follows in the encoding that all releases
-/// read, so the same buffer can be sent with or without the prefix.
+/// Type byte of an optional prefix that carries the timestamp of a user event. The event follows the prefix in its
+/// usual encoding, so the same buffer can be sent to older releases by skipping the prefix.
 const STAMPED: u8 = 0x96;
 
 pub(crate) fn encode(message: &Message) -> Vec<u8> {
@@ -105,7 +105,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Message, WireError> {
     }
 }
 
-/// Returns an encoded message without its stamp, if it has one.
+/// Strips the timestamp prefix from an encoded message. A message without the prefix is returned unchanged.
 pub(crate) fn without_stamp(bytes: &[u8]) -> &[u8] {
     match bytes {
         [STAMPED, rest @ ..] => rest.get(Stamp::BYTES..).unwrap_or_default(),

@@ -12,7 +12,7 @@ const CONFLICT_RESPONSE: u8 = 6;
 /// Member statuses in the order of Serf's `MemberStatus`, whose numeric values start at 1.
 const STATUSES: [Status; 4] = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];
 
-/// Member that uses the disputed name, according to a response to `_serf_conflict`.
+/// Response to the name conflict query `_serf_conflict`: the member that the responder lists under the disputed name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NameHolder {
     pub addr: SocketAddr,

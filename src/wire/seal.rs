@@ -7,12 +7,13 @@
 //! This agent sends version 1. Version 0, in which the text is padded to complete blocks (PKCS #7), is accepted but not
 //! sent. `envelope` decides which messages are encrypted.
 //!
-//! Encryption does not prevent replay attacks, as in memberlist: a recorded message can be decrypted again later.
-//! An agent ignores a replayed broadcast only if the incarnation or the Lamport time shows that it is outdated:
+//! As in memberlist, encryption does not prevent replay attacks: a recorded message still decrypts if it is sent again
+//! later. An agent ignores a replayed broadcast only if the incarnation or the Lamport time shows that the broadcast is
+//! outdated:
 //!
 //! | broadcast | ignored by |
 //! | --- | --- |
-//! | user event, query, key change | an agent that has received the broadcast and has been running since |
+//! | user event, query, key change | an agent that has received the broadcast and has not restarted since |
 //! | query, key change | an agent that started later, and joined through a member that had received the broadcast |
 //! | user event | an agent that joined later without `-replay`, or whose snapshot has recorded the event |
 //! | state of a member | an agent that has the same or a newer state of this member |
@@ -48,8 +49,8 @@ pub const OVERHEAD: usize = VERSION_SIZE + NONCE_SIZE + TAG_SIZE;
 /// Maximum number of bytes that encryption adds to a message, in any format version that this agent accepts.
 pub const MAX_OVERHEAD: usize = OVERHEAD + BLOCK_SIZE;
 
-/// Maximum number of keys in a keyring. The limit is high because Serf has none, and some users never remove old keys.
-/// A limit is still needed, because a message from another cluster is tried with every key.
+/// Maximum number of keys in a keyring. The limit is high, because HashiCorp's Serf has no limit and some users never
+/// remove old keys. A limit is still needed, because each undecryptable message costs one decryption attempt per key.
 pub const MAX_KEYS: usize = 1024;
 
 /// Encryption key. Erased from memory when dropped, and never contained in debug output.
@@ -98,7 +99,7 @@ pub enum KeyError {
     /// The keyring already contains [`MAX_KEYS`] keys.
     #[error("the keyring is full: at most {MAX_KEYS} keys")]
     Full,
-    /// The keyring contains a key that the requesting rotation does not know.
+    /// A key rotation found an unexpected key in the keyring, which suggests that another key change is in progress.
     #[error("another change of the key is in progress")]
     OtherChange,
 }
@@ -271,7 +272,8 @@ impl Keyring {
         std::iter::once(&*self.primary).chain(self.others.iter().map(|key| &**key))
     }
 
-    /// Returns a number that is equal for keyrings with the same primary key, and the same other keys in any order.
+    /// Returns a checksum of the keyring. It depends on the set of keys and on which key is primary, but not on the
+    /// order of the other keys.
     pub fn checksum(&self) -> u32 {
         let hash = |key: &Key| crc32fast::hash(key.to_base64().as_bytes());
         self.keys().map(hash).fold(hash(self.primary()), u32::wrapping_add)

@@ -1,8 +1,9 @@
-//! Encoding of the clocks of a cluster, and of the stamps of the events in a sync.
+//! Encoding of the timestamps (*stamps*) of user events in a state sync, and of the cluster-wide clocks that these
+//! timestamps refer to.
 //!
-//! A [`ClusterView`] is encoded as one byte for its [`ClusterAttachment`], followed by the clock readings. In the native
-//! dialect, each sync message has a second message type for receivers that support stamps. Its body begins with this
-//! prefix:
+//! A [`ClusterView`] is encoded as one byte for its [`ClusterAttachment`], followed by the clock readings. In the
+//! native dialect, each sync message has a variant with a different type byte, which is sent to receivers that support
+//! timestamps. The body of that variant begins with this prefix:
 //!
 //! ```text
 //! length of view, u16   view   number of stamps, u32   one stamp for each event, or zeros
@@ -17,7 +18,7 @@ use super::stream_message::StreamMessage;
 use crate::model::{ClockReading, ClusterAttachment, ClusterView, MAX_CLUSTER_CLOCKS, Stamp};
 use std::sync::Arc;
 
-/// Maximum size of the readings in a view, in bytes.
+/// Maximum total size of the encoded clock readings in a `ClusterView`, in bytes.
 pub(super) const MAX_READINGS_BYTES: usize = MAX_CLUSTER_CLOCKS * ClockReading::BYTES;
 /// All values of [`ClusterAttachment`], indexed by their encoding.
 const STANDINGS: [ClusterAttachment; 4] = [
@@ -35,7 +36,7 @@ pub(super) fn encode_view(view: &ClusterView) -> Vec<u8> {
     bytes
 }
 
-/// Returns `None` if the bytes are not a valid view.
+/// Decodes a member's readings of the cluster clocks. Returns `None` if the bytes are invalid.
 pub(super) fn decode_view(bytes: &[u8]) -> Option<ClusterView> {
     let (attachment, readings) = bytes.split_first()?;
     let attachment = *STANDINGS.get(usize::from(*attachment))?;
@@ -46,8 +47,8 @@ pub(super) fn decode_view(bytes: &[u8]) -> Option<ClusterView> {
     Some(ClusterView { attachment, clocks })
 }
 
-/// Appends the prefix with the cluster clocks and the event stamps, if the message contains its sender's clocks.
-/// Returns whether the prefix was appended.
+/// Appends a prefix with the sender's cluster clocks and the timestamps of the events in `message`. Writes nothing if
+/// the message has no cluster clocks. Returns whether the prefix was appended.
 pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
     let history = match message {
         StreamMessage::PushPull(state) => Some(&state.event_history),
@@ -66,7 +67,7 @@ pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
     };
     let Some(view) = view.map(encode_view) else { return false };
     let events = history.map_or(&[][..], |history| &history.events);
-    // The lengths fit, because the numbers of clocks and of stored events are limited.
+    // The casts cannot truncate, because the numbers of clocks and of stored events are limited.
     out.extend((view.len() as u16).to_le_bytes());
     out.extend(view);
     out.extend((events.len() as u32).to_le_bytes());
@@ -76,7 +77,7 @@ pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
     true
 }
 
-/// Cluster clocks and event stamps, decoded from the beginning of a sync message.
+/// Cluster clocks and event timestamps, decoded from the beginning of a sync message.
 pub(super) struct Prefix<'a> {
     view: ClusterView,
     stamps: &'a [u8],
@@ -96,7 +97,7 @@ impl<'a> Prefix<'a> {
         split().ok_or_else(|| WireError::Malformed { what: "sync", why: "its clocks are invalid".into() })
     }
 
-    /// Adds the clocks and the stamps to the message that has followed the prefix.
+    /// Copies the cluster clocks and event timestamps from this prefix into the decoded message.
     pub(super) fn apply_to(&self, message: &mut StreamMessage) {
         match message {
             StreamMessage::PushPull(state) => self.apply_to_history(Some(&mut state.event_history)),

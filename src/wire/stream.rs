@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The tag is a native message type, so the first byte distinguishes this dialect from HashiCorp's, which uses
-//! memberlist's framing. The buffer for a message grows only as bytes arrive, up to [`MAX_FRAME`]. The announced length
-//! allocates no memory.
+//! memberlist's framing. No memory is allocated for the announced length in advance: the buffer for a message grows
+//! only as bytes arrive, up to [`MAX_FRAME`].
 
 use super::datagram::{Dialect, check_dialect};
 use super::delta::DeltaMessage;
@@ -32,7 +32,7 @@ const ROWS: u8 = 0xa8;
 const DONE: u8 = 0xa9;
 const DEPARTURE_REQUEST: u8 = 0xaa;
 const DEPARTURE_PAGE: u8 = 0xab;
-/// Bit in the message type that is set if the body begins with the cluster clocks and event stamps (see `stamps`).
+/// Flag in the type byte. If it is set, the body begins with cluster clocks and event timestamps (see `stamps`).
 const WITH_STAMPS: u8 = 0x10;
 
 const HEADER: usize = 9;
@@ -41,8 +41,9 @@ const HEADER: usize = 9;
 /// only after decryption.
 pub const MAX_SEALED_FRAME: usize = HEADER + MAX_FRAME + super::seal::MAX_OVERHEAD;
 
-/// Encodes a message. Delta syncs and departures exist only in the native dialect, so `dialect` does not apply to them.
-/// A message of a sync has the stamps of its events if, and only if, it has the clocks of the sender's cluster.
+/// Encodes a message. `dialect` is ignored for delta sync and departure messages, which exist only in the native
+/// dialect. The event timestamps of a sync message are encoded only if the message includes the sender's cluster
+/// clocks.
 pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
     if dialect == Dialect::Hashicorp
         && let Some(frame) = hashicorp::stream::encode(message)
@@ -148,7 +149,7 @@ pub fn decode(buffer: &[u8]) -> Result<Option<StreamMessage>, WireError> {
     StreamReader::default().read_message(buffer)
 }
 
-/// Returns the type that a message would have without stamps.
+/// Returns the message type without the `WITH_STAMPS` flag. Types that cannot have the flag are returned unchanged.
 fn base_type(tag: u8) -> u8 {
     match tag & !WITH_STAMPS {
         base @ (PUSH_PULL | HELLO | COMPARE | IDS | ROWS) => base,
@@ -291,7 +292,8 @@ mod tests {
             let mut frame = encode(Dialect::Native, &push_pull(3));
             let i = at.index(frame.len());
             frame[i] ^= 1 << bit;
-            // If the length has increased, the reader waits for more bytes. All other changes cause an error.
+            // If the flipped bit increases the length field, the reader waits for more bytes. Any other flipped bit
+            // causes an error.
             prop_assert!(!matches!(decode(&frame), Ok(Some(_))));
         }
 
@@ -300,7 +302,7 @@ mod tests {
             let mut buffer = vec![tag];
             buffer.extend(b);
             let _ = decode(&buffer);
-            // A valid header makes the decoder process the body.
+            // Set the correct length and checksum, so that the random body reaches the decoder.
             if buffer.len() >= HEADER {
                 let len = (buffer.len() - HEADER) as u32;
                 let crc = checksum(tag, &buffer[HEADER..]);

@@ -8,8 +8,8 @@ use super::msgpack::{Reader, Writer};
 use crate::model::{MAX_META_LEN, Meta, Tags, TagsError};
 use std::collections::BTreeMap;
 
-/// First byte of encoded tags (`tagMagicByte`). Data that starts with another byte comes from an agent with Serf
-/// protocol 2 or older, and contains only that agent's role.
+/// First byte of encoded tags (`tagMagicByte` in Serf). Agents with Serf protocol 2 or older send no such byte: their
+/// metadata is just the name of their role.
 const TAG_MAGIC: u8 = 255;
 
 impl Meta {

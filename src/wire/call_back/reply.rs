@@ -1,29 +1,30 @@
-//! Responses to the request for a call back.
+//! Responses to a call-back request, in which a host that wants to join asks a member to ping it.
 
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
-/// Reply of a member. The order of the variants and of their fields is part of the protocol.
+/// A member's reply to a call-back request. The order of the variants and of their fields is part of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallBackReply {
-    /// The name is free, and the member sends its pings.
+    /// The requested node name is not in use, and the member will ping the new host.
     Accepted {
-        /// Checksum of the member's keyring. A host that can decrypt the reply may still lack one of the keys.
+        /// Checksum of the member's keyring, which lets the new host check that it has all keys. Being able to decrypt
+        /// the reply only proves that the host has one of them.
         keys_checksum: u32,
-        /// Addresses of some members, beginning with the one that replies.
+        /// Addresses of some cluster members. The first address is that of the replying member.
         seeds: Vec<SocketAddr>,
     },
-    /// A member at another address has the name.
+    /// The requested node name is already used by a member at a different address.
     NameTaken {
         at: SocketAddr,
-        /// Whether that member has neither failed nor left.
+        /// Whether the member that uses the name is still active, that is, has neither failed nor left.
         is_active: bool,
     },
-    /// The request names another IP address than the one that its connection comes from.
+    /// The IP address in the request differs from the source address of the TCP connection.
     WrongSource { seen: IpAddr },
 }
 
-/// Meaning of the message with which an agent responds to a request.
+/// Decoded response to a call-back request: either a reply, or the reason why the agent did not process the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallBackResponse {
     Reply(CallBackReply),

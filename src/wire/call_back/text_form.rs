@@ -19,9 +19,11 @@ const BEFORE_SEEN_IP: &str = "the connection comes from ";
 const BEFORE_STATED_IP: &str = ", not from ";
 const AFTER_STATED_IP: &str = "; set -bind";
 
-/// End of the error with which releases before 1.2.0 refuse the request, like any ping for another name.
+/// Suffix of the error message from releases before 1.2.0. These releases do not support call backs, and reject the
+/// request as a ping for the wrong node name.
 const END_OF_TOO_OLD: &str = "', not '_serf_call_back'";
-/// End of the error of an agent that lacks the key. The first word differs between this program and HashiCorp's.
+/// Suffix of the error message from an agent that cannot decrypt the request. The first word of the message is left
+/// out, because it differs between this program and HashiCorp's Serf.
 const END_OF_CANNOT_DECRYPT: &str = " installed keys could decrypt the message";
 
 /// Returns whether the sender of the request can read only the text form.
@@ -55,7 +57,8 @@ pub(super) fn read_acceptance(payload: &[u8]) -> Option<CallBackReply> {
     Some(CallBackReply::Accepted { keys_checksum: keys_checksum.parse().ok()?, seeds: seeds? })
 }
 
-/// Parses an error message. A name can contain any of the sentences, so only the text after the name is examined.
+/// Parses the text of an error reply. The text can include a node name, and that name could itself contain one of the
+/// known phrases. The parser therefore matches only the text after the name.
 pub(super) fn read_error(text: &str) -> Option<CallBackResponse> {
     if text.ends_with(END_OF_TOO_OLD) {
         return Some(CallBackResponse::TooOld);
@@ -141,7 +144,8 @@ mod tests {
         }
     }
 
-    /// An agent that cannot decrypt a request does not know that it is a call back, so it cannot reply with a type.
+    /// An agent that cannot decrypt a request cannot recognize it as a call back. The agent therefore sends a generic
+    /// error text instead of a `CallBackReply`.
     #[test]
     fn this_release_reports_a_missing_key_like_the_earlier_ones() {
         let message = error(&WireError::Undecryptable.to_string());

@@ -76,7 +76,8 @@ fn request(from: &Envelope, to: &Envelope) -> Result<Option<StreamMessage>, Wire
     read(to, Side::Opener, &from.wrap_request(frame(&message())).unwrap())
 }
 
-/// Returns the error with which `to` rejects a stream of `from`, and the response as `from` decodes it.
+/// Sends a request from `from` that `to` rejects. Returns the error on the side of `to`, and the result of decoding the
+/// error reply on the side of `from`.
 fn refusal(from: &Envelope, to: &Envelope) -> (WireError, Result<Option<StreamMessage>, WireError>) {
     let error = request(from, to).unwrap_err();
     let response = to.wrap_error(frame(&StreamMessage::Error(error.to_string())), &error).unwrap();
@@ -158,7 +159,8 @@ fn rejected_initiator_receives_the_reason() {
         let (error, response) = refusal(&from, &to);
         assert_eq!(response, Ok(Some(StreamMessage::Error(error.to_string()))));
     }
-    // With different keys, the response cannot be decrypted, which shows the reason as well.
+    // With different keys, the initiator cannot decrypt the error reply, but its own decryption error reveals the
+    // cause.
     let (error, response) = refusal(&sealing(), &with_keys([key(32, 2)]));
     assert_eq!((error, response), (WireError::Undecryptable, Err(WireError::Undecryptable)));
     let (error, response) = refusal(&sealing(), &plain());

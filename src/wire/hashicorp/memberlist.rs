@@ -156,7 +156,8 @@ pub(crate) fn read_alive(r: &Record, name: &str) -> Result<Alive, DecodeError> {
         node: r.field(name).read_node_name()?,
         addr: SocketAddr::new(r.field("Addr").read_ip()?, r.field("Port").read_int()?),
         meta: r.field("Meta").read_bytes()?.to_vec(),
-        // An incomplete list of versions counts as an empty one, which the membership table rejects.
+        // If the list of protocol versions is too short, set all versions to zero. The membership table then rejects
+        // the member.
         versions: versions.first_chunk().copied().map_or_else(Versions::default, Versions::from_bytes),
     })
 }

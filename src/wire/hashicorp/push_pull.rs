@@ -4,10 +4,11 @@
 //! # Intents
 //!
 //! Serf's part contains the Lamport time T of each member's latest intent, and a list of the members that have left.
-//! HashiCorp agents infer a leave intent at T + 1 for each listed member, and a join intent at T for all others. The
-//! dialect has no way to say that a member is still leaving. This agent therefore lists leaving members too, and sends
-//! T - 1 for them, so that HashiCorp agents infer the real leave intent at T. For members that have already left, this
-//! agent sends T unchanged, as HashiCorp agents do.
+//! HashiCorp agents infer a leave intent at T + 1 for each listed member, and a join intent at T for all others.
+//!
+//! The dialect cannot express that a member is still in the process of leaving. This agent therefore adds leaving
+//! members to the list too, with the time T - 1, so that HashiCorp agents infer the real leave intent at T. For members
+//! that have already left, this agent sends T unchanged, as HashiCorp agents do.
 
 use super::memberlist::read_alive;
 use super::serf::{read_user_event, write_stamp};
@@ -30,8 +31,8 @@ const SERF_PART: u8 = 2;
 /// members exist because memberlist removes failed members before Serf does.
 const MAX_EXTRA_NAMES: usize = 16_384;
 
-/// Only events from this many of the latest Lamport times are sent. HashiCorp agents accept events from the last 512
-/// Lamport times. The window is smaller than that, because the receiver's clock may be slightly ahead.
+/// Maximum age of the user events in a push/pull, in Lamport clock ticks. HashiCorp agents accept events that are up to
+/// 512 ticks old. This limit is lower, because the receiver's clock may be slightly ahead.
 const EVENT_WINDOW: u64 = 480;
 
 /// Header of a push/pull, which precedes the rows.

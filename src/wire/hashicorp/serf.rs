@@ -109,7 +109,8 @@ pub(super) fn write_user_event(m: &UserEvent, stamp: Option<Stamp>) -> Vec<u8> {
     w.out
 }
 
-/// Adds the field with the stamp of an event, if there is a stamp. The short name keeps the field at 16 bytes.
+/// Writes the timestamp of a user event, if the event has one. The field name is a single letter, so that the whole
+/// field takes only 16 bytes.
 pub(super) fn write_stamp(w: &mut Writer, stamp: Option<Stamp>) {
     if let Some(stamp) = stamp {
         w.field("S").write_bytes(&stamp.to_bytes());

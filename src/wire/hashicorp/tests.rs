@@ -114,7 +114,8 @@ fn recorded_streams_are_decoded_when_complete() {
         };
         *kinds.entry(kind).or_default() += 1;
         if !matches!(message, StreamMessage::PushPull(_)) && bytes[0] != compression::COMPRESSED {
-            // In a push/pull, the order of the members is random, and most entries of the list of 512 events are nil.
+            // Push/pulls are excluded from this byte-for-byte comparison. HashiCorp agents list the members in random
+            // order, and send all 512 slots of their event buffer, most of them nil.
             assert_eq!(framing::encode(Dialect::Hashicorp, &message), bytes);
         }
     }
@@ -140,7 +141,7 @@ fn recorded_push_pull_contains_members_that_left() {
     );
 }
 
-/// Returns the message as it is after encoding and decoding in this dialect, which does not support all fields.
+/// Returns the expected result of a round trip through HashiCorp's dialect, which does not preserve all fields.
 fn as_encoded(message: Message) -> Message {
     let canonical = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
     let encoded_kind = |kind| if kind == ResponseKind::Payload { kind } else { ResponseKind::Ack };
@@ -332,8 +333,8 @@ fn invalid_members_are_skipped() {
     assert_eq!(m.skipped.first, "a member: node name is empty");
 }
 
-/// Encodes a push/pull with three entries of each kind. `spoil` can replace a value: it receives the kind of the value
-/// and the index of the entry, and returns whether it has written another value.
+/// Encodes a push/pull with three entries of each kind, and lets the callback `spoil` corrupt values. `spoil` receives
+/// the kind of the value and the index of the entry. If it writes a replacement, it returns true.
 fn push_pull_with_invalid_value(spoil: &dyn Fn(&mut Writer, &str, usize) -> bool) -> Vec<u8> {
     let put = |w: &mut Writer, kind: &str, i: usize, value: &dyn Fn(&mut Writer)| {
         if !spoil(w, kind, i) {
@@ -461,7 +462,7 @@ fn excessive_announced_sizes_are_rejected_early() {
         assert!(matches!(framing::decode(&bytes), Err(WireError::TooLong { .. })));
     }
     assert_eq!(framing::decode(&header(5, 5)), Ok(None));
-    // A single row without an end.
+    // A single row that never ends: 10,000 nested lists.
     let endless = [header(1, 0), [0x91].repeat(10_000)].concat();
     assert!(matches!(framing::decode(&endless), Err(WireError::TooLong { .. })));
     let bomb = compression::compress(vec![0; 20 << 20]);

@@ -63,7 +63,7 @@ pub struct PushPull {
     pub skipped: SkippedEntries,
 }
 
-/// Invalid entries of a message. They are skipped, so that the valid ones can be used.
+/// Summary of the invalid entries that the decoder has skipped in order to use the rest of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SkippedEntries {
     pub count: usize,
@@ -81,14 +81,15 @@ pub struct EventHistory {
     /// Recent user events, ordered by Lamport time. They are shared with the sender's history to avoid copies.
     #[serde(deserialize_with = "crate::wire::bounded::deserialize_events")]
     pub events: Vec<Arc<UserEvent>>,
-    /// Clocks of the sender's cluster. `None` if the sender or the receiver does not support stamps.
+    /// The sender's readings of the cluster-wide clocks that timestamp user events. `None` if the sender or the
+    /// receiver does not support event timestamps.
     #[serde(skip)]
     pub cluster: Option<ClusterView>,
 }
 
 impl EventHistory {
     /// Splits the history into chunks of up to `max_events` events, ordered by Lamport time. Returns at least one
-    /// chunk, because the Lamport clocks are needed even without events. The chunks lack the clocks of the cluster.
+    /// chunk, because the Lamport clocks are needed even without events. The field `cluster` is `None` in all chunks.
     pub fn into_chunks(self, max_events: usize) -> impl Iterator<Item = EventHistory> {
         let EventHistory { event_ltime, query_ltime, mut events, cluster: _ } = self;
         events.sort_by_key(|event| event.ltime);

@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 const KEY_REQUEST: u8 = 7;
 const KEY_RESPONSE: u8 = 8;
 
-/// Place where a member keeps changes of its keys.
+/// Whether a member saves changes to its keyring on disk, or keeps them only in memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyStorage {
     /// The member writes each change to its keyring file before the change takes effect.
@@ -45,10 +45,10 @@ impl KeyStorage {
 /// Request to change a key (`keyRequest` in Serf).
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyRequest {
-    /// Key, whose size has not been checked.
+    /// Raw bytes of the key. The length has not been validated yet.
     pub key: Zeroizing<Vec<u8>>,
-    /// Checksums of the old keys and the new key of the rotation that sends the request. `None` for a change that is
-    /// not part of a rotation.
+    /// Checksums of the keys that a key rotation expects: the old keys and the new key. A member that has any other key
+    /// rejects the request. `None` if the request is not part of a rotation.
     pub known_keys: Option<Vec<u32>>,
 }
 
@@ -69,7 +69,7 @@ pub struct NodeKeyResponse {
     pub keys: Vec<String>,
     /// Primary key of the member in base64. Only for `list-keys`.
     pub primary: String,
-    /// Place where the member keeps its keys. Only for `list-keys`.
+    /// Whether the member saves its keys in a file or only in memory. Only for `list-keys`.
     pub storage: KeyStorage,
 }
 
@@ -87,7 +87,8 @@ pub fn write_key_request(key: &[u8]) -> Vec<u8> {
     w.out
 }
 
-/// Encodes the key request of a rotation. HashiCorp's agents and releases before 1.3.0 ignore the field `KnownKeys`.
+/// Encodes a key request that is part of a key rotation. HashiCorp's agents and releases before 1.3.0 ignore the extra
+/// field `KnownKeys`.
 pub fn write_rotation_request(key: &[u8], known_keys: &[u32]) -> Vec<u8> {
     let mut w = Writer::start_message(KEY_REQUEST, 2);
     w.field("Key").write_bytes(key);
@@ -108,7 +109,8 @@ pub fn read_key_request(bytes: &[u8]) -> Result<KeyRequest, Problem> {
     })
 }
 
-/// Encodes a response to a key query. The fields have the same order as in Serf, which ignores `Saved`.
+/// Encodes a response to a key query, with the fields in the same order as in Serf. HashiCorp's agents ignore the extra
+/// field `Saved`.
 pub fn write_key_response(response: &NodeKeyResponse) -> Vec<u8> {
     let saved = response.storage.to_saved();
     let mut w = Writer::start_message(KEY_RESPONSE, 4 + usize::from(saved.is_some()));
@@ -152,7 +154,7 @@ mod tests {
         assert_eq!(bytes, b"\x07\x81\xa3Key\xb00123456789abcdef");
         assert_eq!(**read_key_request(&bytes).unwrap().key, *b"0123456789abcdef");
         assert_eq!(write_key_request(b""), b"\x07\x81\xa3Key\xa0");
-        // Key as nil, as binary data and as a string, and a request without the field.
+        // The key is encoded as nil, as binary data, and as a string. The last request has no `Key` field.
         for (bytes, key) in [
             (&b"\x07\x81\xa3Key\xc0"[..], &b""[..]),
             (b"\x07\x81\xa3Key\xc4\x02\xff\x00", b"\xff\x00"),

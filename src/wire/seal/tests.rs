@@ -14,12 +14,12 @@ pub(crate) fn seal(key: &Key, data: &[u8], plain: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Encrypts a message in the version that this agent only accepts.
+/// Encrypts a message in the padded format (version 0), which this agent accepts but never sends.
 pub(crate) fn seal_padded(key: &Key, data: &[u8], plain: &[u8]) -> Vec<u8> {
     let count = BLOCK_SIZE - plain.len() % BLOCK_SIZE;
     let padded = [plain, &vec![count as u8; count]].concat();
     let mut sealed = seal(key, data, &padded);
-    // The version is not authenticated.
+    // The authentication tag does not cover the version byte, so the byte can be changed after encryption.
     sealed[0] = PADDED_VERSION;
     sealed
 }
@@ -108,7 +108,7 @@ fn keys_have_three_sizes_and_are_hidden_in_debug_output() {
     let key = Key::from_base64(text).unwrap();
     assert_eq!((&**key.to_base64(), &key), (text, &Key::new(b"ebbce64e6fa0dd80").unwrap()));
     assert_ne!(key, super::tests::key(16, 1));
-    // Line breaks that shells and editors append.
+    // Trailing line breaks are accepted, because shells and editors append them.
     for ended in [format!("{text}\n"), format!("{text}\r\n")] {
         assert_eq!(Key::from_base64(&ended).as_ref(), Ok(&key));
     }
