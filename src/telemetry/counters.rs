@@ -2,7 +2,7 @@
 
 use super::metric_types::{Counter, Metric, Value, metrics};
 
-/// End of each key in the group `counters` of `serf info`.
+/// Suffix of every key in the `counters` group of `serf info`.
 const STATS_KEY_SUFFIX: &str = "_total";
 
 /// Returns the key of a counter in `serf info`.
@@ -10,7 +10,8 @@ pub(crate) fn stats_key(name: &str) -> String {
     [name, STATS_KEY_SUFFIX].concat()
 }
 
-/// Returns the name of the counter that has this key in `serf info`. The counter may be unknown to this release.
+/// Extracts the counter name from a key of `serf info`. The name is not validated, because an agent of another release
+/// may have other counters.
 pub(crate) fn parse_stats_key(key: &str) -> Option<&str> {
     key.strip_suffix(STATS_KEY_SUFFIX)
 }
@@ -22,8 +23,8 @@ macro_rules! counters {
     ($($constant:ident = $name:literal $(as $serf:literal)? $(is $mark:ident)?, $help:literal;)+) => {
         metrics! { ALL, Counter(Counter): $($constant = $name $(as $serf)?, $help;)+ }
 
-        /// Names of the counters of messages and events that the agent has discarded because a queue was full. The list
-        /// is separate from [`ALL`], so that `serf-ctl` does not contain the descriptions.
+        /// Names of the counters that count messages and events dropped because a queue was full. The names are listed
+        /// separately from [`ALL`], so that `serf-ctl` can use them without linking in all metric descriptions.
         pub(crate) const LOSSES: &[&str] = &[$($(counters!(@name_of $mark $name),)?)+];
     };
 }

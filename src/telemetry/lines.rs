@@ -20,7 +20,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum length of a message, in bytes. Longer messages are cut and end with `…`.
 pub(super) const MAX_MESSAGE_LEN: usize = 4096;
-/// Length that most messages do not exceed, in bytes. Each event is logged, so its buffer should not have to grow.
+/// Initial capacity of the buffer for a log message, in bytes. Most messages fit without a reallocation, which matters
+/// because every event is logged.
 const USUAL_MESSAGE_LEN: usize = 128;
 /// Maximum number of recent lines that are stored, so that `serf monitor` can show them when it connects.
 pub(super) const RECENT_LINES: usize = 512;
@@ -79,7 +80,7 @@ pub(super) type Monitor = Box<dyn Fn(&Arc<LogLine>) + Send>;
 pub(super) struct LogBuffer {
     pub(super) zone: TimeFormatter,
     pub(super) state: Lock<State>,
-    /// Number of dropped lines that the log has not reported yet.
+    /// Number of lines dropped since the last "log lines were dropped" warning.
     pub(super) dropped: AtomicUsize,
 }
 
@@ -194,7 +195,7 @@ fn escape_control_chars(message: &str) -> Cow<'_, str> {
 /// `log` crate, which must let through the more verbose lines that `serf monitor` can show.
 pub(super) fn build_filter(level: LevelFilter, directives: Option<&str>) -> env_logger::Logger {
     let mut builder = env_logger::Builder::new();
-    // At the level TRACE, mio would log each time a thread waits.
+    // Limit mio to INFO. At the level TRACE, mio would log a line each time a thread polls.
     builder.filter_level(level).filter_module("mio", level.min(LevelFilter::Info));
     if let Some(directives) = directives {
         builder.parse_filters(directives);

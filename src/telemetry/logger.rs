@@ -34,7 +34,7 @@ const PRINT_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// Whether lines begin with their priority for the journal.
+    /// Whether the output goes to the systemd journal. If so, lines start with a priority prefix such as `<3>`.
     pub is_journal: bool,
     /// Log level for the terminal. It can be changed later with [`Logger::set_level`].
     pub level: LevelFilter,
@@ -145,7 +145,7 @@ impl Logger {
         self.ended.recv_deadline(deadline) == Err(RecvTimeoutError::Disconnected)
     }
 
-    /// Returns whether the log thread has received all lines.
+    /// Returns whether the log thread has taken all lines from its queue.
     #[cfg(test)]
     pub(super) fn queue_is_empty(&self) -> bool {
         self.queue.len() == 0

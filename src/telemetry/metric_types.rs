@@ -11,15 +11,15 @@ use std::time::Duration;
 /// Maximum number of different names in a [`CounterFamily`]. Further names are counted together as [`OTHERS`], because
 /// names come from the network and could otherwise use up the memory.
 const MAX_NAMES: usize = 64;
-/// Label of the counter that a full [`CounterFamily`] uses for each new name.
+/// Label of the catch-all counter, which counts all new names once a [`CounterFamily`] is full.
 const OTHERS: &str = "_other";
 /// Maximum length of a name in a [`CounterFamily`], in bytes. Longer names are cut.
 const MAX_NAME_LEN: usize = 64;
 
 /// Counter that only increases.
 ///
-/// It has the size of a pointer, because 32-bit MIPS processors (in many routers) have no larger atomic types. On these
-/// processors, the counter restarts at zero after 2^32. Monitoring programs treat this like a restart of the agent.
+/// The counter is pointer-sized, because the 32-bit MIPS processors in many routers have no 64-bit atomics. On these
+/// processors, the counter wraps to zero at 2^32. Monitoring systems treat the wraparound like a restart of the agent.
 #[derive(Debug)]
 pub struct Counter(AtomicUsize);
 
@@ -232,7 +232,7 @@ pub enum Value {
     Sample(&'static Sample),
     CounterFamily(&'static CounterFamily),
     GaugeFamily(&'static GaugeFamily),
-    /// Gauges that are computed for each scrape, so that only Prometheus receives them.
+    /// Gauges that are computed only when Prometheus scrapes the agent. They are not sent to statsd or statsite.
     ScrapedFamily(&'static GaugeFamily),
     /// Process metric that only Prometheus receives, under the name that Prometheus client libraries use for it. The
     /// reported value is the gauge divided by the second field.
@@ -247,9 +247,9 @@ impl Metric {
         std::iter::once(self.name).chain(older_names::old_metric_names(self.name))
     }
 
-    /// Returns the dotted names of the metric, which are used for statsd, statsite and the dump on SIGUSR1. If
-    /// HashiCorp's Serf has the same metric, its name is used. The list is empty for metrics that only Prometheus
-    /// receives.
+    /// Returns the dotted names of the metric, which are used for statsd, statsite and the dump on SIGUSR1. A metric
+    /// that also exists in HashiCorp's Serf has the same name as there. The list is empty for metrics that only
+    /// Prometheus receives.
     pub fn statsd_names(&self) -> Vec<String> {
         match self.value {
             Value::ScrapedFamily(_) | Value::Process(..) | Value::Version => Vec::new(),

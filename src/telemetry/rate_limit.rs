@@ -8,9 +8,9 @@ use std::fmt;
 use std::hash::Hash;
 use std::time::Duration;
 
-/// Maximum number of combinations of peer and message type that are counted separately.
+/// Maximum number of (peer, message type) pairs that have their own rate limit.
 ///
-/// All further combinations share one limit, so that forged sender addresses cannot fill the memory or the log.
+/// All further pairs share one limit, so that forged sender addresses cannot fill the memory or the log.
 const MAX_KEYS: usize = 256;
 
 /// Rate limit that allows `limit` messages per `interval` for each peer and type of message.
@@ -81,8 +81,9 @@ impl<P: Hash + Eq> RateLimit<P> {
         Some(LogPermit { suppressed: std::mem::take(&mut count.suppressed) })
     }
 
-    /// Starts a new interval. A peer keeps its counter only if it had suppressed messages in the last interval. If a
-    /// removed counter has unreported suppressions, they move to the shared counter, so that they are still reported.
+    /// Starts a new interval, and removes the counters that are no longer needed. A counter is kept only if its peer
+    /// was active in the last interval and has suppressed messages to report. The suppressed count of an inactive peer
+    /// moves to the shared counter, so that it is still reported.
     fn begin_interval(&mut self) {
         let others = &mut self.others;
         others.passed = 0;
@@ -186,8 +187,8 @@ mod tests {
             limit.allow(peer, "x", at(0));
             limit.allow(peer, "x", at(0));
         }
-        // After an interval without messages, the peers are removed. The first message with the shared counter reports
-        // their suppressed messages.
+        // After an interval without messages, the peers are removed. Their suppressed counts are reported by the next
+        // message that uses the shared counter.
         limit.allow(1000, "x", at(2000));
         for peer in 0..MAX_KEYS {
             assert_eq!(limit.allow(2000 + peer, "x", at(4000)), passed(0));

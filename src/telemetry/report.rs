@@ -120,10 +120,11 @@ impl StatsdReporter {
 
 /// Appends the statsd lines of a timer or sample.
 ///
-/// statsd and statsite expect single measurements, but the agent keeps only a summary. The function therefore generates
-/// values with the same count, minimum, maximum and mean. If there are more than [`MAX_SAMPLE_LINES`] measurements,
-/// each line stands for n of them and has the sample rate 1/n. The number n is an integer, because statsite cannot
-/// count fractions of a measurement.
+/// statsd and statsite expect individual measurements, but the agent keeps only a summary. The function therefore
+/// generates synthetic values with the same count, minimum, maximum and mean.
+///
+/// If there are more than [`MAX_SAMPLE_LINES`] measurements, each line represents n measurements and has the sample
+/// rate 1/n. The number n is an integer, because statsite cannot count fractions of a measurement.
 fn push_sample_lines(name: &str, summary: &SampleSummary, lines: &mut Vec<String>) {
     let SampleSummary { count, min, max, .. } = *summary;
     let measurements_per_line = count.div_ceil(MAX_SAMPLE_LINES).max(1);
@@ -248,8 +249,8 @@ mod tests {
         assert!(lines.iter().all(|l| !l.contains([' ', '\n']) && l.len() < 300), "{lines:?}");
     }
 
-    /// Evaluates the lines like statsd and statsite. Returns the number of measurements, the smallest value, the
-    /// largest value, and the mean.
+    /// Aggregates the lines as a statsd or statsite server would. Returns the number of measurements, the minimum, the
+    /// maximum and the mean.
     fn received(lines: &[String]) -> (u64, f64, f64, f64) {
         let mut number = 0;
         let mut values = Vec::new();

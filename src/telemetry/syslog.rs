@@ -23,7 +23,8 @@ pub(crate) fn check_syslog() -> io::Result<()> {
     Socket::open(SYSLOG_SOCKET.as_ref()).map(drop)
 }
 
-/// Sends an error as one line without the log thread, which may not exist yet. Does nothing if no daemon is listening.
+/// Sends an error directly to syslog, as a single line. Bypasses the log thread, which may not have started yet. Does
+/// nothing if no syslog daemon is listening.
 #[cfg(feature = "programs")]
 pub(crate) fn send_error_to_syslog(facility: Facility, message: &str) {
     if let Ok(mut syslog) = Syslog::connect(SYSLOG_SOCKET.as_ref(), facility) {
@@ -92,7 +93,8 @@ impl Socket {
             Socket::Datagram(socket) => socket.send(line.as_bytes())?,
             Socket::Stream(socket) => socket.write(line.as_bytes())?,
         };
-        // A partial write counts as an error, because the next line would be appended to the incomplete one.
+        // Treat a partial write as an error, so that the caller reconnects. On the same connection, the next line would
+        // be appended to the incomplete one.
         if sent == line.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
 }
@@ -187,7 +189,8 @@ mod tests {
         let first = socket.listen();
         let mut syslog = socket.connect().unwrap();
         drop(first);
-        // A child process of another test can hold the socket for a moment.
+        // Wait until the old socket is really closed. A child process forked by a parallel test can inherit the socket
+        // and keep it open briefly.
         let started = Instant::now();
         while socket.connect().is_ok() {
             assert!(started.elapsed() < TIMEOUT);

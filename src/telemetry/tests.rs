@@ -43,7 +43,7 @@ fn without_timestamp(line: &str) -> String {
     }
 }
 
-/// Terminal that blocks in each write until it is released, and reports each write.
+/// Fake terminal whose writes block until the test releases it. It notifies the test when a write starts.
 struct StuckPipe {
     write_started: Sender<()>,
     released: Receiver<()>,
@@ -76,7 +76,7 @@ fn options() -> LogOptions {
     }
 }
 
-/// Starts a logger that still holds its lines back.
+/// Starts a logger in its startup phase, in which it buffers lines instead of writing them.
 fn start_with_held_lines() -> (Logger, Screen) {
     let screen = Screen::default();
     (Logger::start(options(), screen.clone(), None).unwrap(), screen)
@@ -144,8 +144,7 @@ fn number_of_held_lines_is_limited_and_dropped_ones_are_reported() {
     let (logger, screen) = start_with_held_lines();
     for i in 0..HELD_LINES + 7 {
         log_message(&logger, Level::Info, "serf", &i.to_string());
-        // Wait until the thread has emptied its queue, so that the list of held lines becomes full instead of the
-        // queue.
+        // Let the log thread empty its queue after each line. The test must overflow the startup buffer, not the queue.
         while !logger.queue_is_empty() {
             std::thread::yield_now();
         }
@@ -356,7 +355,7 @@ fn control_characters_in_messages_are_escaped() {
 #[test]
 fn length_of_messages_is_limited() {
     let (logger, _) = start(options());
-    // Escaped control characters are longer, so the last one can exceed the limit.
+    // Escaping expands a control character to several bytes, so the last escape sequence can exceed the limit.
     for (text, max_length) in [("ü", MAX_MESSAGE_LEN + '…'.len_utf8()), ("\x01", MAX_MESSAGE_LEN + 16)] {
         log_message(&logger, Level::Info, "", &text.repeat(MAX_MESSAGE_LEN));
         let text = texts(&logger.recent_lines()).pop().unwrap();

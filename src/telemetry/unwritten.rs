@@ -1,4 +1,5 @@
-//! The files whose last write has failed, for `serf status`. Each is named by its content.
+//! Tracks the files whose most recent write has failed, so that `serf status` can report them. A file is identified by
+//! a description of its content, such as "snapshot", and not by its path.
 
 use crate::model::Lock;
 

@@ -33,14 +33,15 @@ pub enum Format {
     Json,
 }
 
-/// Returns whether standard output goes to systemd's journal. Programs that a service starts inherit the variable, so it
-/// has to name this very stream.
+/// Returns whether standard output is connected to the systemd journal. It is not enough that `JOURNAL_STREAM` is set,
+/// because child processes of a service inherit the variable even if their output is redirected. The variable must
+/// match the device and inode of standard output.
 pub(crate) fn is_journal() -> bool {
     let stream = rustix::fs::fstat(std::io::stdout()).map(|file| format!("{}:{}", file.st_dev, file.st_ino));
     stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
 }
 
-/// Returns the start of a line that gives it a priority in the journal. The journal removes the prefix.
+/// Returns the line prefix that sets the priority of the line in the systemd journal. The journal strips the prefix.
 pub(crate) fn journal_prefix(level: Level) -> &'static str {
     match level {
         Level::Error => "<3>",
