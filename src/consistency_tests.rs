@@ -34,7 +34,8 @@ fn read_sources(folder: &str) -> Vec<String> {
     texts
 }
 
-/// The lint cannot check this, because the layers that do I/O turn it off.
+/// Checks that only `telemetry/wall_clock.rs` reads the wall clock. Clippy's `disallowed_methods` lint cannot enforce
+/// this rule, because the modules that do I/O disable that lint.
 #[test]
 fn only_one_file_reads_the_wall_clock() {
     for text in read_production_sources() {

@@ -13,8 +13,9 @@ fn promise_file_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/promise").join(name)
 }
 
-/// Asserts that `offered` equals the lines of `surface/NAME.txt`, the list of names that users rely on. `SERF_UPDATE=1`
-/// only adds lines. Remove a line by hand, and explain in the commit message why users do not need it.
+/// Asserts that the names in the current code (`offered`) match the released names in `surface/NAME.txt`, which users
+/// rely on. With `SERF_UPDATE=1`, new names are added to the file, but none are removed. To remove a name, edit the
+/// file by hand, and explain in the commit message why users do not need the name.
 #[track_caller]
 fn assert_surface_unchanged(name: &str, offered: impl IntoIterator<Item = String>) {
     let path = promise_file_path(&format!("surface/{name}.txt"));

@@ -151,7 +151,7 @@ fn the_table_has_every_flag_and_every_key() {
 fn the_manual_has_every_key_of_a_check_and_of_an_election() {
     for (topic, keys) in [("checks", CHECK_KEYS), ("settings", ELECTION_KEYS)] {
         let text = std::fs::read_to_string(topic_path(topic)).unwrap();
-        // The table for users of Consul lists the keys of that program.
+        // Ignore the section on migrating from Consul, because its table lists Consul's configuration keys.
         let text = text.split("\n## Switch from Consul").next().unwrap();
         for key in keys {
             let has_row = text.lines().any(|line| line.starts_with(&format!("| `{key}` |")));

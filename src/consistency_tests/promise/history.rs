@@ -86,7 +86,7 @@ fn query_for_histories_keeps_its_released_form() {
         drained_for: vec![JobId(260)],
         storage: HistoryStorage::DamagedFile,
     };
-    // The response has one further field, which earlier releases ignore.
+    // The current response has one additional field, `Release`, which earlier releases ignore.
     let number = env!("CARGO_PKG_VERSION").as_bytes();
     let current = [b"Q\x84", &released[2..], b"\xa7Release", &[0xa0 + number.len() as u8], number].concat();
     assert_eq!(encode_response(&history), current);

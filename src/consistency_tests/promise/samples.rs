@@ -291,7 +291,8 @@ fn sample_departure_messages() -> [(&'static str, StreamMessage); 2] {
     ]
 }
 
-/// Returns the sample as it is sent to members that support stamps, if it differs for them.
+/// Adds cluster clocks and event timestamps to a sample message. Returns `None` for message types that cannot carry
+/// them.
 fn add_stamps(mut message: StreamMessage) -> Option<(&'static str, StreamMessage)> {
     let Stamp { cluster, time } = sample_stamp();
     let clocks = vec![ClockReading {

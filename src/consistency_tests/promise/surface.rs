@@ -107,7 +107,8 @@ fn http_routes_are_compatible() {
     assert_surface_unchanged("routes", crate::daemon::HTTP_PATHS.map(str::to_string));
 }
 
-/// Lists each fixed key of `serf info` as `GROUP.KEY`, and each group without fixed keys by its name.
+/// Checks the keys in the output of `serf info`. Each key is recorded as `GROUP.KEY`. If the keys of a group are only
+/// known at run time, just the group's name is recorded.
 #[test]
 fn groups_and_keys_of_info_are_compatible() {
     let source = include_str!("../../daemon/stats.rs");
@@ -138,8 +139,8 @@ fn older_names_of_info_are_compatible() {
     );
 }
 
-/// Takes the JSON fields from the examples in the manual topic `commands`. Tests with real agents check that the
-/// programs print the same fields.
+/// Checks the fields of the JSON output, using the examples in the manual topic `commands`. Separate tests with real
+/// agents check that the programs print the same fields as the examples.
 #[test]
 fn json_fields_are_compatible() {
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/manual/commands.md"))
@@ -185,7 +186,7 @@ fn environment_variables_are_compatible() {
             word.contains('_')
                 && word.len() > 1
                 && word.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')
-                // Cargo sets these for the compiler.
+                // Ignore the build-time variables that Cargo sets.
                 && !word.starts_with("CARGO")
                 && *word != "OUT_DIR"
         };

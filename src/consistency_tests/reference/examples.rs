@@ -44,9 +44,9 @@ fn run_without_agent(command: &[String]) -> CommandOutput {
     let (name, rest) = command.split_first().expect("the command has a name");
     let flag = if name == "agent" { "-check-config" } else { UNREACHABLE_AGENT };
     let rest = rest.iter().map(String::as_str).filter(|word| !word.starts_with("-rpc-addr"));
-    // `serf ready` would wait for the agent to start.
+    // Set the timeout of `serf ready` to zero, so that it does not wait for an agent that never starts.
     let rest = rest.map(|word| if name == "ready" && word.starts_with("-wait=") { "-wait=0s" } else { word });
-    // Without any other flag, `-check-config` would read `/etc/serf` on this machine.
+    // Add a dummy flag to `serf agent`. If `-check-config` were the only flag, it would read the real `/etc/serf`.
     let rest = (name == "agent").then_some("-node=n").into_iter().chain(rest);
     let takes_flag = !["keygen", "help", "version", "completion"].contains(&name.as_str());
     serf(&[name.as_str()].into_iter().chain(takes_flag.then_some(flag)).chain(rest).collect::<Vec<_>>())
@@ -59,8 +59,8 @@ fn arguments_were_accepted(ran: &CommandOutput) -> bool {
         || absent.iter().any(|why| ran.err.contains(why)) && !ran.err.contains("Usage:")
 }
 
-/// Returns whether a command would change this machine, run a script, or read the configuration or the terminal, even
-/// without an agent. `tests/agents` runs such commands on virtual hosts.
+/// Returns whether a command is unsafe to run in a unit test, even without an agent: it would modify this machine, run
+/// a script, or read `/etc/serf` or standard input. `tests/agents` runs such commands on virtual hosts.
 fn uses_this_machine(command: &[String]) -> bool {
     ["as-root", "init"].contains(&command[0].as_str())
         || command.iter().any(|word| word.starts_with("-run="))
@@ -69,8 +69,8 @@ fn uses_this_machine(command: &[String]) -> bool {
             .any(|word| word == "-allow-addresses" || word.ends_with("=/etc/serf") || word.ends_with("=-"))
 }
 
-/// Runs a command without an agent, or only parses it if it would use this machine. Returns the error that shows a
-/// mistake in the command.
+/// Checks that the program accepts an example command, and returns the error message if not. The command is run without
+/// an agent. A command that would touch the local machine is only parsed.
 fn check_example(command: &[String]) -> Result<(), String> {
     if uses_this_machine(command) {
         let spec = commands().into_iter().find(|spec| spec.name == command[0]).ok_or("unknown command")?;
@@ -109,8 +109,8 @@ fn examples_of_configuration_files_are_valid() {
     }
 }
 
-/// Checks that the source code contains the log lines that the manual quotes for troubleshooting. The example name in
-/// the lines is ignored.
+/// Checks that the source code contains the log lines that the manual quotes for troubleshooting. The example node name
+/// `db-2` in the quoted lines is ignored.
 #[test]
 fn the_program_writes_the_log_lines_of_the_manual() {
     let [troubleshooting, events] =

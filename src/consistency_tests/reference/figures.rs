@@ -1,9 +1,9 @@
-//! Checks that each measured figure has its method in the topic `performance`.
+//! Checks that the manual topic `performance` says how each benchmark result was measured.
 
 use super::{read_readme, topic_path};
 
-/// Each row of the tables in `performance` has to end with the command that measures its figure. The README may only
-/// repeat figures of these tables.
+/// Each table row in the topic `performance` must end with the benchmark command that produces its numbers. The README
+/// may only quote numbers from these tables.
 #[test]
 fn measured_figures_have_commands_and_the_readme_only_repeats_them() {
     let text = std::fs::read_to_string(topic_path("performance")).unwrap();

@@ -20,8 +20,8 @@ fn format_option_row(option: &OptionSpec, manual: &str) -> String {
         words if words.contains(' ') => words.to_string(),
         value => format!("`{value}`"),
     };
-    // Settings with a flag get the first sentence of their help. The others are described only in the manual, so their
-    // existing text is kept.
+    // If the setting has a command-line flag, use the first sentence of the flag's help text. Other settings are
+    // described only in the manual, so keep their existing description.
     let help = option.help();
     let meaning = match option.flag_name() {
         Some(_) => help.split_once(". ").map_or(help.clone(), |(first, _)| format!("{first}.")),

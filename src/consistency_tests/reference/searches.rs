@@ -1,12 +1,12 @@
-//! Checks that `serf help` leads a reader to each section of the manual.
+//! Checks that each section of the manual can be found with `serf help`.
 
 use super::{has_succeeded, read_readme, run_help, topic_names, topic_path};
 use crate::consistency_tests::{read_production_sources, read_sources};
 use crate::manual::TOPICS;
 
-/// First line of a search result that has no answer.
+/// First line of the output when a search lists the matching sections instead of printing one of them.
 const LIST_HEADING: &str = "To print a section with these words, run its line:";
-/// Maximum number of words that a reader has to read for an everyday task.
+/// Maximum length of the help output for a common search, in words.
 const MAX_WORDS: usize = 600;
 
 fn search(words: &str) -> String {
@@ -15,12 +15,13 @@ fn search(words: &str) -> String {
     ran.out
 }
 
-/// Returns the rows of the lists of sections in a page, without `serf help`.
+/// Returns the entries of all section lists in a help page. Each entry is a command, and is returned without the
+/// `serf help` prefix.
 fn listed_rows(page: &str) -> Vec<&str> {
     page.lines().filter_map(|line| line.strip_prefix("  serf help ")).collect()
 }
 
-/// Returns the arguments that a shell makes of a command line.
+/// Splits a command line into arguments by passing it through `sh`.
 #[allow(clippy::disallowed_methods, reason = "only a shell shows what a reader's shell does with a row")]
 fn split_with_shell(line: &str) -> Vec<String> {
     let output = std::process::Command::new("sh").args(["-c", &format!("printf '%s\\n' {line}")]).output();
@@ -125,7 +126,8 @@ fn searches_with_two_answers_list_them_first() {
     }
 }
 
-/// A new title can make a reference ambiguous. The reader would then get a list instead of the section.
+/// Checks that each `serf help` command quoted in the docs or the code prints one topic or section. A new section title
+/// can make such a command ambiguous, so that it prints a list of matches instead.
 #[test]
 fn references_print_a_topic_or_a_section() {
     let topics = topic_names().into_iter().map(|topic| std::fs::read_to_string(topic_path(&topic)).unwrap());
