@@ -53,8 +53,8 @@ use tree::{TreeChild, all_ring_members, split_range};
 
 /// Maximum time between the first receipt of a broadcast and its forwarding.
 pub const FORWARD_WINDOW: Duration = Duration::from_secs(2);
-/// Maximum ratio of all active members to the members that support tree broadcast. If the ratio is higher, too few
-/// members support tree broadcast, and all broadcasts are gossiped instead.
+/// Tree broadcast is used only if at least one in this many active members supports it. With fewer supporters, all
+/// broadcasts are gossiped.
 const MAX_MEMBERS_PER_PARTICIPANT: usize = 5;
 /// Maximum ring size, including this agent, at which the origin of a broadcast sends it directly to every member
 /// instead of through a tree.
@@ -93,12 +93,12 @@ pub enum Delivery {
 }
 
 impl ReceivedPacket {
-    /// Returns whether the packet carries original broadcasts or retransmissions.
+    /// Returns whether the packet carries original broadcasts or retransmissions. Original broadcasts normally come
+    /// with a `Forward` instruction.
     ///
-    /// If this agent is the only active member in its table, the packet is treated as an original broadcast. Other
-    /// members may still list the agent from before a restart, and send it the copies meant for members without tree
-    /// broadcast. These copies look like retransmissions, but real retransmissions reach such an agent only in the
-    /// first moments after a crash.
+    /// An agent that lists no other active member treats every packet as original. Such an agent may have restarted
+    /// while its peers still list it as stopped. The peers then send it new broadcasts directly, without a `Forward`
+    /// instruction. Real retransmissions reach such an agent only in the first moments after a crash.
     pub fn delivery(&self, members: &Members) -> Delivery {
         let is_broadcast = forward_range_end(&self.control_messages).is_some() || members.num_active() == 1;
         if is_broadcast { Delivery::Broadcast } else { Delivery::Repair }
@@ -125,7 +125,7 @@ impl ReceivedPacket {
 #[derive(Debug, Default)]
 pub struct Disseminator {
     store: Store,
-    /// Broadcasts that wait for the next tree broadcast of this agent.
+    /// Broadcasts that this agent has yet to send down the broadcast tree.
     pending_tree_broadcasts: PendingTreeBroadcasts,
     load: MembershipLoad,
     repair_schedule: RepairSchedule,
@@ -158,8 +158,8 @@ impl Disseminator {
             .min(self.store.next_deadline())
     }
 
-    /// Returns whether a new broadcast would wait for a tree broadcast that is already scheduled. That is not the case
-    /// if any member lacks tree broadcast, because such members get their copies immediately.
+    /// Returns whether a new broadcast would be held back and sent with a batch that is already scheduled. Always false
+    /// if some member does not support tree broadcast, because such members are sent their copies immediately.
     pub fn delays_new_broadcasts(&self, members: &Members) -> bool {
         self.pending_tree_broadcasts.len() > 0 && members.rings().num_without_tree_broadcast() == 0
     }
@@ -176,7 +176,8 @@ impl Disseminator {
         std::mem::take(&mut self.finished)
     }
 
-    /// Removes and returns the Lamport clocks of a member that is far ahead, so that the event protocol can adopt them.
+    /// Takes the Lamport clocks that another member has reported, if they were far ahead of this agent's clocks. The
+    /// caller uses them to advance the local clocks.
     pub fn take_clocks_ahead(&mut self) -> Option<EventHistory> {
         self.clocks_ahead.take()
     }
@@ -239,16 +240,17 @@ impl Disseminator {
         messages.reserve(packet.broadcasts.len());
         let mut accepted = Vec::new();
         for (id, broadcast) in packet.broadcasts {
-            // Skip a duplicate whose stored message has expired since the packet was read.
+            // Duplicates are not decoded, so look up their content in the store. Skip the broadcast if it has expired
+            // from the store in the meantime.
             let Some(broadcast) = broadcast.or_else(|| self.store.get(id).map(|item| item.message.clone()))
             else {
                 continue;
             };
             let message = broadcast.message();
             let age = self.received_age((id, message), from, &packet.control_messages, ctx);
-            // If this process was paused, the age of a query includes an upper bound for its wait in the socket buffer.
-            // If the query appears expired only because of that estimate, do not store it. Repair then resends the
-            // query with its exact age.
+            // After a pause of this process, the query may have waited in the socket buffer, so `age.total()` includes
+            // the whole pause. This can make a valid query look expired. Do not store such a query, so that a neighbour
+            // resends it with its exact age.
             let is_uncertain = is_expired(message, age.total()) && !is_expired(message, age.when_sent);
             let is_new = if is_uncertain {
                 !self.store.contains(id, message)
@@ -291,8 +293,9 @@ impl Disseminator {
         let now = ctx.now;
         let has_lamport_time = store::lamport_time_of(message).is_some();
         if let Some(item) = self.store.get(id) {
-            // Pass a duplicate membership message to the table again once `FORWARD_WINDOW` has elapsed, because the
-            // member's state may have changed in the meantime. Events and queries are delivered only once.
+            // Events and queries are delivered only once. A duplicate membership message is processed again if it
+            // arrives at least `FORWARD_WINDOW` after the first copy, because the member's state may have changed since
+            // then.
             return now.since(item.received_at) >= FORWARD_WINDOW && !has_lamport_time;
         }
         if self.store.contains(id, message) {
@@ -302,16 +305,17 @@ impl Disseminator {
         item.age = age;
         let ceiling = ctx.members.config().ceilings.max_lamport_time(now);
         if has_lamport_time && !self.store.is_plausible(message, ctx.clocks, ceiling) {
-            // Do not store or forward the message. Pass it on to the event protocol, which rejects it and reports the
-            // reason.
+            // The event or query is invalid or too old, so do not store or forward it. Return it anyway, so that the
+            // code for events and queries can reject it and report the reason.
             return true;
         }
-        // When many members join, a push/pull can add a member to the table before the tree broadcast arrives. The
-        // message still has to be forwarded, because other members of the range may lack it.
+        // When many members join, a push/pull can add a member to the table before its alive message arrives. Forward
+        // the alive message anyway, because members further down the broadcast tree may still lack it.
         let is_in_table = range_end.is_some() && table_matches_alive(message, ctx.members);
         let is_accepted = has_lamport_time || is_in_table;
         if !is_accepted {
-            // Membership messages are forwarded only after the table has accepted them.
+            // Remember the forwarding range for later. A membership message is forwarded only after the membership
+            // table has accepted it.
             item.range_end = range_end;
         }
         self.store.insert(id, item);
@@ -336,7 +340,8 @@ impl Disseminator {
         }
         let ring_size = ctx.members.rings().len();
         if ring_size > 1 && ring_size >= 2 * self.last_ring_size {
-            // This agent has just joined, or the cluster has doubled in size by a merge.
+            // This agent has just joined, or a merge has doubled the size of the cluster. The agent has not received
+            // the earlier broadcasts, so exclude them from digest comparisons.
             self.store.raise_digest_floor(ctx.clocks);
         }
         self.last_ring_size = ring_size;
@@ -344,13 +349,13 @@ impl Disseminator {
 
     // ---- new broadcasts ----
 
-    /// Broadcasts messages of this agent, and forwards the membership messages that the table has accepted.
+    /// Broadcasts this agent's own messages, and forwards received messages that the membership table has accepted.
     pub fn broadcast(
         &mut self,
         broadcasts: impl IntoIterator<Item = (Message, Option<NotifyId>)>,
         ctx: &mut DisseminationContext,
     ) {
-        // Broadcasts for the same range share datagrams, as they did when they arrived.
+        // Group the broadcasts by the ring range that they are forwarded to, so that they can share datagrams.
         let mut forwards: BTreeMap<u64, Vec<BroadcastId>> = BTreeMap::new();
         for (message, notify_id) in broadcasts {
             let broadcast = encode_to_fit(message, ctx.members);
@@ -393,8 +398,8 @@ impl Disseminator {
         }
     }
 
-    /// Marks a broadcast as accepted, and schedules its transmission. If the message arrived by tree broadcast, returns
-    /// the end of the ring range in which the caller has to forward it.
+    /// Marks a broadcast as valid, and schedules its transmission. If it arrived by tree broadcast, the caller must
+    /// forward it to a range of members on the hash ring. In that case, returns the end of the range.
     #[must_use]
     fn accept_broadcast(&mut self, id: BroadcastId, ctx: &mut DisseminationContext) -> Option<u64> {
         let item = self.store.get_mut(id)?;
@@ -405,7 +410,7 @@ impl Disseminator {
         let age = item.age;
         self.finished.extend(self.store.remove_superseded(id));
         if !uses_tree_broadcast(ctx.members) {
-            // Membership messages are added to the gossip queue in `broadcast`.
+            // Queue only events and queries here. `Disseminator::broadcast` queues the membership messages for gossip.
             if store::lamport_time_of(broadcast.message()).is_some() && !is_expired(broadcast.message(), age)
             {
                 self.gossip.push((broadcast, None));
@@ -508,7 +513,8 @@ fn table_matches_alive(message: &Message, members: &Members) -> bool {
     members.row(&alive.node).is_some_and(|row| row.is_alive() && row.alive_message() == *alive)
 }
 
-/// Returns the end of the range on the ring to which the broadcasts in a datagram have to be forwarded.
+/// Looks for a `Forward` instruction among the control messages of a datagram. Returns the ring position up to which
+/// this agent must forward the datagram's broadcasts.
 fn forward_range_end(messages: &[DisseminationMessage]) -> Option<u64> {
     messages.iter().find_map(|message| match message {
         DisseminationMessage::Forward(Forward { ring: TREE_RING, end }) => Some(*end),
@@ -522,8 +528,8 @@ fn fits_in_datagram(broadcast: &EncodedMessage, members: &Members) -> bool {
         <= datagram::max_broadcast_size(members.config().datagram_budget)
 }
 
-/// Encodes a new broadcast. If a user event is too large for a datagram, its timestamp is removed to save space. An
-/// event that does not fit into a datagram could only be delivered by push/pull.
+/// Encodes a new broadcast. If a user event is too large for a datagram, drops its timestamp to try to make it fit. An
+/// oversized event could spread only by push/pull.
 fn encode_to_fit(message: Message, members: &Members) -> EncodedMessage {
     let broadcast = EncodedMessage::new(message);
     match broadcast.message() {

@@ -13,8 +13,8 @@ use fastrand::Rng;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Minimum time between two sends of new broadcasts outside gossip ticks. Broadcasts that arrive in the meantime are
-/// sent together.
+/// Minimum time between two immediate sends, which spread new broadcasts without waiting for the next gossip tick.
+/// Broadcasts that arrive in the meantime are sent together.
 const BURST_SPACING: Duration = Duration::from_millis(5);
 
 /// Factor by which the gossip interval is multiplied if gossip only supplements tree broadcast. The cost of gossip
@@ -56,9 +56,9 @@ fn is_gossip_supplementary(members: &Members) -> bool {
     members.rings().num_without_tree_broadcast() == 0
 }
 
-/// Returns how many times each broadcast is gossiped. If gossip only supplements tree broadcast, one round of gossip is
-/// enough. The regular retransmit limit still applies if an attacker may have forged most members (Sybil attack),
-/// because most copies would then go to members that do not exist.
+/// Returns how many times each broadcast is gossiped. One round is enough if gossip is only a backup for tree
+/// broadcast. During a suspected Sybil attack, the full retransmit limit applies, because most copies go to forged
+/// members.
 fn retransmit_limit(members: &Members) -> u32 {
     let config = members.config();
     let min_transmissions = config.gossip_nodes as u32;
@@ -178,8 +178,8 @@ impl Gossip {
     /// Selects a few random members, and prefers members that were not selected recently.
     fn select_targets<'a>(&mut self, members: &'a Members, now: Moment, rng: &mut Rng) -> Vec<&'a Row> {
         let num_targets = members.config().gossip_nodes;
-        // If an attacker may have forged most members (Sybil attack), recent targets may be picked again, so that every
-        // datagram goes to one of the few members that respond to pings.
+        // During a suspected Sybil attack, only the few members that respond to pings are known to be real. Allow
+        // recent targets to be picked again, so that all datagrams go to those members.
         let allows_repeats = members.is_sybil_attack_likely();
         let mut targets = members.gossip_targets(num_targets, now, rng, |row| {
             allows_repeats || !self.recent_targets.contains(&row.name)
@@ -203,7 +203,7 @@ impl Gossip {
         }
         let dialect = members.least_compact_dialect();
         let limit = retransmit_limit(members);
-        // Queries that can expire are never piggybacked. If this process is paused, the ping that carries them could be
+        // Passing `Moment::NEVER` excludes all queries that can expire. If this process is paused, the ping could be
         // sent long after their timeout.
         Some(self.queue.select_broadcasts(
             PIGGYBACK_ROOM,

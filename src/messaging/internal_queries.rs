@@ -13,17 +13,16 @@ pub const CONFLICT_QUERY: &str = "_serf_conflict";
 /// Name of the query that asks all members for an ack.
 pub const PING_QUERY: &str = "_serf_ping";
 
-/// Returns the response to `_serf_conflict`: the member that holds the name. A member does not respond if the query is
-/// for its own name.
+/// Builds the response to `_serf_conflict`, which tells the sender who holds `name`. Returns `None` for this agent's
+/// own name.
 ///
-/// In two cases the holder is reported as failed, so that the response is not a vote for the holder. (HashiCorp agents
-/// ignore the status and only compare the address.)
+/// If the holder might be an impostor, it is reported as failed, so that the response does not count as a vote for it.
+/// (HashiCorp agents ignore the status and only compare the address.) There are two such cases:
 ///
-/// * The holder has not responded to this agent's last ping. Any process could have claimed the name while the real
-///   holder was unreachable. A successful push/pull does not prove the holder's identity, because any member at the
-///   same address could have responded to it.
-/// * The holder was added after other members had been evicted from the table, and may have taken the name of one of
-///   them.
+/// * The holder has not acked this agent's last ping. Any process can claim the name of an unreachable member. A
+///   push/pull is no substitute for the ack, because any member at the same address could have responded to it.
+/// * The holder was added shortly after a member was evicted from the full table, and may have taken that member's
+///   name.
 pub fn conflict_response(name: &Text, members: &Members) -> Option<Vec<u8>> {
     if name.as_bytes() == members.local_name().as_bytes() {
         return None;

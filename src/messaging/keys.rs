@@ -84,9 +84,9 @@ impl KeyChange {
         Some(read_key_request(payload).map(|request| KeyChange { step, request }))
     }
 
-    /// Applies the change to the keyring. Refuses a step of a key rotation if the keyring contains a key that the step
-    /// does not list as known. The unknown key may belong to a later rotation, which is about to remove the new key of
-    /// this rotation.
+    /// Applies the change to the keyring. A change that is part of a key rotation lists the keys that it expects, and
+    /// is refused if the keyring has any other key. Such a key may come from a newer rotation, which is about to remove
+    /// the key that the older rotation has installed.
     pub fn apply(&self, ring: &mut Keyring) -> Result<(), KeyError> {
         if let Some(known_keys) = &self.request.known_keys {
             for key in ring.keys() {
@@ -122,8 +122,8 @@ pub struct KeyOrder {
     /// after it is removed from the keyring.
     changes: BTreeMap<QueryKey, (KeyOperation, u64)>,
     hashes: RandomState,
-    /// Query of the newest change evicted from `changes`. Older changes are refused, because they can no longer be
-    /// checked against the evicted ones.
+    /// Identifies the newest change that was evicted from `changes`. Older changes are refused, because they might undo
+    /// an evicted change.
     evicted: Option<QueryKey>,
 }
 

@@ -104,8 +104,8 @@ impl VoteTally {
         let (matching, responses) = self.count_votes(ours);
         let against = responses - matching;
         let lowest = self.votes.keys().next() == Some(&ours);
-        // In Serf, both agents exit after a tie. Here neither agent exits after a tie of 1:1, because a single
-        // malicious member could otherwise stop every agent of a small cluster.
+        // On a tie, the agent with the lower address keeps the name (in Serf, both agents exit). On a tie of 1:1, both
+        // keep running, so that a single malicious member cannot stop every agent of a small cluster.
         let is_lost_tie = against == matching && against > 1 && !lowest;
         2 * against > self.voters || 2 * against == self.voters && is_lost_tie
     }
@@ -230,7 +230,8 @@ impl NameVote {
                  agent at {ours}"
             );
         } else if members.local_status() == LocalStatus::Alive {
-            // The address with the most votes may differ from the address of the claimant.
+            // Report the rival address with the most votes as the winner. It may differ from the address that caused
+            // the vote.
             let others = tally.votes.iter().filter(|(addr, _)| **addr != ours);
             let theirs = others.max_by_key(|(_, votes)| **votes).map_or(claimant, |(addr, _)| *addr);
             return Some(NameLost { name: name.clone(), ours, theirs, matching, responses });
@@ -251,8 +252,8 @@ fn log_undecided(members: &Members, claimant: SocketAddr) {
 
 /// Maximum number of members that are asked which process holds the name.
 pub const MAX_VOTERS: usize = 16;
-/// Maximum time by which a sole voter may have joined after this agent and still decide the vote. A member that joined
-/// later cannot confirm which process had the name first.
+/// A single voter can decide a name conflict only if it joined at most this long after this agent. A later member
+/// cannot know which process had the name first.
 const MAX_VOTER_JOIN_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of voters if all members are on one host.
 const MAX_VOTERS_ON_ONE_HOST: usize = 3;
@@ -280,8 +281,8 @@ fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
     voters.truncate(MAX_VOTERS);
     let mut count = voters.len();
     if let [voter] = voters[..] {
-        // A sole voter could be an attacker that waited until all other members were down, or that joined after this
-        // agent had started alone. In those cases, add an undecided voter so that one vote cannot decide.
+        // A single voter could be an attacker that joined while this agent was alone, or that waited until all other
+        // members were down. If either is possible, count one extra voter, so that one vote is not a majority.
         let came_later = voter.known_since > members.local_row().known_since + MAX_VOTER_JOIN_DELAY;
         let was_known =
             |row: &Row| is_recent(&row) || row.state_since > row.known_since + MAX_VOTER_JOIN_DELAY;

@@ -130,7 +130,8 @@ impl Queries {
 
     /// Updates the Lamport clock with the clock of another member.
     pub fn witness_clock(&mut self, theirs: LamportTime, now: Moment) {
-        // A member's clock is one ahead of its last query. A time above the Lamport time ceiling is ignored.
+        // `theirs` is the time of the member's next query, so witness the time before it. Implausibly high times are
+        // ignored.
         let _ = self.clock.witness(theirs.previous(), now);
     }
 
@@ -324,8 +325,8 @@ impl Queries {
             return QueryAction::default();
         }
         let Query { id, source, filters, no_broadcast, name, payload, .. } = query;
-        // 32 bits of the hash are sufficient, because its key is secret and there are at most 256 queries with the same
-        // Lamport time.
+        // 32 bits are enough to detect duplicates: the hash is compared with at most 256 others, and its secret key
+        // prevents crafted collisions.
         let hash = self.hashes.hash_one((id, source, filters, no_broadcast, name, payload)) as u32;
         let ids = self.seen.entry(query.ltime).or_default();
         if ids.contains(&hash) || ids.len() >= MAX_PER_TIME {

@@ -194,9 +194,10 @@ impl BroadcastQueue {
         limit: u32,
         sent_by: Moment,
     ) -> Vec<EncodedMessage> {
-        /// Maximum number of broadcasts that are skipped in the search for broadcasts that fit.
+        /// The search for broadcasts that fit into the datagram ends after this many have been skipped.
         const MAX_MISSES: usize = 8;
-        // The caller has already subtracted the overhead of the first part from `room`.
+        // The loop charges `PART_OVERHEAD` for each message. The caller has already deducted it for the first message,
+        // so add it back.
         let mut room = room + PART_OVERHEAD;
         let mut misses = 0;
         let mut chosen = Vec::new();

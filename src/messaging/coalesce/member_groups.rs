@@ -74,8 +74,9 @@ impl MemberGroups {
 fn supersede(earlier: &mut Vec<NumberedEvent>, event: &MemberEvent) {
     match event.kind {
         MemberEventKind::Join => {
-            // Cancel an earlier join only if it has the same address. A join at another address is kept together with
-            // its leave, because a handler may need that leave to remove an entry that dates from before a restart.
+            // If a member joins twice at the same address, drop the first join and the events after it. If the address
+            // has changed, keep them. A handler may need the leave event to remove an entry for the old address that
+            // was created before a restart.
             let is_same_join =
                 |(_, it): &NumberedEvent| it.kind == event.kind && it.member.addr == event.member.addr;
             if let Some(first_join) = earlier.iter().position(is_same_join) {
@@ -105,16 +106,18 @@ fn merged_waves(events: &[NumberedEvent]) -> Vec<usize> {
         } else if !event.is_missed_departure() && std::mem::take(&mut has_arrivals) {
             wave += 1;
         }
-        // A missed departure happened while this agent was down, before all other events of the burst. It therefore
-        // belongs to the first wave.
+        // If the member departed while this agent was down, the departure precedes all other events of the burst.
+        // Deliver it in the first wave.
         waves.push(if event.is_missed_departure() { 0 } else { wave });
     }
     waves.into_iter().map(|it| it * MAX_WAVES / (wave + 1)).collect()
 }
 
-/// Position of a group of events in the delivery order. Groups are sorted by wave (a series of departures and the joins
-/// and updates after them), then by round, then by the rank of their kind, with departures first. A round has at most
-/// one group of each kind, so several events about the same name or address may need several rounds.
+/// Sort key that determines when a group of member events is delivered.
+///
+/// A `wave` is a series of departures plus the joins and updates after them. A wave consists of rounds. Each `round`
+/// delivers at most one group per event kind, in the order of `rank`, departures first. Further rounds are needed to
+/// keep the events about one name or address in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     wave: usize,
@@ -136,8 +139,8 @@ impl Place {
     }
 }
 
-/// Delivery positions of the latest event for each name and each address, and of the latest departure. They keep later
-/// events from being delivered ahead of these events.
+/// Tracks the delivery position of the latest event for each name and address, and of the latest departure, so that
+/// later events cannot overtake them.
 #[derive(Debug, Default)]
 struct DeliveryOrder {
     by_name: BTreeMap<NodeName, Place>,
@@ -146,8 +149,8 @@ struct DeliveryOrder {
 }
 
 impl DeliveryOrder {
-    /// Returns the earliest delivery position for the next event that does not move it ahead of an earlier event about
-    /// the same name or address. Joins and updates also stay behind all earlier departures.
+    /// Assigns the earliest possible delivery position to an event. The event must follow all earlier events about the
+    /// same name or address. A join or an update must also follow all earlier departures.
     fn place(&mut self, MemberEvent { kind, member }: &MemberEvent, wave: usize) -> Place {
         let by_name = self.by_name.entry(member.name.clone()).or_default();
         let by_addr = self.by_addr.entry(member.addr).or_default();

@@ -9,12 +9,11 @@ use std::time::Duration;
 
 /// Rate limit for tree broadcasts that this agent starts. Messages delayed by the limit are sent together.
 const TREE_BROADCAST_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_millis(50), burst: 4 };
-/// Cluster-wide budget for tree broadcasts of membership messages, per second. Every member handles every message, so
-/// the allowed message rate is this budget divided by the cluster size. Above that rate, for example when hundreds of
-/// members join at once, the messages are gossiped in large batches instead.
+/// Divided by the cluster size, this gives the maximum number of membership messages per second that use tree
+/// broadcast. The division is needed because every member handles every message. Above that rate, for example when
+/// hundreds of members join at once, the messages are gossiped in large batches instead.
 const MAX_MEMBERSHIP_PER_SECOND: usize = 5000;
-/// Minimum limit on the number of membership messages per second that use tree broadcast, regardless of the cluster
-/// size.
+/// Number of membership messages per second that may always use tree broadcast, however large the cluster is.
 const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
 /// Time for which the load is still considered heavy after the message rate has exceeded its limit. Congestion itself
 /// lowers the rate of new messages. Without this delay, tree broadcast and repair would resume while the members are
@@ -68,15 +67,15 @@ struct BurstLimit {
 }
 
 impl BurstLimit {
-    /// Returns the earliest time at which the next action is allowed, given that an action takes place at `now`.
-    /// `free_at` is the value that the previous call returned.
+    /// Charges an action at `now` to the rate limit, and returns when the next action is allowed. `free_at` is the
+    /// result of the previous call.
     fn next_allowed_at(&self, free_at: Moment, now: Moment) -> Moment {
         let earliest = now.since_start().saturating_sub(self.spacing * (self.burst - 1));
         free_at.max(Moment::from_start(earliest)) + self.spacing
     }
 }
 
-/// Broadcasts that wait for the next tree broadcast of this agent.
+/// Batch of broadcasts that this agent has yet to send down the broadcast tree.
 #[derive(Debug, Default)]
 pub(super) struct PendingTreeBroadcasts {
     ids: Vec<BroadcastId>,

@@ -69,8 +69,8 @@ impl Transmission {
         self.message.bytes_in(Dialect::Native).len() + if self.age.is_some() { AGE_BYTES } else { 0 }
     }
 
-    /// Returns whether the broadcast may be sent to the member. An old query is withheld if its age cannot be sent with
-    /// it, because the member would give the query its full timeout again.
+    /// Returns whether the broadcast may be sent to the member. A delayed query is withheld if its age cannot be sent
+    /// along, because the receiver would restart the query's timeout.
     pub(super) fn may_be_sent_to(&self, row: &Row) -> bool {
         if row.versions.supports_query_ages() || row.versions == Versions::STOPPED {
             // Messages to suspected and stopped members use HashiCorp's dialect, which cannot carry a query's age.

@@ -10,7 +10,7 @@ use crate::wire::message::{BroadcastId, DisseminationMessage, Message, Query, Se
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Minimum delay of a scheduled wake-up from which this process is considered to have been paused (stalled).
+/// If this process wakes up at least this much later than scheduled, it assumes that it was paused (stalled).
 const MIN_STALL: Duration = Duration::from_millis(250);
 /// Datagrams read within this time after a stall are assumed to have waited in the socket buffer during the stall.
 const STALL_BACKLOG: Duration = Duration::from_millis(200);
@@ -50,9 +50,10 @@ impl Disseminator {
         ReceivedAge { when_sent, waited: stall.map_or(Duration::ZERO, |stall| stall.length) }
     }
 
-    /// Estimates the age of a query that an agent of an earlier release has resent without an age. The query is assumed
-    /// to be new if its origin has been reachable throughout the last [`MESSAGE_RETENTION`], because an old query would
-    /// then have arrived long ago. In all other cases, the maximum age is assumed.
+    /// Estimates the age of a query that an earlier release has resent without stating its age. Normally the query must
+    /// be recent, because it would otherwise have arrived long ago. That does not hold if the query's origin was
+    /// recently unreachable or this process was recently paused. In those cases, assumes the maximum age,
+    /// [`MESSAGE_RETENTION`].
     fn assumed_age(&self, query: &Query, ctx: &DisseminationContext) -> Duration {
         let is_recent = |at: Moment| ctx.now.since(at) < MESSAGE_RETENTION;
         let origin = ctx.members.row(&query.source.node);

@@ -264,7 +264,7 @@ impl Disseminator {
         for id in ihave.ids.iter().take(MAX_IDS) {
             if let Some(item) = self.store.get_mut(*id) {
                 item.record_confirmation(confirmer);
-                // A confirmed broadcast needs no more retries on this side.
+                // If the sender is the nearest neighbour on one side of the ring, cancel the retries to that side.
                 for (at, repair_state) in item.repair_states.iter_mut().enumerate() {
                     if is_nearest[at]
                         && let Some(retry_at) = repair_state.retry_at.take()
@@ -327,10 +327,9 @@ impl Disseminator {
         send_ihave(row, &ids, ctx);
     }
 
-    /// Compares another member's digests with the events and queries stored here. If they differ, one of the two
-    /// members has missed a broadcast, so this agent both requests the other member's ids and sends its own. It cannot
-    /// rely on the other member to notice the difference, because members do not compare digests that cover Lamport
-    /// times from before their own join.
+    /// Compares another member's digests with the local events and queries. A mismatch means that one of the two
+    /// members has missed a broadcast, so this agent exchanges broadcast ids in both directions. The other member may
+    /// never notice the mismatch itself, because it ignores digests that reach back to before its join.
     fn compare_digests(&mut self, row: &Row, theirs: &Digests, ctx: &mut DisseminationContext) {
         let clock =
             |digest: Option<BroadcastDigest>| digest.map_or(LamportTime::ZERO, |d| d.from.max(d.to.next()));
@@ -378,9 +377,9 @@ impl Disseminator {
             let Some(row) = members.row(name) else { continue };
             let confirmer = Confirmer::new(name);
             let items = due.iter().filter_map(|id| Some((*id, self.store.get(*id)?)));
-            // Do not forward broadcasts that arrived by repair, and so may be old, to a member that supports event
-            // timestamps. Such a member also supports tree broadcast, and is off the ring only because it has stopped.
-            // If it has since restarted without a snapshot, it would treat an old event as new.
+            // A member that supports event timestamps gets these direct copies only while it is listed as stopped. It
+            // may have restarted without a snapshot, and would then run an old event as if it were new. So skip the
+            // broadcasts that this agent received as retransmissions, because they may be old.
             let may_be_old = |item: &StoredBroadcast| {
                 row.versions.supports_stamps() && item.received_via == ReceivedVia::Repair
             };
@@ -394,9 +393,10 @@ impl Disseminator {
 
     // ---- digests in pings and acks ----
 
-    /// Returns the digests of recent events and queries, for pings and acks. If one of this agent's Lamport clocks is
-    /// far ahead of its digest, a second message carries the clock so that other members can catch up. Otherwise they
-    /// would send events and queries with Lamport times that this agent rejects as too old.
+    /// Returns the digests of recent events and queries, which are piggybacked on pings and acks.
+    ///
+    /// If a local Lamport clock is far ahead of the last message in its digest, an extra message announces the clock.
+    /// Other members need to catch up with it, or this agent would reject their new events and queries as too old.
     pub fn digests(&self, clocks: [LamportTime; 2]) -> impl Iterator<Item = Digests> {
         let recent = [LamportKind::Events, LamportKind::Queries].map(|kind| self.store.digest(kind));
         let clocks = [LamportKind::Events, LamportKind::Queries]

@@ -23,9 +23,9 @@ const EARLY_RETRIES: u8 = 2;
 /// Number of the first late retry, counted from 1. The two late retries are due 1.6 and 3.2 seconds after the
 /// broadcast.
 const FIRST_LATE_RETRY: u8 = 6;
-/// Maximum ring size at which refutations get the full number of retries. In a small cluster, preventing false failure
-/// detections is worth the extra traffic under overload. In a larger cluster, packet loss soon causes a heavy load,
-/// which stops the retries anyway.
+/// Maximum cluster size at which a refutation gets all retries. In a small cluster, avoiding a false failure is worth
+/// the extra traffic. In a larger cluster, packet loss soon causes so many membership messages that retries are
+/// suspended anyway.
 const MAX_MEMBERS_FOR_REFUTATION_RETRIES: usize = 100;
 /// Maximum number of neighbours on each side to which a broadcast is resent.
 pub(super) const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
@@ -39,8 +39,8 @@ pub(super) enum RetryClass {
     Leave,
     /// An alive message that refutes a suspect or dead message. If it is lost, a healthy member is declared failed.
     Refutation,
-    /// Any other alive message about this agent, for example with new tags. It also gets late retries: if the early
-    /// retries are lost in a short outage, no other member has the message to resend it.
+    /// Any other alive message about this agent, for example with new tags. It gets extra retries after a few seconds.
+    /// A short outage could drop all earlier copies, and no other member could then resend the message.
     OwnChange,
     /// Any other membership message.
     Ordinary,
@@ -49,8 +49,8 @@ pub(super) enum RetryClass {
 impl RetryClass {
     pub(super) fn from_broadcast(item: &StoredBroadcast, members: &Members) -> RetryClass {
         let Message::Membership(message) = item.message.message() else { return RetryClass::Essential };
-        // The member's row in the table shows why this alive message was sent. The row cannot refer to a newer alive
-        // message, because a newer message would have replaced this one in the store.
+        // An alive message does not say whether it is a refutation, so look that up in the membership table. The row
+        // still describes this message, because a newer alive message would have removed this one from the store.
         let is_refutation =
             |node| members.row(node).is_some_and(|row| row.alive_cause == AliveCause::Refutation);
         match message {

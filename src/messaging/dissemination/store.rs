@@ -18,7 +18,7 @@ const MEMBERSHIP_RETENTION: Duration = Duration::from_secs(5);
 const MAX_ITEMS: usize = 8192;
 /// Maximum memory for stored broadcasts, in bytes.
 pub const MAX_BYTES: usize = 2560 * 1024;
-/// Limits the search in `Store::latest_ids`, which scans at most this many entries for each requested id.
+/// Maximum number of entries that `Store::latest_ids` scans per requested id.
 const SEARCH_FACTOR: usize = 4;
 /// The agent schedules a wake-up to remove expired broadcasts only if at least this many broadcasts are stored.
 const MIN_EXPIRY_BATCH: usize = 256;
@@ -31,15 +31,15 @@ const SEEN_TIMES: usize = user_events::MAX_EVENTS;
 /// Maximum number of stored event ids, and likewise of query ids. It exceeds `SEEN_TIMES` because several messages can
 /// have the same Lamport time.
 const MAX_SEEN: usize = SEEN_TIMES + 4096;
-/// Once this many ids are stored, the id table grows to hold [`MAX_SEEN`] ids in a single step. Most clusters never
-/// reach this number.
+/// Number of ids at which the hash table for duplicate detection grows straight to its full size, [`MAX_SEEN`]. Most
+/// clusters never reach this number.
 const FEW_SEEN: usize = 1024;
 /// Maximum memory for the stored event ids, and likewise for the query ids, in bytes. Each list entry takes 16 bytes,
 /// and each hash table slot takes 9.
 #[cfg(any(test, feature = "internals"))]
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN * 16 + MAX_SEEN.next_power_of_two() * 9;
-/// Time resolution of `Store::settling`, the list of Lamport times that are too recent for the digests. Ids that arrive
-/// within this interval share one entry.
+/// Lamport times that are too recent for the digests wait in `Store::settling`. Messages that arrive within this
+/// interval share one entry there.
 const SETTLING_STEP: Duration = Duration::from_millis(50);
 /// Number of Lamport times that a digest covers.
 const DIGEST_TIMES: u64 = 256;
@@ -100,7 +100,7 @@ pub(super) struct StoredBroadcast {
     /// Whether the broadcast is valid and may be forwarded. A membership message is valid only once the membership
     /// table has accepted it.
     pub(super) accepted: bool,
-    /// End of the ring range that this agent has to forward the broadcast to, once the broadcast is accepted.
+    /// Ring position up to which this agent must forward the broadcast once `accepted` is set.
     pub(super) range_end: Option<u64>,
     pub(super) forwarded: bool,
     pub(super) notify_id: Option<NotifyId>,
@@ -164,7 +164,7 @@ struct SeenIds {
     /// Ids with a Lamport time below this value may be missing: they were evicted, or were sent before this agent
     /// joined.
     floor: LamportTime,
-    /// Highest Lamport time among the ids received at least a second ago. Digests cover Lamport times up to this value.
+    /// Highest Lamport time that digests cover. It includes only messages that were received at least a second ago.
     settled: LamportTime,
 }
 
@@ -237,9 +237,8 @@ impl Store {
         self.seen.iter().any(|seen| seen.ids.contains(&id))
     }
 
-    /// Returns whether an event or a query may be forwarded before the event protocol has checked it. Returns false if
-    /// the event protocol would reject the message for its size or Lamport time, or if the message is too old for
-    /// duplicate detection.
+    /// Checks an event or a query before it is forwarded. Returns false if the message is too large, if its Lamport
+    /// time is out of range, or if it is too old for duplicate detection.
     pub(super) fn is_plausible(
         &self,
         message: &Message,
@@ -272,14 +271,15 @@ impl Store {
         self.seen[kind as usize].insert(id, ltime);
         let last = self.settling.iter_mut().rev().take(2).find(|(_, of, _)| *of == kind);
         match last {
-            // Merge this Lamport time into the latest entry of the same kind. The digest may then include the new id up
-            // to `SETTLING_STEP` earlier than usual.
+            // Messages that arrive within `SETTLING_STEP` share one entry, which keeps their highest Lamport time. As a
+            // result, the digest may cover this message slightly earlier than usual.
             Some((at, _, latest)) if now < *at => *latest = (*latest).max(ltime),
             _ => self.settling.push_back((now + SETTLING_STEP, kind, ltime)),
         }
     }
 
-    /// Excludes Lamport times before `clocks` from the digests, because this agent has not received those messages.
+    /// Excludes all Lamport times before `clocks` from digest comparisons. Used after a join or a cluster merge,
+    /// because this agent has not received the earlier events and queries.
     pub(super) fn raise_digest_floor(&mut self, clocks: [LamportTime; 2]) {
         for (seen, clock) in self.seen.iter_mut().zip(clocks) {
             seen.floor = seen.floor.max(clock);
@@ -348,8 +348,8 @@ impl Store {
         item.notify_id
     }
 
-    /// Removes the membership message that the newly accepted message `id` supersedes, which is the previous one about
-    /// the same member. Returns the [`NotifyId`] of the removed message, if it has one.
+    /// Removes the previous message about the same member, which the membership message `id` supersedes. Returns the
+    /// [`NotifyId`] of the removed message, if it has one.
     pub(super) fn remove_superseded(&mut self, id: BroadcastId) -> Option<NotifyId> {
         let broadcast = self.items.get(&id)?.message.clone();
         let Message::Membership(message) = broadcast.message() else { return None };
@@ -375,8 +375,8 @@ impl Store {
         self.order.iter().rev().take(SEARCH_FACTOR * limit).map(|(_, id)| *id).filter(is_useful).take(limit)
     }
 
-    /// If this agent's Lamport clock is far ahead of the times that the regular digest covers, returns a digest that
-    /// contains no ids and only carries the clock.
+    /// Returns an empty digest that only announces this agent's Lamport clock. Returns `None` if the regular digest
+    /// already shows roughly how far the clock has advanced.
     pub(super) fn clock_digest_if_ahead(
         &self,
         kind: LamportKind,
@@ -399,8 +399,8 @@ impl Store {
         })
     }
 
-    /// Returns whether the ids stored here differ from another member's digest. Returns false if the digest covers
-    /// Lamport times for which this agent may not have all ids.
+    /// Returns whether another member's digest differs from the local digest for the same range of Lamport times.
+    /// Returns false if this agent's record of that range may be incomplete.
     pub(super) fn differs_from_digest(&self, kind: LamportKind, theirs: &BroadcastDigest) -> bool {
         let seen = &self.seen[kind as usize];
         let is_covered = theirs.from >= seen.floor && theirs.from <= theirs.to;

@@ -10,8 +10,8 @@ pub(super) const FANOUT: usize = 8;
 /// many, the next member is chosen even if it is also suspected.
 const MAX_SKIPPED: usize = 3;
 
-/// A member that receives a broadcast from this agent, and the end of the range in which the member forwards the
-/// broadcast.
+/// A child of this agent in the broadcast tree. The child forwards the broadcast to the members between its own ring
+/// position and `end`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TreeChild<'a> {
     pub(super) row: &'a Row,
@@ -25,11 +25,11 @@ fn leaf<'a>(members: &'a Members, at: u64, name: &NodeName) -> Option<TreeChild<
     Some(TreeChild { row, end: at.wrapping_add(1) })
 }
 
-/// Divides the range between this agent and the position `end`, and returns the members that receive the broadcast from
-/// this agent. If `end` is the position of this agent, the range contains all other members.
+/// Splits the ring range from this agent to `end` into parts, and returns this agent's children in the broadcast tree.
+/// If `end` is this agent's own position, the range is the whole ring.
 ///
-/// The parts have equal length, so that the members need not be counted. Positions are hashes of names, so each part
-/// contains about the same number of members.
+/// The parts have equal length, which avoids counting members. Positions are hashes of names, so each part contains
+/// about the same number of members.
 pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'a>> {
     let me = ring_position(members.local_name(), TREE_RING);
     let ring = members.rings().tree_ring();
@@ -49,9 +49,8 @@ pub(super) fn split_range<'a>(members: &'a Members, end: u64) -> Vec<TreeChild<'
     children
 }
 
-/// Adds the children for the ring range from `start`, which is included, to `stop`, which is excluded. The first member
-/// that is not suspected forwards the broadcast to the rest of the range. Suspected members before it receive a copy,
-/// but forward nothing.
+/// Selects the children in the broadcast tree for the ring range `start..stop`. The first member that is not suspected
+/// forwards the broadcast to the rest of the range. Suspected members before it receive a copy, but forward nothing.
 fn push_children<'a>(members: &'a Members, start: u64, stop: u64, children: &mut Vec<TreeChild<'a>>) {
     let in_range = members_between(members.rings().tree_ring(), start.wrapping_sub(1), stop);
     for (num_suspects, (at, name)) in in_range.enumerate() {

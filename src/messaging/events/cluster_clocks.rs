@@ -59,7 +59,8 @@ pub enum Dating {
     /// The event was sent this long before this member joined.
     BeforeJoin(Duration),
     AfterJoin,
-    /// The event was sent after the current process joined, so no earlier process of this agent can have received it.
+    /// The event was sent after the agent joined, and the agent has not restarted since that join. The event therefore
+    /// cannot have been handled before a restart.
     AfterJoinOfThisProcess,
 }
 
@@ -68,10 +69,11 @@ pub enum Dating {
 pub struct ClockComparison {
     pub had_common_clock: bool,
     pub has_new_clock: bool,
-    /// Whether this member has received a clock that is older than all of its own.
+    /// Whether this member has moved to another cluster or merged with an older one. Detected by the adoption of a
+    /// clock that is older than all of the member's own clocks.
     pub has_changed_cluster: bool,
-    /// Time for which the cluster kept running while this member was stopped. Zero unless this member has discovered
-    /// the gap since the previous sync.
+    /// Downtime of this member, measured by how far its cluster clock had to jump forward. Zero if no such jump has
+    /// happened since the previous sync.
     pub lag: Duration,
 }
 
@@ -88,8 +90,8 @@ pub struct ClusterClocks {
     attachment: ClusterAttachment,
     /// Whether the clocks have changed since they were last passed to the snapshot.
     has_changed: bool,
-    /// Downtime of this member that the next sync reports as [`ClockComparison::lag`]. It is stored here because a
-    /// datagram can correct a clock, and so reveal the downtime, before that sync.
+    /// Downtime of this member, measured by how far its cluster clock had to jump forward. A datagram can cause the
+    /// jump, so the value is kept until the next sync reports it as [`ClockComparison::lag`].
     lag: Duration,
     started_at: Moment,
     rng: Rng,
@@ -125,8 +127,8 @@ impl ClusterClocks {
         self.attachment
     }
 
-    /// Resets this member to [`ClusterAttachment::Alone`] with a new clock, because its host may have moved to another cluster.
-    /// If the member meets its former cluster after all, it restores the old clocks and their join times.
+    /// Leaves the current cluster and starts a new clock, for a host that may have been moved to another cluster. The
+    /// old clocks and their join times are kept, in case the member meets its former cluster again.
     pub fn give_up_all(&mut self, now: Moment) {
         self.give_up_current();
         self.attachment = ClusterAttachment::Alone;
@@ -157,8 +159,8 @@ impl ClusterClocks {
         }
     }
 
-    /// Returns the clocks to send in a sync: the main clocks, and each other clock that one of `stamps` refers to.
-    /// `stamps` are the stamps of the stored events.
+    /// Returns the clocks to send in a sync. These are the main clocks, which identify the cluster, plus any clock that
+    /// the receiver needs to interpret the event timestamps in `stamps`.
     pub fn view(&mut self, stamps: impl Iterator<Item = Stamp>, now: Moment) -> ClusterView {
         self.ensure_usable_clock(now);
         let mut clocks = self.main_readings(now);
@@ -181,9 +183,9 @@ impl ClusterClocks {
         self.present(now)
     }
 
-    /// Returns the current time on the oldest running clock. Returns `None` if this member shares no clock with its
-    /// cluster ([`ClusterAttachment::Undated`]), because the other members would attribute the timestamp to another
-    /// cluster.
+    /// Returns the current cluster time, read from the oldest clock whose time is exact. Returns `None` if the other
+    /// members know none of this member's clocks ([`ClusterAttachment::Undated`]). They would take the timestamp for
+    /// that of another cluster.
     pub fn present(&self, now: Moment) -> Option<Stamp> {
         let clock = self.oldest_running(now).filter(|_| self.attachment != ClusterAttachment::Undated)?;
         Some(clock.stamp(now))
@@ -206,9 +208,9 @@ impl ClusterClocks {
         self.current.iter_mut().chain(&mut self.given_up).find(|clock| clock.id() == id)
     }
 
-    /// Returns whether this member has the clock that `stamp` refers to, and knows its exact time (the clock is
-    /// running). An event may be stored with its stamp only in that case, because each sync that forwards the stamp
-    /// must also carry the exact time of the clock.
+    /// Returns whether this member knows the exact time of the cluster clock that `stamp` refers to. If not, the event
+    /// must be stored without its timestamp, because a sync may pass on a timestamp only together with the exact time
+    /// of its clock.
     pub fn has_running_clock_for(&self, stamp: Stamp) -> bool {
         self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() == Accuracy::Running)
     }
@@ -219,8 +221,8 @@ impl ClusterClocks {
             // Reject a stamp at or beyond `MAX_AGE`. No clock advances that far, so the event would look new to every
             // member that ever joins, and each of them would run it.
             Some(_) if stamp.time >= MAX_AGE => Dating::OtherCluster,
-            // A borrowed clock was copied from a member that did not know the exact time, so the join time on it is
-            // only a lower bound. Assume that the event was sent arbitrarily long before the join.
+            // This clock was copied from a member that did not know the exact time, so the real join may be much later
+            // than recorded. Assume that the event was sent long before the join.
             Some(clock) if clock.accuracy() == Accuracy::Borrowed => Dating::BeforeJoin(Duration::MAX),
             Some(clock) if stamp.time < clock.joined() => {
                 Dating::BeforeJoin(clock.joined().since(stamp.time))
@@ -244,8 +246,8 @@ impl ClusterClocks {
             return;
         }
         self.has_changed = true;
-        // Only a jump of the oldest clock shows how long this member was down. Other clocks can also jump because this
-        // member copied them from a host that had just restarted and was itself behind.
+        // After a restart, the oldest clock is behind by this member's downtime, so its jump measures that downtime.
+        // Other clocks are unreliable for this: they may have been copied from a peer that was itself behind.
         let is_outdated =
             |oldest: &Clock| oldest.id() == stamp.cluster && oldest.accuracy() != Accuracy::Running;
         if self.oldest(now).is_some_and(is_outdated) {
@@ -276,8 +278,8 @@ impl ClusterClocks {
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
             return ClockComparison::default();
         };
-        // This member may have given up a clock for exceeding `MAX_AGE` while the other member still uses it. In that
-        // case, a bogus time has corrupted the local copy, so discard the copy.
+        // If a local clock has exceeded `MAX_AGE` but the peer's copy has not, a bogus time has corrupted the local
+        // copy. Discard it.
         let is_in_use = |clock: &Clock| readings.iter().any(|reading| reading.cluster == clock.id());
         self.given_up.retain(|clock| clock.time(now) <= MAX_AGE || !is_in_use(clock));
         for reading in &readings {
@@ -296,9 +298,9 @@ impl ClusterClocks {
                 self.give_up_current();
             }
             for mut theirs in readings {
-                // If this member already has a copy of the clock, use the time of that copy, which can be far ahead of
-                // the time that a restarted peer reports. The clock continues from the local copy, so `joined` and
-                // `linked` must be calculated from its time.
+                // A peer that has just restarted can report a time that is far behind. If this member has its own copy
+                // of the clock, calculate the join time from that copy instead, because that is the copy it keeps
+                // using.
                 theirs.time = self.find(theirs.cluster).map_or(theirs.time, |clock| clock.time(now));
                 let mut reading = relation.own_reading(theirs, known_for);
                 if let Some(former) = former_relation {
@@ -310,8 +312,8 @@ impl ClusterClocks {
         let is_new = |clock: &Clock| before.iter().all(|old| old.id() != clock.id());
         let has_changed_cluster = self.oldest(now).is_some_and(is_new);
         if shared_relation.is_none() {
-            // Recording the exact time of this join requires a running clock. A clock restored from a snapshot may be
-            // behind.
+            // This member has just met another cluster, and must record the exact time of that join. Clocks restored
+            // from a snapshot may be behind, so start a new clock if no exact one exists.
             self.ensure_running_clock(now);
         }
         self.enforce_limits(now);
@@ -338,8 +340,8 @@ impl ClusterClocks {
         if clock.accuracy() == Accuracy::Borrowed
             && let Some(relation) = shared_relation
         {
-            // While the clock's time was only an estimate (`Borrowed`), each forward jump also advanced the join time,
-            // possibly too far. Recalculate the join time from the clocks that both members share.
+            // This clock was copied from a member that did not know the exact time, so the recorded join time is an
+            // estimate and may be too late. Recalculate it now that the exact time is known.
             clock.keep_earlier_join_and_link_times(relation.own_reading(theirs, known_for));
         }
         if clock.confirm() {
@@ -381,10 +383,11 @@ impl ClusterClocks {
         self.current.push(clock);
     }
 
-    /// Sorts the clocks so that the main clocks come first, and drops the clocks that exceed the limits.
+    /// Sorts the clocks by importance, and drops the least important ones if there are too many.
     ///
-    /// The oldest clock, which identifies the cluster, and the clock that stamps new events come first. Clocks that the
-    /// cluster adopted longest ago come last, because stored events are least likely to refer to them.
+    /// The oldest clock comes first because it identifies the cluster, together with the clock that timestamps new
+    /// events. The rest are sorted by when the cluster adopted them, newest first, because stored events are most
+    /// likely to refer to those.
     fn enforce_limits(&mut self, now: Moment) {
         if self.current.len() > MAX_MAIN_CLOCKS {
             let first = [self.oldest(now).map(Clock::id), self.oldest_running(now).map(Clock::id)];

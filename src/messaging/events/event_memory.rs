@@ -15,13 +15,13 @@ pub struct EventMemory {
     pub handled: HandledEvents,
 }
 
-/// Stored record of the cluster to which a member belongs, and of the point from which the member runs that cluster's
-/// events.
+/// Snapshot record of which cluster a member belongs to and when it joined. It determines which events the member runs
+/// after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub belonging: Belonging,
-    /// Minimum Lamport time that an event needs in order to run. It applies only to events whose timestamp is missing
-    /// or inconclusive.
+    /// Events with a lower Lamport time are skipped as sent before the join. Used only if an event's timestamp is
+    /// missing or cannot settle that question.
     pub min_time: LamportTime,
     /// Fingerprint of the member's primary key, or `None` without encryption.
     pub primary_key: Option<u32>,
@@ -60,10 +60,10 @@ pub struct HandledEvents {
 }
 
 impl HandledEvents {
-    /// Adds an event. Returns whether it was not yet recorded as handled.
+    /// Records an event as handled. Returns whether the event is new.
     ///
-    /// A key with a timestamp does not replace the same key without a timestamp. Both were delivered, so they must
-    /// belong to different events.
+    /// Two keys that differ only in that one lacks a timestamp are both kept. A duplicate would not have been
+    /// delivered, so they belong to different events.
     pub fn insert(&mut self, key: EventKey) -> bool {
         let is_new = key.ltime >= self.floor && self.keys.insert(key);
         if self.keys.len() > MAX_HANDLED_EVENTS
@@ -74,7 +74,8 @@ impl HandledEvents {
         is_new
     }
 
-    /// Records that any event before this Lamport time may have been handled. Returns whether the floor has risen.
+    /// Forgets the individual events before the Lamport time `floor`, and treats them all as possibly handled. Returns
+    /// whether the floor has risen.
     pub fn raise_floor(&mut self, floor: LamportTime) -> bool {
         let has_risen = floor > self.floor;
         self.floor = self.floor.max(floor);

@@ -23,8 +23,8 @@ use std::time::Duration;
 
 /// Time after a join within which a member is expected to have received all stored events of its cluster.
 const SETTLING_TIME: Duration = Duration::from_secs(600);
-/// Maximum time by which the cluster clock of a member is assumed to be behind, for example after the member has
-/// stalled during its join.
+/// Maximum assumed lag of a member's cluster clock. The clock can lag if, for example, the process was paused while it
+/// joined.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// Way in which an event has reached this member.
@@ -42,7 +42,8 @@ pub enum SkipReason {
     BeforeJoinByLamportTime,
     Handled,
     PossiblyHandled,
-    /// The event store has refused the event as too old, before [`EventRule`] could decide.
+    /// The event is too old to be checked for duplicates. The event store rejects such events before [`EventRule`] sees
+    /// them.
     TooOld,
 }
 
@@ -98,8 +99,8 @@ pub struct PeerClocks<'a> {
     pub cluster: Option<&'a ClusterView>,
     /// Lamport clock of the other member.
     pub event_ltime: LamportTime,
-    /// Time for which this agent's membership table has listed the other member as active. For a reconnect, it is the
-    /// time since this agent's own start, because the other member has listed this agent all along.
+    /// How long this agent has listed the other member as active. If the other member is reconnecting to this agent, it
+    /// has listed this agent all along, so this agent's uptime is used instead.
     pub known_for: Duration,
     pub sync_reason: SyncReason,
     /// Whether the join that has caused this sync has requested a replay of past events.
@@ -118,12 +119,12 @@ pub struct EventRule {
     primary_key: Option<u32>,
     /// Whether the snapshot has the current `min_time` and `primary_key`.
     is_recorded: bool,
-    /// Cluster record of a previous process that used other encryption keys. The snapshot keeps this record until this
-    /// member meets another member, because the new keys may be a configuration mistake.
+    /// Cluster state from the snapshot, if the agent was restarted with different encryption keys. The new keys may be
+    /// a configuration mistake, so the snapshot keeps the old state until the agent has reached another member.
     former_record: Option<ClusterRecord>,
-    /// Until this time, an event whose timestamp precedes the join is judged by its Lamport time instead. This is
-    /// needed after a member that shared no clock with its cluster ([`ClusterAttachment::Undated`]) adopts the
-    /// cluster's clocks: the member really joined earlier than the recorded join time.
+    /// Until this time, events that seem to predate the join are judged by their Lamport time instead of their
+    /// timestamp. Set when a member without cluster clocks ([`ClusterAttachment::Undated`]) syncs. Such a member
+    /// records its join only when it first receives the clocks, which is later than it really joined.
     undated_until: Moment,
     /// Time until which events from before the join are replayed. A large number of such events takes several syncs to
     /// arrive.
@@ -143,9 +144,9 @@ impl EventRule {
         rng: Rng,
     ) -> EventRule {
         let mut clocks = ClusterClocks::new(&memory.cluster.belonging, now, rng);
-        // A host that no longer has its former primary key has probably moved to another cluster, so it gives up its
-        // old clocks. If the new cluster adopted those clocks, the next host to move would mistake the new cluster for
-        // its old one, and would run the new cluster's past events.
+        // If the previous primary key is gone, the host has probably been moved to another cluster. Give up the old
+        // cluster's clocks, so that they do not spread to the new cluster. If they spread, the next host to be moved
+        // would recognise them, assume that it was still in its old cluster, and run the new cluster's past events.
         let has_lost_key =
             memory.cluster.primary_key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former));
         let may_have_moved = has_lost_key && matches!(memory.cluster.belonging, Belonging::Dated(_));
@@ -202,7 +203,8 @@ impl EventRule {
         }
     }
 
-    /// Handles the start of a sync. Call this before the events of the sync are judged.
+    /// Merges the other member's cluster clocks at the start of a sync. Call this before `check_deliverable` is called
+    /// for the events of that sync.
     pub fn merge_cluster_clocks(&mut self, peer_clocks: PeerClocks<'_>, now: Moment) -> ClockComparison {
         let attachment = self.clocks.cluster_attachment();
         let comparison = match peer_clocks.cluster {
@@ -229,14 +231,13 @@ impl EventRule {
             || is_stranger
             || peer_clocks.cluster.is_some() && !comparison.had_common_clock
         {
-            // End any replay that an earlier join has requested, so that the past events of another cluster are not
-            // run.
+            // This may be a different cluster. Stop any replay that an earlier join has requested, so that it does not
+            // run this cluster's past events.
             self.replay_until = Moment::ZERO;
         }
         let has_changed_cluster = if peer_clocks.cluster.is_none() || now < self.undated_until {
-            // Without shared clocks, receiving a new clock does not prove a change of cluster: the member may have
-            // belonged to this cluster all along. Assume that the member has joined a cluster only if it was alone
-            // before.
+            // The clocks cannot show a change of cluster here: either the peer has sent none, or this member had none
+            // until recently. Assume that this member has joined a new cluster only if it was alone before.
             attachment == ClusterAttachment::Alone
         } else {
             comparison.has_changed_cluster
@@ -254,8 +255,8 @@ impl EventRule {
         self.primary_key = fingerprint;
     }
 
-    /// Advances the cluster clock past the stamp of an event, so that any member that later joins through this member
-    /// gets a join time after the event.
+    /// Advances the cluster clock to just after an event's timestamp. Members that later join through this member then
+    /// see the event as sent before their join.
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
         self.clocks.witness(Stamp { time: stamp.time.plus(Duration::from_micros(1)), ..stamp }, now);
     }

@@ -60,8 +60,8 @@ struct Entry {
     /// Start of the retention time, which is usually the time at which the event was received.
     since: Moment,
     event: Arc<UserEvent>,
-    /// Timestamp that was removed from the event because this member lacks the exact time of the cluster clock that it
-    /// refers to. The timestamp is restored once that time is known.
+    /// The event's timestamp, kept here until this member knows the exact time of the timestamp's cluster clock. It is
+    /// then put back into `event`.
     unknown_stamp: Option<Stamp>,
 }
 
@@ -99,8 +99,9 @@ impl EventStore {
         let mut has_twin = false;
         for Entry { event: stored, .. } in self.entries.range_mut(same_time.clone()) {
             if stored.is_same_event(&event) {
-                // Add the missing stamp to the stored copy. Otherwise the digests of two members would differ, and
-                // another event with the same content but a different stamp would be dropped as a duplicate.
+                // If the stored copy arrived without a timestamp, take the timestamp from this copy. Without it, the
+                // digest would differ from that of other members. The stored copy would also match any other event with
+                // the same content and Lamport time, which would be dropped as a duplicate.
                 if stored.stamp.is_none() && event.stamp.is_some() {
                     Arc::make_mut(stored).stamp = event.stamp;
                 }
@@ -143,11 +144,11 @@ impl EventStore {
         end - count..end
     }
 
-    /// Restarts the retention time of the events directly before `position` whose timestamps are later than `stamp`.
+    /// Postpones the expiry of events that are sorted before `position` by Lamport time, but were sent after `stamp`.
     ///
-    /// A partitioned member gives its new events low Lamport times, and events with low Lamport times are evicted
-    /// first. When the partition heals, the member receives many events with higher Lamport times. Without the restart,
-    /// those events would evict the member's own events before they have reached the rest of the cluster.
+    /// This protects the events that a member has sent during a network partition. They have low Lamport times, and so
+    /// are evicted first. When the partition heals, the flood of events from the other side could evict them before
+    /// they have spread.
     fn retain_later_events(&mut self, stamp: Stamp, position: usize, now: Moment) {
         let is_later = |other: Stamp| other.cluster == stamp.cluster && other.time > stamp.time;
         for entry in self.entries.range_mut(..position).rev().take(EVENT_BUFFER_SIZE) {
@@ -158,9 +159,9 @@ impl EventStore {
         }
     }
 
-    /// Returns whether to report an event that was refused as too old. Each event is reported only once. Events that
-    /// this store has recently evicted are not reported at all: members evict at different times, so syncs contain such
-    /// events even in a healthy cluster.
+    /// Returns whether to report an event that was rejected as too old. Each event is reported only once. Recently
+    /// evicted events are never reported, because it is normal to receive them from a member that evicts a little
+    /// later.
     pub(super) fn should_report(&mut self, too_old: &UserEvent) -> bool {
         let is_unknown = !self.traces.contains(too_old);
         if is_unknown {
@@ -207,9 +208,9 @@ impl EventStore {
         Some(event)
     }
 
-    /// Returns the number of events, where events that differ only in their timestamps (twins) count as one. Earlier
-    /// releases store only one of the twins. Counting the same way makes this agent keep the same events as such a
-    /// release, so that their digests match in a sync.
+    /// Returns the number of stored events, not counting those that differ from another only in their timestamp
+    /// (twins). Earlier releases do not store twins. Ignoring them here makes both releases evict the same events, so
+    /// that their digests match.
     fn len_without_twins(&self) -> usize {
         self.entries.len() - self.num_twins
     }

@@ -161,9 +161,11 @@ impl UserEvents {
         state.insert(event, now).ok()
     }
 
-    /// Saves the timestamp that was removed from a stored event, so that it can be restored once this member has the
-    /// cluster clock that it refers to. A sync that sends this clock must also send the timestamp. Adopting the clock
-    /// raises the other member's minimum Lamport time, so that member could skip the event if it had no timestamp.
+    /// Remembers the timestamp of an event that was stored without it because its cluster clock is unknown. The
+    /// timestamp is restored once this member has that clock.
+    ///
+    /// Peers need the timestamp. A peer that adopts the clock in a sync starts to skip events that have a low Lamport
+    /// time and no timestamp.
     pub fn set_stamp_aside(&self, event: &UserEvent, stamp: Stamp) {
         self.0.lock().store.set_stamp_aside(event, stamp);
     }
@@ -199,8 +201,8 @@ impl UserEvents {
     /// Handles the clocks of another member at the start of a sync.
     pub fn merge_cluster_clocks(&self, mut peer_clocks: PeerClocks<'_>, now: Moment) -> ClockComparison {
         let mut state = self.0.lock();
-        // Advance the Lamport clock first. The sync may raise the minimum Lamport time of events, and this agent's own
-        // events must not fall below that minimum.
+        // After this sync, events below the peer's Lamport clock may be skipped as sent before the join. Advance the
+        // local Lamport clock first, so that this agent's own new events are not skipped.
         if !state.clock.witness(peer_clocks.event_ltime.previous(), now) {
             peer_clocks.event_ltime = LamportTime::ZERO;
         }
@@ -249,7 +251,8 @@ impl UserEvents {
 
     /// Updates the Lamport clock with the clock of another member.
     pub fn witness_clock(&self, theirs: LamportTime, now: Moment) {
-        // A member's clock is one ahead of its last event. A time above the Lamport time ceiling is ignored.
+        // `theirs` is the time of the member's next event, so witness the time before it. Implausibly high times are
+        // ignored.
         let _ = self.0.lock().clock.witness(theirs.previous(), now);
     }
 

@@ -71,8 +71,8 @@ pub enum Obstacle {
     Refused(Text),
     /// The member was asked for its keys, and has responded with this error or with an incomplete list.
     UnlistedKeys(Text),
-    /// The member joined too late to confirm that it has installed the new key, and the other members already encrypt
-    /// with that key.
+    /// The other members already encrypt with the new key, but this member has joined too late to confirm that it has
+    /// the key.
     MissedKey,
     /// The member has the key of a later rotation, which has not finished.
     ForeignKey,
@@ -93,8 +93,8 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Reason why a rotation was aborted. In every case, the members that took part from the start can still decrypt each
-/// other's messages.
+/// Reason why a key rotation was aborted. An abort never breaks communication between the members that took part from
+/// the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RotationError {
     /// These members were not running at the start, or cannot take part.
@@ -112,7 +112,7 @@ struct Participant {
     /// Checksums of the keys that the member has reported since the latest step, or the reason why its keys are
     /// unknown.
     keys: Result<Vec<u32>, Obstacle>,
-    /// Number of consecutive steps, counted from the first step, that the member has completed.
+    /// Number of rotation steps that the member has completed, up to the first step that it has missed.
     completed: usize,
     /// Error in the member's response to the latest step.
     refusal: Option<Text>,
@@ -151,8 +151,8 @@ impl Plan {
         }
     }
 
-    /// Returns how many consecutive steps, counted from the first step, are reflected in a keyring. `keys` has the
-    /// checksums of the keyring, the primary key first.
+    /// Returns how many rotation steps have taken effect in a member's keyring, up to the first step that has not.
+    /// `keys` has the checksums of the member's keys, the primary key first.
     fn count_visible_steps(&self, keys: &[u32]) -> usize {
         let is_visible = |(operation, key): (KeyOperation, &KeyText)| match operation {
             KeyOperation::Install => keys.contains(&key.checksum()),
@@ -166,12 +166,11 @@ impl Plan {
         self.old_keys.iter().chain([&self.new_key]).map(KeyText::checksum).collect()
     }
 
-    /// Decides how to continue if the members have keys that this rotation does not know. `found` contains the
-    /// checksums of all reported keys. Returns `None` if all of them are known.
+    /// Decides how to continue if members report keys of a concurrent rotation. `found` has the checksums of all
+    /// reported keys. Returns `None` if there is no such key.
     ///
-    /// If all members have already installed this rotation's new key, the unknown key belongs to a later rotation, and
-    /// the later rotation wins. If not, the two rotations are racing to install their keys, and the key with the higher
-    /// checksum wins.
+    /// If all members have already installed this rotation's new key, the other rotation started later, and wins. If
+    /// both rotations are still installing their keys, the key with the higher checksum wins.
     fn judge_foreign_keys(&self, found: &[u32]) -> Option<Contest> {
         let known = self.known_keys();
         let highest_foreign = *found.iter().filter(|key| !known.contains(key)).max()?;
@@ -191,7 +190,7 @@ pub struct Rotation {
     deadline: Moment,
     /// Members that take part in the rotation, sorted by name.
     participants: Vec<Participant>,
-    /// Keys that members have reported, and that the plan does not list as old keys.
+    /// Keys that members have reported, but that are not yet in the plan's list of keys to remove.
     found_keys: Vec<KeyText>,
     /// Steps of the rotation. `None` until all members have reported their keys.
     plan: Option<Plan>,
@@ -222,8 +221,8 @@ impl Rotation {
         self.decide(now)
     }
 
-    /// Returns whether to pause and retry after the agent has failed to send a query. Retrying is worthwhile if the
-    /// agent has returned a report before, because the agent may just be restarting.
+    /// Returns whether to retry after a request to the local agent has failed. If the agent has responded earlier in
+    /// this rotation, it may just be restarting, so requests are retried until the deadline.
     pub fn waits_for_agent(&self, now: Moment) -> bool {
         !self.participants.is_empty() && now < self.deadline
     }
@@ -243,8 +242,8 @@ impl Rotation {
             match (describe_absence(member.status), member.response) {
                 (Some(absence), _) => participant.keys = Err(absence),
                 (None, MemberResponse::Keys { checksums, .. }) => participant.keys = Ok(checksums),
-                // Keep the keys from the member's earlier response, because a large cluster loses some responses to
-                // every query.
+                // The member has not responded this time, so keep the keys from its earlier response. In a large
+                // cluster, every query loses some responses.
                 (None, _) if participant.keys.is_ok() => {}
                 (None, _) => participant.keys = Err(Obstacle::NoResponse),
             }
@@ -275,8 +274,7 @@ impl Rotation {
         }
     }
 
-    /// Checks a member's response to the request for its keys. Returns the problem if there is one that aborts the
-    /// rotation immediately.
+    /// Checks a member's response to `list-keys`. Returns the reason if the rotation must be aborted immediately.
     fn find_refusal(&self, member: &MemberReport, is_start: bool) -> Option<Obstacle> {
         match &member.response {
             MemberResponse::Refused(message) => Some(Obstacle::UnlistedKeys(message.clone())),

@@ -97,8 +97,8 @@ impl RotationResponses {
 
     pub fn add(&mut self, from: NodeName, payload: &[u8]) {
         let response = decode_response(payload);
-        // Treat a response with any message text as a refusal. The only successful response that has a message is a
-        // truncated key list, which is of no use to a rotation.
+        // A successful response has a message only if its key list was truncated. A rotation needs the complete list,
+        // so treat that case as a refusal too.
         let response = if !response.done || !response.message.is_empty() {
             MemberResponse::Refused(response.message.into())
         } else if self.is_survey {

@@ -24,8 +24,8 @@ pub(super) struct InboundQuery {
     pub(super) responded: bool,
     /// Whether this agent has notified the source that it will not respond.
     pub(super) declined: bool,
-    /// Whether the response may be sent although the query's sender is not a member. This is allowed if the sender has
-    /// a name conflict with a member, and the query asks for a vote on that name.
+    /// Whether the query asks for a vote on a name conflict, and comes from the agent that claims a member's name. That
+    /// agent is not a member itself, but may still get a response.
     pub(super) for_claimant: bool,
 }
 

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 /// Maximum number of responders in all active queries together. If there are more, the oldest query ends.
 pub(crate) const MAX_NAMES: usize = 180_000;
-/// Maximum memory for responders, in bytes. The names share their memory with the membership table.
+/// Maximum memory for tracking the responders of all queries, in bytes. Their names take no extra memory, because they
+/// are shared with the membership table.
 #[cfg(any(test, feature = "internals"))]
 pub const MAX_NAME_BYTES: usize = MAX_NAMES * 14;
 /// Maximum memory that all active queries together use for responders that are not in the membership table, in bytes.
@@ -18,8 +19,8 @@ pub const MAX_UNKNOWN_BYTES: usize = 256 * 1024;
 /// Memory for a responder that is not in the membership table, excluding its name, in bytes.
 const UNKNOWN_ENTRY_BYTES: usize = 32;
 
-/// Truncated hash of a response's payload. Three bytes are almost always enough to tell a forged relayed response from
-/// the real one.
+/// Truncated hash of a response's payload, used to check whether a relayed copy matches the direct response. Three
+/// bytes almost always suffice to detect a forged copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PayloadHash([u8; 3]);
 
@@ -43,7 +44,7 @@ enum ResponderState {
     Relayed(PayloadHash),
     /// No response is expected: the member has declined, has left, or was not a target of the query.
     Declined,
-    /// Another member has relayed a response, and no direct response from the member is expected.
+    /// Only a relayed copy of the response has arrived, and the query no longer waits for the direct response.
     Late(PayloadHash),
     Responded,
 }

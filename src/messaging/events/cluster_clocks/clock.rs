@@ -3,11 +3,10 @@
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, Moment, Stamp};
 use std::time::Duration;
 
-/// Which process of this agent joined the cluster that a clock belongs to: the current process, or possibly an earlier
-/// one.
+/// Whether the agent has joined a clock's cluster since its last start, or may have joined before a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Joiner {
-    /// The current process has joined, so no earlier process can have received an event that was sent after the join.
+    /// The agent has joined since its last start. Events sent after the join cannot have been handled before a restart.
     ThisProcess,
     AnyProcess,
 }
@@ -73,8 +72,8 @@ impl Clock {
         }
         self.last.time = time;
         self.read_at = now.max(self.read_at);
-        // A borrowed clock was copied from a member that did not know the exact time. It may already have been behind
-        // by `jump` when the times `joined` and `linked` were recorded, so advance them too.
+        // A `Borrowed` clock was copied from a member that did not know the exact time. The clock has turned out to be
+        // behind by `jump`, so the times recorded on it may be too early by the same amount. Shift them too.
         if self.last.accuracy == Accuracy::Borrowed {
             if self.last.linked >= self.last.joined {
                 self.last.linked = self.last.linked.plus(jump);

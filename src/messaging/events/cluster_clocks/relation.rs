@@ -21,12 +21,12 @@ pub(super) enum Relation {
 }
 
 impl Relation {
-    /// Converts the other member's reading of a clock into the reading that this member adopts. `known_for` is the time
-    /// for which the membership table has listed the other member as active.
+    /// Builds this member's copy of a clock that it adopts from a peer, including its own join time on that clock.
+    /// `known_for` is how long the peer has been listed as active.
     ///
-    /// A new clock takes seconds to reach all members, and longer to reach members that are down. The join time is
-    /// therefore not the current time, but the time at which this member first shared a cluster with a member that had
-    /// the clock.
+    /// The join time is backdated to when this member was first in a cluster with any member that had the clock. The
+    /// current time would be too late, because a new clock takes seconds to spread, and longer to reach members that
+    /// are down.
     pub(super) fn own_reading(self, theirs: ClockReading, known_for: Duration) -> ClockReading {
         let met = theirs.time.minus(known_for).max(theirs.joined);
         let accuracy =
@@ -44,8 +44,8 @@ impl Relation {
     }
 }
 
-/// Returns [`Relation::SharedClock`] if the other member's `readings` include one of the clocks in `own`, and `None` if
-/// they do not. The durations in the result are only lower bounds unless the exact time of a shared clock is known.
+/// Returns [`Relation::SharedClock`] if a clock appears both in `own` and in the peer's `readings`. The durations in
+/// the result may be too short if neither member knows the exact time of a shared clock.
 pub(super) fn relation_from_shared_clock(
     own: &[Clock],
     readings: &[ClockReading],
@@ -54,8 +54,8 @@ pub(super) fn relation_from_shared_clock(
     let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
         let common = readings.iter().filter_map(|theirs| {
             let mine = own.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
-            // First advance the other member's copy of the clock to this member's time, as the other member will also
-            // do. If that copy is only an estimate (`Borrowed`), this also advances its `joined` and `linked` times.
+            // The peer's copy of the clock may be behind. Apply the correction that the peer will make after this sync,
+            // because the correction can also shift the `linked` time that is used below.
             let mut theirs = Clock::new(*theirs, Joiner::AnyProcess, now);
             theirs.advance_to(mine.time, now);
             Some(mine.time.since(own_mark(&mine).max(theirs.reading(now).linked)))

@@ -11,8 +11,8 @@ pub(super) const MAX_TRACES: usize = 4096;
 #[derive(Clone, Copy, Debug)]
 struct Trace {
     ltime: LamportTime,
-    /// Length and last byte of the name and of the payload. A real hash would slow down a busy cluster, where each new
-    /// event evicts another.
+    /// Cheap substitute for a hash: the length and the last byte of the event's name, and the same for its payload. A
+    /// real hash would be too slow in a busy cluster, where each new event evicts another.
     samples: [[u8; 2]; 2],
     stamp: Option<StampTag>,
 }
