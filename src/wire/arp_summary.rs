@@ -86,8 +86,8 @@ impl<T: Copy> ArpSummary<T> {
         }
     }
 
-    /// Returns the start of the observation window if the leader has not answered any ARP request in that window.
-    /// Returns `None` if the leader has answered, or if too few requests were sent to rule out packet loss.
+    /// If the leader has answered none of the recent ARP requests, returns the time of the first of them. Returns
+    /// `None` if the leader has answered, or if too few requests were sent to rule out packet loss.
     pub fn unanswered_since(&self) -> Option<T>
     where
         T: Ord,

@@ -59,14 +59,14 @@ pub enum BallotKind {
         /// Checksum of the sender's floating addresses. The receiver responds only if it is configured with the same
         /// addresses.
         address_digest: u32,
-        /// The leader's hardware addresses, and any conflicting ARP reply that the leader has received from another
-        /// host. Set only if the sender holds the floating addresses.
+        /// Information that helps the receiver interpret ARP replies: the leader's hardware addresses, and any address
+        /// conflict that the leader has seen. Set only if the sender holds the floating addresses.
         note: Option<LeaderNote>,
     },
     /// Response to an `Inquiry`, with the ARP results for one interface of the sender.
     ///
-    /// The leader also sends this message, with its own process id, to candidates whose ARP requests go unanswered. In
-    /// that case, the message carries the results of another candidate that does receive ARP replies.
+    /// The leader also uses this message to pass on the results of a candidate that gets ARP replies to candidates that
+    /// get none. The message then has the leader's process id.
     ArpSummary { sent: u64, summary: Box<ArpSummary<u32>> },
 }
 
@@ -95,7 +95,7 @@ pub struct Offer {
     pub is_steady: bool,
 }
 
-/// Order in which the voters may run for leader after the sender has released their votes.
+/// Tells a voter whose vote the sender has released how soon it may run for leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precedence {
     /// The sender has not chosen a successor, so the names of the candidates determine the order.

@@ -80,7 +80,7 @@ pub struct Compare {
     /// Checksum of the rows in each bucket: the lowest 32 bits of the XOR of their hashes. The number of buckets is a
     /// power of two, or zero if the tables are equal.
     pub sums: Vec<u32>,
-    /// Rows of members that the receiver's `Hello` listed as failed, but that have actually left.
+    /// Corrections for the receiver: rows of members that have left, but that its `Hello` listed as failed.
     #[serde(deserialize_with = "super::bounded::deserialize_rows")]
     pub rows: Vec<PeerRow>,
     /// Recent user events of the sender. Included only if the receiver's recent events differ.
@@ -93,7 +93,7 @@ pub struct Ids {
     /// Index of each bucket that differs, and the ids of the sender's rows in it.
     #[serde(deserialize_with = "super::bounded::deserialize_ids")]
     pub buckets: Vec<(u8, Vec<RowId>)>,
-    /// Rows of members that the receiver's `Hello` listed as failed, but that have actually left.
+    /// Corrections for the receiver: rows of members that have left, but that its `Hello` listed as failed.
     #[serde(deserialize_with = "super::bounded::deserialize_rows")]
     pub rows: Vec<PeerRow>,
     /// Recent user events of the sender. Included only if the receiver's recent events differ.
@@ -109,7 +109,7 @@ pub struct Rows {
     pub requested: Vec<RowId>,
     /// Recent user events of the sender. Included only if the receiver's recent events differ.
     pub event_history: Option<EventHistory>,
-    /// Whether the sender has no more rows to send, unless the other side requests some.
+    /// Whether this is the sender's last batch. More batches follow only if the receiver requests further rows.
     pub last: bool,
 }
 

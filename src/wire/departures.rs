@@ -104,8 +104,8 @@ pub struct DeparturePage {
     pub departures: Vec<AgedDeparture>,
     /// Whether the page reached its size limit, in which case more pages may follow.
     pub has_more: bool,
-    /// Set if the sender's list of failed and left members may be incomplete. The value is how far back the sender's
-    /// records go, in milliseconds. `None` means that the list is complete, except from release 1.3.0, which sends
-    /// `None` whenever it has not noticed any missing members.
+    /// If the sender's list of failed and left members may be incomplete, how far back its records go, in milliseconds.
+    /// `None` if the list is complete. Release 1.3.0 also sends `None` for an incomplete list, unless it has noticed
+    /// the gap.
     pub loss_age_ms: Option<u64>,
 }

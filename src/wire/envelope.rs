@@ -250,9 +250,9 @@ impl Envelope {
     }
 }
 
-/// Returns whether the content may be an unencrypted memberlist ping. The first byte cannot tell a ping from an
-/// encrypted message, so this function checks whether the second byte starts a MessagePack map. In an encrypted message
-/// that byte is random, so one in sixteen encrypted messages is mistaken for a ping.
+/// Guesses whether the content is an unencrypted memberlist ping. A ping and an encrypted message can start with the
+/// same byte, so this checks whether the second byte starts a MessagePack map. That byte is random in an encrypted
+/// message, so one in sixteen encrypted messages is mistaken for a ping.
 fn is_plain_ping(content: &[u8]) -> bool {
     matches!(content.get(1), Some(0x80..=0x8f))
 }

@@ -249,7 +249,7 @@ pub type BroadcastId = u64;
 /// Forwarding instruction for a tree broadcast, in which all members are ordered on a hash ring. The receiver must
 /// forward the broadcasts in the same datagram to the members between its own ring position and `end`.
 ///
-/// The message has no start position, so a forged message cannot make the range start anywhere but at the receiver.
+/// The start of the range is implicit, so that an attacker cannot choose it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forward {
     pub ring: u8,
@@ -305,8 +305,8 @@ impl ClusterClock {
     }
 }
 
-/// Digest of the user events or queries in a range of Lamport times. A digest with an empty range only announces the
-/// sender's current Lamport clock, in the field `from`.
+/// Digest of the user events or queries in a range of Lamport times. As a special case, a digest with an empty range
+/// carries the sender's Lamport clock in `from`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BroadcastDigest {
     /// First Lamport time of the range.
@@ -500,7 +500,7 @@ impl Footprint for Message {
             Message::Membership(MembershipMessage::Alive(alive)) => {
                 alive.node.heap_size() + ALLOC_OVERHEAD + alive.meta.len()
             }
-            // The member names in these messages usually share their allocation with the membership table.
+            // Count only the name of the member concerned. Names are usually shared with the membership table anyway.
             Message::Membership(message) => message.subject().heap_size(),
             Message::Probe(ProbeMessage::Ack(ack)) => ALLOC_OVERHEAD + ack.payload.len(),
             Message::Probe(

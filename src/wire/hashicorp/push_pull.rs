@@ -230,8 +230,8 @@ fn read_serf_state(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(),
             _ => {}
         }
     }
-    // The remaining names have a Lamport time but no row, because memberlist removes failed members before Serf does,
-    // or because their rows were skipped.
+    // The remaining members appear only in Serf's part of the message. Either memberlist has already removed them as
+    // failed, or the decoder has skipped their rows.
     for (node, ltime) in times.into_iter().take(MAX_EXTRA_NAMES) {
         let name = NodeName::new(node).map_err(DecodeError::Name);
         if let Some(name) = skip_if_invalid("an intent", name, &mut m.skipped) {
