@@ -37,8 +37,8 @@ pub(crate) struct EventActor {
     pub last_request: RequestId,
     /// Time at which the thread wakes up to fetch events that are not urgent.
     pub next_event_fetch: Moment,
-    /// Number of deliveries of user events in the current batch of messages that need a snapshot write. The first
-    /// delivery is written immediately. All later ones are written together at the end of the batch.
+    /// Number of times that delivered user events were recorded for the snapshot during the current batch of messages.
+    /// The snapshot thread is woken for the first one, and once more at the end of the batch for all others.
     pub user_events_in_batch: usize,
     pub rng: Rng,
 }
@@ -79,8 +79,8 @@ impl Actor for EventActor {
 }
 
 impl EventActor {
-    /// Shares the query Lamport clock with other threads. `serf info` shows it, and `serf-probe` uses it to avoid
-    /// forwarding queries whose Lamport time is too far behind this clock.
+    /// Publishes the Lamport clock for queries to the other threads. `serf info` displays it, and `serf-probe` uses it
+    /// to recognize queries that are too old to forward.
     fn publish_query_clock(&self) {
         self.shared.gauges.set_query_time(self.event_protocol.lamport_times().1);
     }
@@ -109,8 +109,8 @@ impl EventActor {
             let client = self.event_protocol.request_id_for_query(response.key());
             let requester = client.and_then(|request_id| self.requesters.get(&request_id));
             let has_room = requester.is_none_or(|requester| requester.has_room(response.payload.len()));
-            // If the channel is full, the responding member gets no ack and sends its response again. If the first copy
-            // was accepted, the second is dropped as a duplicate.
+            // Ask `serf-sync` to acknowledge or reject the query response. If this message is lost, the responder gets
+            // no ack and retransmits. That is harmless, because duplicate responses are dropped.
             let _ = self.shared.channels.sync.send(ToSync::QueryResponseHandled(*stream, has_room));
             if !has_room {
                 return;
@@ -146,8 +146,8 @@ impl EventActor {
         });
     }
 
-    /// Schedules a wake-up within [`EVENT_FETCH_INTERVAL`], so that other threads need not wake this thread for events
-    /// that are not urgent.
+    /// Sets a timer to check for new events within [`EVENT_FETCH_INTERVAL`]. While the timer is set, other threads can
+    /// queue non-urgent events without waking this thread.
     fn schedule_event_fetch(&mut self) {
         self.next_event_fetch = self.next_event_fetch.min(self.shared.now() + EVENT_FETCH_INTERVAL);
     }
@@ -201,7 +201,8 @@ impl EventActor {
         history_file.into_iter().for_each(&self.on_history);
         self.shared.send_datagram_inputs(datagram_inputs);
         if hashicorp_joined {
-            // If the channel is full, the new member is synced by a regular push/pull instead.
+            // Request extra push/pulls with HashiCorp's agents, which may have missed broadcasts. If the channel is
+            // full, they catch up with the next periodic push/pull.
             let _ = self.shared.channels.sync.send(ToSync::HashicorpMemberJoined);
         }
         self.shared.send_outgoing(outgoing);

@@ -85,7 +85,8 @@ impl Handle {
         self.0.lamport_times()
     }
 
-    /// Returns whether this member belongs to a cluster. A cluster that was restored from the snapshot is sufficient.
+    /// Returns whether this member has ever synced with a cluster, either in this run or, according to its snapshot, in
+    /// an earlier one.
     pub(crate) fn has_cluster(&self) -> bool {
         self.0.user_events.cluster_attachment() != ClusterAttachment::Alone
     }
@@ -160,7 +161,8 @@ impl Handle {
         self.0.channels.lifecycle.force_send(ToLifecycle::SetRetryJoin(addrs));
     }
 
-    /// Makes the next graceful leave ask the other members to remove this member from their lists.
+    /// Marks the next graceful leave as permanent. Other members then remove this member from their lists, instead of
+    /// listing it as left.
     pub(crate) fn make_leave_final(&self) {
         self.0.change_members(|members, _, _| members.make_leave_final());
     }
@@ -194,12 +196,11 @@ impl Handle {
         }
     }
 
-    /// Returns whether the calling thread may broadcast a user event directly, bypassing `serf-events`. This fast path
-    /// halves the CPU time during a burst of events.
+    /// Returns whether the calling thread may broadcast a user event itself, instead of passing it to the `serf-events`
+    /// thread. This fast path halves the CPU time during a burst of events.
     ///
-    /// The fast path is disabled if local handlers or clients subscribe to user events, because `serf-events` provides
-    /// the backpressure that keeps their queues from overflowing. It is also disabled while the agent is the only
-    /// active member, because the agent must not broadcast then.
+    /// The fast path is off if local handlers or clients subscribe to user events. Their queues would overflow without
+    /// the backpressure from `serf-events`. It is also off if there is no other active member to broadcast to.
     fn can_send_event_directly(&self) -> bool {
         let now = self.now();
         let mut burst_end = self.0.event_burst_end.lock();
@@ -236,13 +237,14 @@ impl Handle {
         self.0.channels.events.force_send(EventInput::StoredHistory(Box::new(stored)).into());
     }
 
-    /// Reports the progress of the jobs of `serf run`. The report bypasses the channel's limit, which is safe because
-    /// the numbers of jobs and checks are limited.
+    /// Reports the progress of `serf run` jobs. The report is queued even if the channel is full. The queue still stays
+    /// bounded, because only a limited number of jobs and checks can exist.
     pub(crate) fn update_jobs(&self, update: JobUpdate) {
         self.0.channels.events.force_send(EventInput::JobUpdate(Box::new(update)).into());
     }
 
-    /// Records in the snapshot which event handlers have yet to start for each of the reported user events.
+    /// Saves in the snapshot which handlers are still waiting to run for each user event, so that they can run after a
+    /// restart.
     pub(crate) fn record_event_progress(&self, reports: Vec<EventProgress>) {
         if let Some(snapshot) = self.0.snapshot.get() {
             snapshot.record_progress(reports);
@@ -255,11 +257,11 @@ impl Handle {
         self.0.channels.events.force_send(EventInput::CancelRun(id).into());
     }
 
-    /// Sets the filters of the event handlers. The caller has to call [`Handle::finish_query`] for each query that
-    /// matches.
+    /// Declares which events the event handlers subscribe to. The caller must call [`Handle::finish_query`] for every
+    /// query that matches a filter.
     ///
-    /// The `on_event` hook receives all events regardless of the filters. The filters only determine whether the sender
-    /// of a query waits for this member's response, and how soon user events are delivered.
+    /// The filters do not restrict delivery: the `on_event` hook still receives all events. They have two effects. The
+    /// sender of a matching query waits for this member's response, and matching user events are delivered sooner.
     pub(crate) fn set_handler_filters(&self, filters: Vec<EventFilter>) {
         self.0.channels.events.force_send(EventInput::SetHandlerFilters(filters).into());
     }

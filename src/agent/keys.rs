@@ -100,9 +100,10 @@ impl KeyringStore {
         (is_stable && stored != *before).then_some(path)
     }
 
-    /// Changes the keyring. The file is written first, so that keys in use survive a crash. If an error occurs, the
-    /// keyring does not change. Only one thread may call this function, and it may block because it writes to the
-    /// disk.
+    /// Applies a change to the keyring. The file is saved before the change takes effect, so that a crash cannot lose a
+    /// key that is in use. On error, the keyring is unchanged.
+    ///
+    /// Blocks on disk I/O, and must be called from one thread only.
     pub(crate) fn update_keyring(
         &self,
         change: impl FnOnce(&mut Keyring) -> Result<(), KeyError>,

@@ -144,7 +144,7 @@ impl LifecycleActor {
         let result = result.map_err(Problem::new);
         let finished = EventInput::KeyChangeFinished { query, step: change.step, result };
         if self.shared.channels.events.send(finished.into()).is_err() {
-            // The member that sent the query sees that a response is missing, and its operator can repeat the command.
+            // The response is dropped. The operator who ran the key command sees that it is missing, and can try again.
             log::warn!(target: "agent", "serf-events is too busy to respond to a key query");
         }
     }

@@ -23,9 +23,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Number of queued broadcasts at which `serf-probe` is woken early, before its next scheduled send on the broadcast
-/// tree. The thread takes only one batch from its channel at a time, so broadcasts beyond one batch would miss that
-/// send.
+/// Number of queued broadcasts at which `serf-probe` is woken even though it is not yet time to send them. The thread
+/// reads only one batch from its channel at a time. If more piled up, the excess would miss the next scheduled send.
 const MAX_UNFETCHED_BROADCASTS: usize = 32;
 
 pub(crate) struct SharedState {
@@ -35,7 +34,7 @@ pub(crate) struct SharedState {
     pub(crate) user_events: UserEvents,
     /// Queue lengths, and the Lamport time of queries.
     pub(crate) gauges: SharedGauges,
-    /// Whether any configured seed may refer to another agent. Updated by `serf-sync`.
+    /// Whether at least one seed is not known to be this agent's own address. Updated by `serf-sync`.
     pub(crate) has_other_seeds: AtomicBool,
     /// Whether this member looks for others by multicast DNS.
     pub(crate) discovers_members: bool,
@@ -116,12 +115,12 @@ impl SharedState {
         }
     }
 
-    /// Returns whether waking `serf-probe` can be skipped for the queued broadcasts. This is the case if the thread has
-    /// already scheduled a send on the broadcast tree, because it would hold the broadcasts until then anyway. During a
-    /// burst, a wake-up per event would cost more than processing the event.
+    /// Returns whether the caller can skip waking `serf-probe` after queueing a broadcast. If that thread has already
+    /// scheduled its next send, new broadcasts wait for that send anyway. Skipping matters in a burst, where a wake-up
+    /// costs more than processing an event.
     ///
-    /// Call this after queueing a broadcast. `serf-probe` checks its channel after it has cleared `delays_broadcasts`,
-    /// so either it finds the broadcast, or this function sees the cleared flag.
+    /// Queue the broadcast first, then call this function. `serf-probe` clears `delays_broadcasts` first, then checks
+    /// its channel. In this order, a broadcast cannot be missed.
     fn can_broadcasts_wait(&self) -> bool {
         let probe = &self.channels.probe;
         self.gauges.delays_broadcasts.load(Ordering::SeqCst)
@@ -152,10 +151,11 @@ pub(crate) struct SharedGauges {
     pub intents: AtomicUsize,
     pub queries: AtomicUsize,
     pub events: AtomicUsize,
-    /// Number of broadcasts that still need to be sent to, or acknowledged by, this member's neighbours on the ring
-    /// that repairs lost broadcasts. Updated by `serf-probe`.
+    /// Number of broadcasts that this member has yet to send, or that its neighbouring members have yet to acknowledge.
+    /// Updated by `serf-probe`.
     pub unconfirmed: AtomicUsize,
-    /// Whether new broadcasts are held until an already scheduled send on the broadcast tree. Updated by `serf-probe`.
+    /// Whether `serf-probe` has already scheduled its next batch of broadcasts, so that new broadcasts will wait for
+    /// that batch. Updated by `serf-probe`.
     pub delays_broadcasts: AtomicBool,
     /// Whether the member has joined a cluster and received a ping since its start. Updated by `serf-probe`.
     pub has_been_reached: AtomicBool,

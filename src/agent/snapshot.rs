@@ -38,8 +38,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// Wraps an error that occurred while the snapshot was opened. The agent does not start after such an error, because an
-/// operator would otherwise notice the missing snapshot only after a crash.
+/// Adds context to an error from opening the snapshot. Such errors are fatal at startup. If the agent ran without its
+/// snapshot, the operator would not notice until it was needed after a crash.
 fn snapshot_error(why: io::Error) -> io::Error {
     io::Error::other(format!("Failed to setup snapshot: {why}"))
 }
@@ -82,8 +82,8 @@ impl Snapshot {
     /// Returns the member list that the previous agent process saved in the snapshot.
     pub(crate) fn previous_members(&self) -> PreviousMembers {
         let previous = self.state.previous_members();
-        // A new snapshot has no earlier members to miss, so its member list starts out as complete. If the agent then
-        // joins an existing cluster, the first sync marks the list as incomplete.
+        // `completeness` states whether the list contains all failed and left members. That is trivially true for a new
+        // snapshot. If the agent later joins an existing cluster, the first sync marks the list as incomplete.
         let completeness = if self.file.is_new() { Completeness::Complete } else { previous.completeness };
         PreviousMembers { completeness, ..previous }
     }

@@ -158,8 +158,8 @@ impl<'a> PreparedMember<'a> {
         self.snapshot.as_ref().map(|snapshot| snapshot.state.waiting_events())
     }
 
-    /// Makes the caller responsible for recording user events in the snapshot if they match an event handler. The
-    /// caller does so with [`Handle::record_event_progress`]. By default, the member records each event on delivery.
+    /// Stops the member from recording user events in the snapshot on delivery, if they match an event handler. The
+    /// caller records these events instead, with [`Handle::record_event_progress`].
     pub(crate) fn let_scripts_record_user_events(&mut self) {
         self.event_protocol.let_scripts_record_user_events();
     }

@@ -29,8 +29,8 @@ impl LifecycleActor {
         if addrs.is_empty() {
             self.retry_join = None;
         } else if (is_alone || self.retry_join.is_some()) && self.leave.is_none() {
-            // If retries are already in progress, keep their attempt limit. Retries that this reload starts are
-            // unlimited (0), because reaching the limit would shut down a running agent.
+            // Keep the attempt limit if the agent is already retrying. Otherwise retry forever (0). The agent exits
+            // when it reaches the limit, and a reload should not cause that.
             let max = self.retry_join.as_ref().map_or(0, |join| join.max);
             self.retry_join = Some(RetryJoin::new(self.config.retry_interval, max, self.shared.now()));
         }
@@ -48,7 +48,7 @@ impl LifecycleActor {
     }
 
     pub(super) fn handle_retry_join_result(&mut self, addrs: &[String], result: JoinResult) {
-        // A reload may have replaced the addresses during the attempt.
+        // Ignore the result if a reload has changed the `retry_join` addresses during the attempt.
         let Some(mut join) = self.retry_join.take_if(|_| addrs == self.config.retry_join) else { return };
         let why = match result {
             Ok(n) => return log::info!(target: "agent", "Join completed. Synced with {n} initial agents"),

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Maximum time that this thread waits for room in the channel of another thread.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of route lookups for live members. The same limit applies separately to failed and left members.
+/// Maximum number of members whose routes are looked up to find this host's source addresses.
 const MAX_ROUTE_LOOKUPS: usize = 16;
 
 impl LifecycleActor {
@@ -110,9 +110,10 @@ impl LifecycleActor {
     }
 }
 
-/// Returns the local source addresses that the kernel uses to reach a sample of the live members on other hosts. If
-/// there are none, uses the routes to failed and left members instead, because the agent may have lost contact with all
-/// members by advertising the wrong address.
+/// Returns the source addresses that the kernel uses to reach a sample of the live remote members.
+///
+/// If this finds nothing, samples the failed and left members instead. They may only look failed because this agent has
+/// been advertising the wrong address.
 fn find_sources(shared: &SharedState) -> Vec<IpAddr> {
     let sources = find_sources_towards(shared, Row::is_active);
     if sources.is_empty() { find_sources_towards(shared, |row| !row.is_active()) } else { sources }

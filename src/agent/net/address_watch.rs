@@ -14,9 +14,10 @@ use std::time::Duration;
 
 /// Maximum interval between two checks without a notification.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Initial interval between checks after an address notification. The interval then doubles with each check. Polling is
-/// necessary because DHCP adds routes only after the address. The agent does not subscribe to route notifications,
-/// because a router can change thousands of routes per second.
+/// Initial polling interval after the kernel reports an address change. It doubles with each check.
+///
+/// The agent polls to notice the routes that DHCP adds shortly after the address. Subscribing to route changes would be
+/// too expensive on a router, which can see thousands of them per second.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Result of an address check, which determines when the next check runs.
@@ -97,8 +98,8 @@ impl AddressWatch {
     }
 }
 
-/// Returns whether `addr` is assigned to this host. Tests this by binding a socket, which is fast even with many
-/// interfaces. The interfaces are listed only if `ip_nonlocal_bind` is enabled, because any bind then succeeds.
+/// Returns whether `addr` is assigned to this host. The test binds a socket, which is fast even with many interfaces.
+/// With the sysctl `ip_nonlocal_bind`, every bind succeeds, so the interface list is checked as well.
 pub(crate) fn has_address(addr: SocketAddr) -> bool {
     let is_listed = || if_addrs::get_if_addrs().map_or(true, |all| all.iter().any(|it| it.ip() == addr.ip()));
     is_local_address(addr) && (allows_nonlocal_bind(addr.ip()) != Some(true) || is_listed())

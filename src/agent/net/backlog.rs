@@ -11,10 +11,10 @@ use std::net::{IpAddr, SocketAddr};
 
 /// Maximum memory of the queued datagrams, in bytes.
 pub(crate) const MAX_BYTES: usize = 1536 * 1024;
-/// Backlog size for one sender address, in bytes, above which the sender's newest datagram is processed first.
+/// Number of queued bytes from one sender above which its datagrams are processed newest first.
 ///
-/// The agent cannot catch up with such a backlog. If it processed only old datagrams, its Lamport clocks would fall
-/// behind the cluster's, and other members would ignore its events as outdated.
+/// A backlog of this size means that the agent is not keeping up. Processing the oldest datagrams first would leave its
+/// Lamport clocks behind, and other members would then ignore the agent's own events as outdated.
 const NEWEST_FIRST_THRESHOLD: usize = 64 * 1024;
 /// Approximate memory that a queued datagram occupies in addition to its content, in bytes.
 const OVERHEAD: usize = 96;
@@ -59,8 +59,8 @@ impl Backlog {
         }
     }
 
-    /// Returns the next datagram. The sender addresses are served round-robin. The datagram is the oldest of its
-    /// address, or the newest if the address has more than [`NEWEST_FIRST_THRESHOLD`] bytes in the queue.
+    /// Returns the next datagram, taking the senders in round-robin order. Each sender's queue is FIFO, but switches to
+    /// LIFO above [`NEWEST_FIRST_THRESHOLD`] bytes.
     pub(crate) fn pop(&mut self) -> Option<QueuedDatagram> {
         let after = |last| {
             self.by_address.range((std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded)).next()

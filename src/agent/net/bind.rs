@@ -41,14 +41,14 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
-    /// Returns the address that the host must have: the bound address, or the advertised one if the agent binds to a
-    /// wildcard address.
+    /// Returns the address that must exist on a local interface. This is the bind address, or the advertised address if
+    /// the bind address is a wildcard.
     pub(crate) fn host_address(&self) -> SocketAddr {
         if self.bind.ip().is_unspecified() { self.advertise } else { self.bind }
     }
 
-    /// Returns a copy of the endpoints in which the IP address of [`Endpoints::host_address`] is replaced by `new`. An
-    /// address set with `-advertise` is replaced only if it has the same IP address as the bind address.
+    /// Returns the endpoints to use after the host's IP address has changed to `new`. Each endpoint that had the old IP
+    /// address gets the new one. A wildcard bind address, or a different `-advertise` address as with NAT, is kept.
     pub(crate) fn moved_to(&self, new: &InterfaceAddr) -> Endpoints {
         let old = self.host_address().ip();
         let replace =

@@ -80,8 +80,9 @@ impl DatagramSender {
         let addr = to.addr;
         let socket = self.socket.read().unwrap_or_else(PoisonError::into_inner).clone();
         let socket = socket.ok_or(io::ErrorKind::NotConnected)?;
-        // Datagrams for a host that is switched off occupy the send buffer for seconds, while the kernel waits for an
-        // ARP reply. Such datagrams may use only half of the buffer, so that live members can still be reached.
+        // Drop datagrams for a member that may be down if the send buffer is half full. Datagrams for a dead host stay
+        // in the buffer for seconds while the kernel waits for an ARP reply, and would crowd out those for live
+        // members.
         if to.may_be_down && is_send_buffer_half_full(&socket) {
             counters::DATAGRAMS_UNSENT.inc();
             return Ok(());
@@ -130,7 +131,7 @@ pub(crate) struct DatagramReceiver {
     pub socket: Arc<UdpSocket>,
     /// Framing and encryption that received datagrams must have.
     envelope: Envelope,
-    /// Dialect that received datagrams must have, or `None` if all dialects are accepted.
+    /// Wire format (native or HashiCorp's) that received datagrams must have, or `None` to accept both.
     required_dialect: Option<Dialect>,
     /// Limit for log messages about invalid datagrams, per sender address.
     warning_limit: RateLimit<IpAddr>,
@@ -139,8 +140,8 @@ pub(crate) struct DatagramReceiver {
 }
 
 impl DatagramReceiver {
-    /// Creates a receiver. It accepts datagrams that have the framing and encryption of `envelope`, and only those of
-    /// `required_dialect` if it is set.
+    /// Creates a receiver. `envelope` defines the expected framing and encryption. If `required_dialect` is set,
+    /// datagrams in any other wire format are rejected.
     pub(crate) fn new(
         socket: Arc<UdpSocket>,
         envelope: Envelope,
@@ -220,8 +221,8 @@ impl DatagramReceiver {
     }
 }
 
-/// Decodes the messages in a datagram that match `selection`, and also returns whether any others were skipped. For a
-/// duplicate broadcast, only the id is decoded.
+/// Decodes those messages of a datagram that match `selection`. The returned flag is true if any message was skipped. A
+/// broadcast that was already received is decoded only as far as its id.
 fn parse_packet(
     content: &[u8],
     required_dialect: Option<Dialect>,

@@ -32,19 +32,19 @@ use std::net::IpAddr;
 pub(crate) struct Home {
     addr: InterfaceAddr,
     standing: Standing,
-    /// Address that the agent was using when another member last confirmed it with a ping.
+    /// Address that the agent was advertising when it last received a ping that confirmed its reachability.
     reached_at: Option<IpAddr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
-    /// A better address can still replace the home address (the agent's preferred address).
+    /// The agent's preferred (home) address may still be replaced by a better one, for example during boot.
     Provisional,
-    /// The home address can no longer be replaced, but is not known to work. Either it has had a default route, or the
-    /// agent has received a ping that may have been sent to another address of this host.
+    /// The agent's preferred (home) address is fixed, but no ping has proved that members can reach it. The address
+    /// becomes fixed when it gets a default route, or when a ping arrives whose destination address is uncertain.
     Final,
-    /// The home address is known to work: a member pinged the agent while the socket was bound to that address, or
-    /// while the host used it as the source address for traffic to other members.
+    /// Members can reach the agent's preferred (home) address. A ping proves this if the socket is bound to that
+    /// address, or if the kernel uses that address as the source of traffic to other members.
     Proven,
 }
 
@@ -101,12 +101,13 @@ impl Home {
         self.addr.ip
     }
 
-    /// Records that a member has pinged the agent while the agent advertised `current`.
+    /// Records that a ping arrived while the agent was advertising `current`, as evidence that this address works.
     ///
-    /// A ping does not always prove that `current` works. Unless `interface` is set, the socket is bound to the
-    /// wildcard address, so it also receives pings sent to an address that the agent used earlier. The ping is
-    /// therefore ignored if `current` has no route to other hosts. It is also ignored if `current` is a fallback
-    /// address and the host still has the previously pinged address.
+    /// A socket that is bound to the wildcard address also receives pings for the host's other addresses. The ping is
+    /// therefore ignored in two cases:
+    ///
+    /// * `current` has no route to other hosts.
+    /// * `current` is only a fallback, and the host still has the address at which the agent was last pinged.
     pub(crate) fn record_ping(&mut self, current: &InterfaceAddr, around: &Surroundings) {
         let is_previous = |it: &InterfaceAddr| it.up && it.ip != current.ip && self.was_reached_at(it.ip);
         if current.ip != self.addr.ip && around.host.addrs.iter().any(is_previous) {
@@ -158,8 +159,9 @@ impl Home {
         })
     }
 
-    /// Returns whether pings have confirmed the agent's preferred (home) address, and `addr` is on the same interface.
-    /// A matching IP address is also accepted, because a VPN interface can come back under a different name.
+    /// Returns whether `addr` is on the interface of the agent's preferred (home) address, provided that pings have
+    /// proved that address reachable. An identical IP address also matches, because a VPN interface can be recreated
+    /// under another name.
     fn is_on_proven_link(&self, addr: &InterfaceAddr) -> bool {
         self.standing == Standing::Proven
             && (addr.interface == self.addr.interface || addr.ip == self.addr.ip)
@@ -169,8 +171,9 @@ impl Home {
         if addr.is_tunnel {
             return self.is_on_proven_link(addr) && around.is_source(addr);
         }
-        // Also accept an address that has worked before, even if the kernel does not currently use it to send to
-        // members. All members may have moved to a backup network, or the best default route may go through NAT.
+        // Accept the address that the kernel currently uses to reach members. Also accept an address at which members
+        // have reached the agent before, if it still has a route. The kernel may prefer another address only because
+        // the members have moved to a backup network, or because its best default route goes through NAT.
         let has_worked =
             self.was_reached_at(addr.ip) || self.standing == Standing::Proven && addr.ip == self.addr.ip;
         around.is_source(addr) || has_worked && around.leads_to_other_hosts(addr)
@@ -181,8 +184,8 @@ impl Home {
         if let Some(better) = candidates.iter().find(|it| around.is_clearly_better(it, &self.addr)) {
             self.addr = (*better).clone();
         }
-        // Make the choice final as soon as the address has a default route. If the address is lost later, its default
-        // route disappears too, and a backup link would then look better and replace it permanently.
+        // Stop looking for a better address once this one has a default route. If the search went on, a temporary
+        // outage would remove that route, and a backup link would become the preferred address for good.
         if self.addr.ip.is_ipv6() == around.wildcard.is_ipv6() && around.has_default_route(&self.addr) {
             self.standing = Standing::Final;
         }

@@ -33,18 +33,18 @@ pub(crate) const WAKER: Token = Token(1);
 /// Maximum number of datagrams in a batch. A batch is applied while the membership table is locked, so the limit keeps
 /// a flood of datagrams from blocking other threads.
 const MAX_BATCH_DATAGRAMS: usize = 64;
-/// Number of messages at which a batch is full. It is small enough that the thread can check for new pings again within
-/// a fraction of a millisecond. The limit also saves memory, because a decoded message is many times larger than its
-/// encoding.
+/// Maximum number of received messages that are processed as one batch. A batch takes a fraction of a millisecond, so
+/// new pings never wait long. The limit also saves memory, because decoded messages are many times larger than encoded
+/// ones.
 const MAX_BATCH_MESSAGES: usize = 64;
 /// Maximum size of the datagrams in a batch, in bytes.
 const MAX_BATCH_WIRE_BYTES: usize = 32 * 1024;
-/// Approximate maximum memory of a decoded batch, in bytes. This allows for one datagram beyond
-/// [`MAX_BATCH_WIRE_BYTES`], because that limit is checked only after a datagram has been added.
+/// Approximate upper bound on the memory of a decoded batch of datagrams, in bytes. It takes into account that the last
+/// datagram can push a batch over [`MAX_BATCH_WIRE_BYTES`].
 #[cfg(test)]
 pub(crate) const MAX_BATCH_MEMORY_BYTES: usize = 768 * 1024;
-/// Maximum number of datagrams that are read from the socket in a row. Pings are handled at once, even if the other
-/// messages in the same datagram have to wait.
+/// Maximum number of datagrams that are read from the socket in one pass. Pings among them are handled in the same
+/// pass, while other messages may be deferred to the backlog.
 const MAX_DATAGRAMS_PER_READ: usize = 512;
 
 pub(crate) struct ProbeActor {
@@ -110,9 +110,10 @@ impl Actor for ProbeActor {
 }
 
 impl ProbeActor {
-    /// Returns the time of this thread's next scheduled action. Also updates the `delays_broadcasts` flag, which tells
-    /// other threads that they may queue broadcasts without waking this thread. The caller must check the channel
-    /// afterwards, so that no such broadcast is missed.
+    /// Returns the time of this thread's next timer.
+    ///
+    /// Also updates `delays_broadcasts`. While that flag is set, other threads queue broadcasts without waking this
+    /// thread. The caller must therefore check the channel after this call, in case the flag has just been cleared.
     fn schedule_tick(&mut self) -> Moment {
         let members = &self.shared.table.read().members;
         let delays_broadcasts = self.datagram_protocol.disseminator.delays_new_broadcasts(members);

@@ -22,8 +22,8 @@ const HEADER_BYTES: usize = 12;
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a reply, in bytes. This is enough for hundreds of records.
 const MAX_REPLY_BYTES: usize = 16 * 1024;
-/// Maximum number of SRV records that are used, and maximum number of addresses that they are resolved to. A join needs
-/// only one member that responds.
+/// Maximum number of SRV records, and of resulting addresses, per lookup. A few are enough, because a join needs only
+/// one member that responds.
 const MAX_ADDRESSES: usize = 16;
 
 /// Content of an SRV, A or AAAA record. For A and AAAA records, only `addrs` is set.
@@ -111,8 +111,8 @@ fn resolve_targets(
 /// Sorts targets by ascending priority. Targets of the same priority are put in random order, in which a target with a
 /// larger weight is more likely to come first (RFC 2782).
 fn order_by_priority(targets: Vec<SrvTarget>, rng: &mut Rng) -> Vec<SrvTarget> {
-    // Weighted shuffle: each target gets an exponentially distributed sort key whose rate is its weight. The keys are
-    // compared as bits, which preserves the order of positive floating-point numbers.
+    // Weighted shuffle: sort by the random key `-ln(random) / weight`, so that heavier targets tend to come first.
+    // `to_bits` turns the key into a sortable integer, and preserves the order of positive floats.
     let wait = |weight: u16, rng: &mut Rng| (-rng.f64().ln() / f64::from(weight).max(0.01)).to_bits();
     let mut waiting: Vec<_> = targets.into_iter().map(|target| (wait(target.weight, rng), target)).collect();
     compact::sort_by_key(&mut waiting, |(wait, target)| (target.priority, *wait));

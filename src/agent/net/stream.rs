@@ -45,7 +45,7 @@ impl From<io::Error> for StreamFailure {
 pub(crate) struct StreamOptions {
     /// Label and encryption of the stream.
     pub(crate) envelope: Envelope,
-    /// The only dialect that is accepted and sent, or `None` if all dialects are accepted.
+    /// Wire format (native or HashiCorp's) to which the stream is restricted, or `None` to allow both.
     pub(crate) required_dialect: Option<Dialect>,
     /// Whether messages in HashiCorp's dialect are compressed.
     pub(crate) compress: bool,
@@ -58,10 +58,10 @@ pub(crate) struct Stream {
     pub(crate) socket: TcpStream,
     options: StreamOptions,
     reader: stream::StreamReader,
-    /// Dialect of sent messages. A reply has the dialect of the request.
+    /// Wire format (native or HashiCorp's) for outgoing messages. A reply uses the same format as the request.
     dialect: Option<Dialect>,
-    /// Framing to expect on the next received message. It is `Opener` for the first message on an accepted connection,
-    /// which may have a label header, and `Acceptor` for all other messages.
+    /// Selects the framing of the next incoming message. The first message on an accepted connection may start with a
+    /// label header, and is read as `Opener`. All other messages have no such header, and are read as `Acceptor`.
     reads_from: Side,
     /// Address of the other side.
     pub(crate) peer: SocketAddr,
@@ -149,8 +149,8 @@ impl Stream {
 
     /// Sends the peer the reason why its request was rejected. Does not wait if the socket is not writable.
     pub(crate) fn send_error(&mut self, why: &WireError, now: Moment) {
-        // Use the dialect of the other side even if this agent does not accept it, so that the other side can decode
-        // the reason.
+        // Reply in the peer's wire format, even if this agent rejects that format, so that the peer can decode the
+        // error.
         self.dialect = self.reader.dialect().or(self.dialect);
         let reason = self.encode(&StreamMessage::Error(why.to_string()));
         if let Ok(bytes) = self.options.envelope.wrap_error(reason, why) {
@@ -289,11 +289,11 @@ impl Stream {
             &mut self.reader,
             self.inbox.as_mut_slice(),
         );
-        // Replies have the dialect of the first received message.
+        // Reply in the same wire format as the first message from the peer.
         self.dialect = self.dialect.or(self.reader.dialect());
-        // Disable compression if all members in the received state support delta sync. Such a member uses HashiCorp's
-        // message format only for its join, and gets a reply with just a few rows. When hundreds of members join,
-        // compressing these replies would take a quarter of this thread's time.
+        // Do not compress the reply if all members in the peer's state support delta sync. Such a peer sends a
+        // push/pull only to join, and the reply contains just a few members. Compressing these small replies would take
+        // a quarter of this thread's time when hundreds of members join.
         if let Ok(Some(StreamMessage::PushPull(state))) = &read {
             self.options.compress &= !state.rows.iter().all(|row| row.versions.supports_delta_sync());
         }

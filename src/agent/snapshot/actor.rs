@@ -10,12 +10,11 @@ use crate::telemetry::{RateLimit, counters, metrics, unwritten};
 use std::io;
 use std::time::Duration;
 
-/// Compaction threshold, in bytes: the file is compacted when it is larger than twice the encoded state plus this
-/// slack. The manual promises a slack of at most 64 KiB; the remaining 4 KiB are for the write that triggers
-/// compaction.
+/// Extra bytes that the file may grow before it is compacted: the threshold is `2 * state size + SLACK_BYTES`. The
+/// manual promises at most 64 KiB extra, which leaves 4 KiB for the write that crosses the threshold.
 const SLACK_BYTES: u64 = 60 * 1024;
-/// Delay between a write and the next measurement of the state's size. Measuring again is necessary because the state
-/// can shrink while the file grows, which can make compaction due earlier.
+/// Delay after a write until the size of the state is measured again. The compaction threshold depends on that size, so
+/// a stale value would postpone compaction after the state has shrunk.
 const MEASUREMENT_DELAY: Duration = Duration::from_secs(5);
 /// Interval between attempts to rewrite the file after a disk error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +33,7 @@ pub(super) struct SnapshotActor {
     state_size: u64,
     pub(super) measure_at: Moment,
     warning_limit: RateLimit<()>,
-    /// Whether a disk error has been logged without a later recovery message.
+    /// Whether a disk error has been logged, so that the recovery has to be logged too.
     is_reported: bool,
     /// Whether a write has failed for lack of space since the file was last replaced.
     lacks_space: bool,
@@ -55,7 +54,8 @@ impl Actor for SnapshotActor {
             if stopping {
                 self.changes.lock().record_stop();
             }
-            // Read the flag before the write, so that the fsync below covers the `leave` line.
+            // Read `has_left` before writing. If it is true, the `leave` line is then certain to be written before the
+            // fsync below.
             let has_left = self.changes.lock().state().has_left();
             self.write_changes();
             if stopping || has_left && !is_leave_synced {
@@ -106,7 +106,7 @@ impl SnapshotActor {
             }
             match self.file.append(&lines) {
                 Ok(()) => metrics::SNAPSHOT_APPEND_TIME.record_time(self.changes.clock.now().since(start)),
-                // Do not log the full disk here, because the following attempt to replace the file reports it.
+                // A full disk is not logged here. `replace_file` runs next, and logs the error if it fails too.
                 Err(e) if is_disk_full(&e) => self.lacks_space = true,
                 Err(e) => return self.handle_disk_error(&e),
             }
@@ -133,8 +133,8 @@ impl SnapshotActor {
         exceeds(self.state_size)
     }
 
-    /// Replaces the file with a compacted one, unless an attempt has failed recently. Changes that arrive during the
-    /// rewrite are appended afterwards, even if the new file already contains them.
+    /// Replaces the file with a compacted copy of the current state. Does nothing during the retry delay after a
+    /// failure. A change that arrives during the rewrite is appended later, so it may appear in the new file twice.
     fn replace_file(&mut self) {
         let start = self.changes.clock.now();
         if start < self.retry_at {
@@ -162,7 +162,7 @@ impl SnapshotActor {
     /// Overwrites the file in place with the current state, which needs no free disk space. Does not call fsync.
     fn overwrite_file(&mut self) {
         let now = self.changes.clock.now();
-        // The state is copied, so that no other thread waits for the disk.
+        // Clone the state, so that its lock is not held during the disk write.
         let state = self.changes.lock().state_to_compact(now).clone();
         let written = PaddedFile::open(self.file.path()).and_then(|mut file| {
             let extent = file.overwrite(&state)?;

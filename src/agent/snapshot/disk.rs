@@ -120,7 +120,8 @@ impl SnapshotFile {
         !matches!(self.writer, Writer::Appending(_))
     }
 
-    /// Closes the file after lines were dropped. The file has to be replaced before more lines can be appended.
+    /// Closes the file. Called when lines have been lost, which leaves the file incomplete. Appending fails until the
+    /// file has been rewritten.
     pub(crate) fn close(&mut self) {
         self.writer = Writer::Closed;
     }
@@ -160,8 +161,8 @@ impl SnapshotFile {
                     Writer::Appending(_) => {
                         self.writer = open(&self.path).map_or(Writer::Closed, Writer::Appending)
                     }
-                    // If the directory is not writable, the failed replacement has truncated the file in place, so the
-                    // padding may be gone.
+                    // In a read-only directory, the replacement falls back to truncating and rewriting the file itself.
+                    // If that has changed the file's length, the padding that was reserved for new lines may be gone.
                     Writer::Padded(file) if !file.has_original_length() => self.close(),
                     Writer::Padded(_) | Writer::Closed => {}
                 }
@@ -176,7 +177,8 @@ impl SnapshotFile {
         stats.is_some_and(|stats| stats.f_bfree.saturating_mul(stats.f_frsize) < bytes)
     }
 
-    /// Switches to `file`, which was overwritten in place on a full disk. New lines then overwrite its padding.
+    /// Switches to the mode for a full disk. `file` ends in comment lines that reserve space, and new lines overwrite
+    /// these comments instead of growing the file.
     pub(crate) fn continue_in_padding(&mut self, file: PaddedFile) {
         self.size = file.length();
         self.writer = Writer::Padded(file);
@@ -204,7 +206,7 @@ impl SnapshotFile {
 
 /// Checks that the path either does not exist or is a snapshot. Changes nothing.
 pub(super) fn check_snapshot_path(path: &Path) -> io::Result<()> {
-    // The file type is that of the path itself, not that of a symbolic link's target.
+    // Use `symlink_metadata`, so that a symbolic link is rejected instead of followed.
     match fs::symlink_metadata(path).map(|metadata| describe_non_file(metadata.file_type())) {
         Ok(Some(what)) => {
             let why = format!("{} is {what}; expected a regular file", path.display());

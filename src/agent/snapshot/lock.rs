@@ -55,8 +55,8 @@ pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> 
             Err(why) => return unlocked(why.into()),
         }
     }
-    // Write the owner's name only if the file is empty or was written by an agent. A file of another program is locked,
-    // but not overwritten.
+    // Write this agent's name into the lock file, but only if the file is empty or holds the name of an agent. Any
+    // other content belongs to another program, and must not be overwritten.
     if file.metadata().is_ok_and(|found| found.len() == 0) || !read_lock_owner(&mut file).is_empty() {
         // Write errors are ignored, because the name is needed only for the error message of another agent.
         let text = format!("'{owner}' (process {})\n", std::process::id());

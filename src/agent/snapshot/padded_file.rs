@@ -16,15 +16,15 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Length of a line of padding, in bytes. Readers warn about very long lines.
+/// Length of each comment line that pads the file, in bytes. Snapshot parsers warn about very long lines.
 const PADDING_LINE_BYTES: usize = 128;
 /// Shortest valid padding: an empty comment line. A bare line feed would make snapshot readers warn about an empty
 /// line.
 const MIN_PADDING: &[u8] = b"#\n";
 /// Maximum size of the padding, in bytes. A longer file is truncated, which frees the space for other programs.
 const MAX_PADDING_BYTES: usize = 32 * 1024;
-/// Bytes that turn the first line of the file into an ordinary comment once an overwrite is complete. That line (the
-/// guard) only protects against a crash during the overwrite.
+/// Bytes that comment out the first line of the file after a successful overwrite. That line keeps old events from
+/// running again if the overwrite is interrupted, and is not needed afterwards.
 const DISABLED_GUARD: &[u8] = b"##";
 
 /// How much of the snapshot state fits into the file.
@@ -44,7 +44,8 @@ pub(super) struct PaddedFile {
 }
 
 impl PaddedFile {
-    /// Opens the file without changing it. There is no room to append until the file has been overwritten.
+    /// Opens the file without changing it. Call `overwrite` before `append`, because `append` needs the padding that
+    /// `overwrite` creates.
     pub(super) fn open(path: &Path) -> io::Result<PaddedFile> {
         let file = links::open(path, OFlags::WRONLY)?;
         let length = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
@@ -66,8 +67,9 @@ impl PaddedFile {
 
     /// Overwrites the whole file with the state. If the full state does not fit, writes only its essential part.
     pub(super) fn overwrite(&mut self, state: &SnapshotState) -> io::Result<Extent> {
-        // The guard line stops handled events from running again if a crash interrupts this write. A clock line follows
-        // it, so that readers recognize the file as a snapshot even if the later lines are damaged.
+        // A crash during this write could lose the records of handled events, which would then run again. The file
+        // therefore starts with a guard line that marks all events up to the latest handled one as handled. The second
+        // line is a clock, so that even a damaged file is recognized as a snapshot.
         let guard = Line::HandledBefore(state.floor_above_handled());
         let mut text =
             [guard.to_bytes(), Line::Clock(ClockKind::Query, state.clocks().query).to_bytes()].concat();
@@ -86,13 +88,14 @@ impl PaddedFile {
         }
         text.resize(self.length, b'#');
         let padding = &mut text[content_end..];
-        // The first byte is skipped, so that the first line of the padding is not empty.
+        // Split the padding into lines. Never put a line feed into the first byte, because that would create an empty
+        // line.
         padding.iter_mut().skip(1).rev().step_by(PADDING_LINE_BYTES).for_each(|byte| *byte = b'\n');
         self.file.write_all_at(&text, 0)?;
         self.file.set_len(self.length())?;
         self.file.write_all_at(DISABLED_GUARD, 0)?;
-        // If only part of the state was written, disable appending, because appended lines could wrongly mark the
-        // partial member list as complete. Each later change then overwrites the whole file.
+        // If members had to be left out, disable appending, so that each later change rewrites the whole file. An
+        // appended line could wrongly declare the shortened member list complete.
         self.content_end = if extent == Extent::Everything { content_end } else { self.length };
         Ok(extent)
     }
@@ -103,8 +106,8 @@ impl PaddedFile {
         if self.content_end + lines.len() > self.capacity() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        // Append a `#`, so that the partly overwritten padding line is still a comment, even if only its line feed
-        // remains.
+        // The new lines overwrite the start of a comment line. Write a `#` after them, so that the rest of that line is
+        // still a comment.
         self.file.write_all_at(&[lines, b"#"].concat(), self.content_end as u64)?;
         self.content_end += lines.len();
         Ok(())

@@ -42,7 +42,7 @@ impl SnapshotSender {
         self.thread.ensure_awake_within(UPDATE_DELAY);
     }
 
-    /// Records the progress of user events in the queues of the event handlers. `serf-snapshot` writes it at once,
+    /// Records which handlers are still waiting to run for each user event. The snapshot is written immediately,
     /// because a handler may reboot the host.
     pub(crate) fn record_progress(&self, reports: Vec<EventProgress>) {
         let now = self.clock.now();

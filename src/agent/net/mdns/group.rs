@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Port of multicast DNS. Queries from another port come from simple clients, which expect a single reply to their own
-/// port (RFC 6762, section 6.7).
+/// UDP port of multicast DNS. A query from any other source port is a one-shot query, and gets a unicast reply (RFC
+/// 6762, section 6.7).
 pub(super) const PORT: u16 = 5353;
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
@@ -36,8 +36,8 @@ pub(super) struct Interface {
 #[derive(Debug)]
 pub(super) struct MulticastGroup {
     socket: UdpSocket,
-    /// Socket on an ephemeral port, from which each query is sent a second time. HashiCorp's agents reply by unicast to
-    /// the query's source port. A reply to port 5353 could go to another program that shares that port.
+    /// Second socket, on an ephemeral port, which also sends every query. It is needed because HashiCorp's agents reply
+    /// by unicast. Port 5353 is shared with other programs, and one of them could receive the reply instead.
     ephemeral_socket: UdpSocket,
     addr: SocketAddr,
     /// Interfaces on which this process has joined the group.

@@ -52,8 +52,8 @@ impl Instance {
         encode_packet(&packet)
     }
 
-    /// Returns whether this agent has an answer to the query that is not already in the query's list of known answers
-    /// (RFC 6762, section 7.1).
+    /// Returns whether this agent should reply to a query. Matching records that the query already lists as known need
+    /// no reply (known-answer suppression, RFC 6762, section 7.1).
     pub(super) fn has_new_answers(&self, query: &Packet<'_>) -> bool {
         let is_known = |record: &ResourceRecord<'_>| {
             let mut known = query.answers.iter().take(MAX_RECORDS);
@@ -69,8 +69,8 @@ impl Instance {
         encode_reply(Packet::new_reply(0), self.dns_records(TTL))
     }
 
-    /// Returns the reply to a simple client that sends a single query from its own port. Such a client expects a reply
-    /// as in unicast DNS, which repeats the id and the question section of the query.
+    /// Returns the reply to a one-shot query, which is sent from a port other than 5353. As in ordinary DNS, the reply
+    /// repeats the id and the questions of the query.
     pub(super) fn encode_unicast_reply(&self, query: Packet<'_>) -> Vec<u8> {
         let (answers, others): (Vec<_>, _) =
             self.dns_records(ONE_SHOT_TTL).into_iter().partition(|record| matches_query(record, &query));

@@ -16,7 +16,7 @@ const MAX_BATCH: usize = 16;
 const QUIET_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum time between two joins.
 const MIN_JOIN_INTERVAL: Duration = Duration::from_secs(5);
-/// Time until the agent tries again to join an address that has not become a member (Serf's `mdnsPollInterval`).
+/// Delay before a join of a discovered address is retried (Serf's `mdnsPollInterval`).
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Addresses of announced agents.
 #[derive(Debug)]
@@ -53,8 +53,10 @@ impl Peers {
         self.next
     }
 
-    /// Returns the addresses to join now. Addresses that already belong to members are removed from the list for good,
-    /// because the membership protocol reconnects to failed members, and a restarted agent announces itself again.
+    /// Returns the discovered addresses that are due for a join attempt.
+    ///
+    /// Forgets the addresses of existing members, which need no retries. If such a member fails, the membership
+    /// protocol reconnects to it. If it restarts, it announces itself again.
     pub(super) fn take_due_addresses(
         &mut self,
         now: Moment,
@@ -65,8 +67,8 @@ impl Peers {
         }
         self.known.retain(|addr, _| !is_member(*addr));
         let mut due: Vec<_> = self.known.iter_mut().filter(|(_, at)| **at <= now).collect();
-        // Try the addresses that have waited longest first, because one retry interval may be too short to try them
-        // all.
+        // Try the longest-waiting addresses first. Joins are rate-limited, so retries could otherwise starve some
+        // addresses.
         compact::sort_by_key(&mut due, |(_, at)| **at);
         let batch: Vec<SocketAddr> = due
             .into_iter()

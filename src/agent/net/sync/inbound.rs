@@ -60,7 +60,7 @@ impl SyncActor {
             let now = self.shared.now();
             let times = (now, now + self.tcp_timeout());
             let stream = Stream::from_accepted(socket, peer, times, self.options.clone());
-            // If the connection had to wait, its request has probably arrived already.
+            // Read immediately. If the connection was waiting in the listen queue, its request has probably arrived.
             if let Some(token) = self.register_stream(stream, StreamState::AwaitingRequest) {
                 self.handle_ready_stream(token);
             }
@@ -71,7 +71,8 @@ impl SyncActor {
         self.streams.values().filter(|(_, state)| state.is_inbound()).count() >= MAX_INBOUND
     }
 
-    /// If the limit of inbound streams has been reached, closes the stream whose eviction timeout expires first.
+    /// Makes room for a new connection if the limit of inbound streams is reached. Closes the stream that was the first
+    /// to become eligible for eviction.
     fn evict_stream_if_full(&mut self) {
         if self.is_inbound_limit_reached()
             && let Some((_, token)) = self.next_stream_to_evict()

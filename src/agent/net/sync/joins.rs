@@ -63,8 +63,8 @@ impl SyncActor {
         mut targets: Vec<JoinTarget>,
         mut errors: Vec<String>,
     ) {
-        // If all addresses point to this agent itself, record that immediately. The periodic seed lookup would also
-        // detect it, but may not run for another 30 seconds.
+        // If the agent was asked to join only itself, mark these seeds as its own addresses right away. The periodic
+        // seed lookup would do so too, but up to 30 seconds later.
         if errors.is_empty() && self.are_own_targets(&targets) {
             request.addrs.iter().for_each(|seed| self.stream_protocol.seeds.set_is_own(seed, true));
             self.publish_seeds();

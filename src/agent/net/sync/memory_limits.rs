@@ -22,8 +22,8 @@ use std::time::Duration;
 /// Maximum memory for incomplete received messages on all streams together, in bytes. This is enough for the largest
 /// possible message and some small ones. If the limit is exceeded, a stream is closed.
 pub(crate) const MAX_UNREAD_BYTES: usize = 8704 * 1024;
-/// Maximum memory for unsent data on all streams together, in bytes. If the limit is exceeded, a stream is closed. A
-/// full state is only prepared when it fits.
+/// Maximum total size of the send buffers of all streams, in bytes. If it is exceeded, a stream is closed. A push/pull
+/// is postponed until its state fits within this limit.
 pub(crate) const MAX_UNSENT_BYTES: usize = 6656 * 1024;
 /// Time without progress after which a sending stream may be closed, if syncs are waiting for memory.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,9 +49,9 @@ impl SyncActor {
         }
     }
 
-    /// Returns the index of the next sync to start, among those for which there is enough memory. Syncs that this agent
-    /// initiates have priority. After them, the peer address with the fewest open connections is served first, so that
-    /// a peer with many stalled connections does not delay others.
+    /// Picks the next waiting sync that fits into memory, and returns its index. Outbound syncs go first. Among inbound
+    /// syncs, the peer with the fewest open connections goes first, so that one peer with many stalled connections
+    /// cannot delay the others.
     pub(super) fn next_startable_sync(&self) -> Option<usize> {
         if self.pending_syncs.is_empty() {
             return None;
@@ -132,7 +132,8 @@ struct StreamMemory {
     token: Token,
     peer: IpAddr,
     bytes: usize,
-    /// Time at which the incomplete message began to arrive or, for a send buffer, at which data was last sent.
+    /// Start of the buffer's waiting time. For a receive buffer, this is when the first bytes of the message arrived.
+    /// For a send buffer, it is when data was last sent.
     since: Moment,
 }
 
