@@ -108,7 +108,8 @@ fn overwrite(path: &Path, content: &[u8]) -> io::Result<File> {
     let before = links::read(path)?;
     let file = links::open(path, OFlags::WRONLY | OFlags::APPEND)?;
     if let Err(why) = write_and_sync(&file, content) {
-        // The old content fitted on the disk before, so restoring it normally succeeds.
+        // Try to restore the old content. This is likely to work even on a full disk, because that content fitted
+        // before.
         let _ = write_and_sync(&file, &before);
         return Err(why);
     }

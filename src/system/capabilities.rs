@@ -24,8 +24,7 @@ pub(crate) fn allow_addresses(warn: impl FnMut(String)) -> Result<String, Proble
             )
         ));
     }
-    // Reload the unit files first. The restart below would apply any pending edits to the unit, so `check_restart` must
-    // see those edits too.
+    // Reload the unit files first, so that `check_restart` validates the same unit that the restart below will use.
     if is_root() {
         service::systemctl(&["daemon-reload"]).context("Error")?;
     }
@@ -37,9 +36,9 @@ pub(crate) fn allow_addresses(warn: impl FnMut(String)) -> Result<String, Proble
     })?;
     warnings.into_iter().for_each(warn);
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
-    // Add `CapabilityBoundingSet=` only if the service's bounding set is already restricted. The line extends a
-    // restricted set, but would shrink an unrestricted one. The set is assumed to be unrestricted if it includes
-    // `cap_mac_override`, which nobody would grant on purpose.
+    // Find out whether the service's capability bounding set is unrestricted. If so, the drop-in must omit
+    // `CapabilityBoundingSet=`, because that line would restrict the set instead of extending it. An unrestricted set
+    // is recognized by `cap_mac_override`, which nobody would grant explicitly.
     let is_unlimited = service::systemctl(&["show", "--property=CapabilityBoundingSet", "serf.service"])
         .context("Error")?
         .split([' ', '='])

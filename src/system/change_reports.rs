@@ -70,9 +70,9 @@ impl ChangeReports {
     }
 }
 
-/// Returns a classic BPF socket filter that drops the notifications caused by adding or renewing the agent's floating
-/// addresses. It matches addresses that satisfy `InterfaceAddress::is_floating` and whose lifetime does not exceed the
-/// maximum that the agent sets.
+/// Returns a classic BPF socket filter that drops notifications about the agent adding or renewing its own floating
+/// (virtual) IP addresses. The filter recognizes these addresses by their flags, their prefix length and their short
+/// lifetime, much like `InterfaceAddress::is_floating`.
 #[cfg(target_os = "linux")]
 fn renewal_filter() -> [socket2::SockFilter; 19] {
     use super::netlink::{HEADER_LEN, IFA_CACHEINFO, IFA_F_DEPRECATED, IFA_F_PERMANENT, RTM_NEWADDR};
@@ -90,7 +90,7 @@ fn renewal_filter() -> [socket2::SockFilter; 19] {
     [
         step(BPF_LD | BPF_H | BPF_ABS, 4),
         jump(BPF_JMP | BPF_JEQ, RTM_NEWADDR.to_be().into(), 0, 16),
-        // Only an IPv4 address or an IPv6 address with a /128 prefix can be a floating address.
+        // An IPv6 address can be a floating (virtual) IP only if its prefix length is 128. IPv4 skips this check.
         step(BPF_LD | BPF_B | BPF_ABS, body),
         jump(BPF_JMP | BPF_JEQ, AF_INET.cast_unsigned(), 2, 0),
         step(BPF_LD | BPF_B | BPF_ABS, body + 1),
@@ -105,8 +105,9 @@ fn renewal_filter() -> [socket2::SockFilter; 19] {
         jump(BPF_JMP | BPF_JEQ, 0, 5, 0),
         step(BPF_MISC | BPF_TAX, 0),
         step(BPF_LD | BPF_W | BPF_IND, 8),
-        // BPF loads the lifetime as big-endian, but the kernel stores it in host byte order. Let lifetimes above 255
-        // pass first, so that the next comparison involves a single byte and works in either byte order.
+        // Accept the message if the lifetime exceeds `max_lifetime`. The lifetime is in host byte order, but BPF reads
+        // it as big-endian, so a plain comparison is valid only for values that fit into one byte. The first jump
+        // therefore accepts all lifetimes above 255, and the second compares the rest.
         jump(BPF_JMP | BPF_JSET, (!0xff_u32).to_be(), 2, 0),
         jump(BPF_JMP | BPF_JGT, max_lifetime.to_be(), 1, 0),
         step(BPF_RET, 0),

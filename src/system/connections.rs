@@ -12,8 +12,8 @@ pub(super) const IPPROTO_TCP: u8 = 6;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 
-/// Bit mask of the TCP states in which a program can wait for the other end: ESTABLISHED, SYN_SENT, FIN_WAIT1, FIN_WAIT2
-/// and CLOSE_WAIT.
+/// Bit mask of the TCP states in which a program may be blocked waiting for its peer: ESTABLISHED, SYN_SENT, FIN_WAIT1,
+/// FIN_WAIT2 and CLOSE_WAIT.
 const WAITING_STATES: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5 | 1 << 8;
 
 /// Identity of a socket (`struct inet_diag_sockid`): its two ports, its two addresses, an interface and a cookie.
@@ -47,8 +47,8 @@ pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize>
         for id in found {
             match netlink.get(SOCK_DESTROY, &build_request(family, &id), &mut |_| ()) {
                 Ok(()) => closed += 1,
-                // The socket was closed after it was listed. The kernel then returns ENOENT, or ESTALE if its lookup
-                // finds a listening socket with a different cookie instead.
+                // Ignore a socket that was closed after it was listed. The kernel reports this as ENOENT, or as ESTALE
+                // if a listening socket uses the same port.
                 Err(why)
                     if matches!(
                         why.kind(),

@@ -12,14 +12,14 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Whether `getent` can resolve more names than this program. With glibc, it would only repeat the lookup that has just
-/// failed.
+/// Whether `getent` is worth trying after a failed host name lookup. This is true only for musl builds. A glibc build
+/// already uses the same resolver as `getent`.
 const IS_USEFUL: bool = cfg!(all(target_env = "musl", feature = "programs"));
 /// Maximum size of the output that is read, in bytes. This is enough for about 40 IPv4 addresses.
 const MAX_OUTPUT_BYTES: u64 = 4096;
-/// Maximum time to wait for `getent`. A join resolves all seeds before it contacts any of them, so without a timeout, a
-/// hanging NSS module would block the join. The timeout exceeds the ten seconds that glibc waits for an unresponsive
-/// name server before it tries a module such as nss-mdns.
+/// Maximum time to wait for `getent`, so that a hanging NSS module cannot block a join, which resolves all seeds first.
+/// The timeout must exceed ten seconds, because glibc waits that long for a dead name server before it tries other
+/// modules such as nss-mdns.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the addresses of a host that this program could not resolve itself. Returns `None` if there is no `getent`,

@@ -27,8 +27,8 @@ const FOLDER_ACCESS: OFlags = OFlags::PATH;
 #[cfg(not(target_os = "linux"))]
 const FOLDER_ACCESS: OFlags = OFlags::RDONLY;
 
-/// Resolves an absolute path component by component, and returns it without symbolic links. `inspect` receives the path
-/// up to each component, and returns the link target if that component is a link to follow.
+/// Resolves the symbolic links in an absolute path, one component at a time. For `/a/b`, `inspect` is called with `/`,
+/// `/a` and `/a/b`. It returns the target of a link to follow, or `None` to keep the component.
 pub(crate) fn walk<E>(
     start: &Path,
     mut inspect: impl FnMut(&Path) -> Result<Option<PathBuf>, E>,
@@ -50,21 +50,22 @@ pub(crate) fn walk<E>(
     Ok(passed)
 }
 
-/// Selects the untrusted users. Root follows no symbolic links at or below a path component that such a user owns.
+/// Set of users that root treats as possible symlink attackers. Root refuses to follow a link that such a user owns, or
+/// that is anywhere inside a folder of such a user.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Distrust {
-    /// The user that the service runs as, and any non-root owner of an entry in a shared folder like `/tmp`.
+    /// The service user. In a shared folder like `/tmp`, every user except root is untrusted as well.
     Service,
     /// All users except root. This also covers a custom service definition that runs the agent as an unknown user.
     AllUsers,
 }
 
-/// Returns whether a file or folder has an untrusted owner, so that root must not follow links from this point in the
-/// path.
+/// Returns whether a file or folder belongs to an untrusted user, who could use it for a symlink attack on root.
 ///
-/// Two kinds of files are trusted regardless of their owner. Character devices are trusted because only root can create
-/// them, even though a terminal is owned by its user. Files with an unmapped owner are trusted because the host's root
-/// appears as unmapped inside a user namespace.
+/// There are two exceptions:
+///
+/// * Character devices, such as a user's terminal, are trusted because only root can create them.
+/// * Files with an unmapped owner are trusted, because root's files look like that inside a user namespace.
 fn is_foreign_file(
     path: &Path,
     file: &Metadata,
@@ -78,15 +79,18 @@ fn is_foreign_file(
     distrust == Distrust::AllUsers || is_service_user(owner) || is_in_shared_folder(path)
 }
 
-/// Returns whether the path is directly in a folder like `/tmp`, where any user can take a name before root does.
+/// Returns whether the parent of `path` is a sticky, world-writable folder like `/tmp`, in which any user can plant a
+/// file.
 fn is_in_shared_folder(path: &Path) -> bool {
     const STICKY_AND_WORLD_WRITABLE: u32 = 0o1002;
     let folder = path.parent().and_then(|folder| folder.metadata().ok());
     folder.is_some_and(|it| it.mode() & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE)
 }
 
-/// Resolves the links in a path if this process is root and a component of the path has an untrusted owner. Returns
-/// `None` in all other cases. Fails if there is a symbolic link at or below that component.
+/// Checks a path for symlink attacks on root, and returns the resolved path. Fails if an untrusted user could have
+/// planted one of its links, that is, if the user owns the link or a folder above it.
+///
+/// Returns `None` if the path needs no protection: the process is not root, or all components have trusted owners.
 fn resolve_foreign(path: &Path, distrust: Distrust) -> io::Result<Option<PathBuf>> {
     if !is_root() {
         return Ok(None);
@@ -116,9 +120,10 @@ pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolve_foreign(path, Distrust::Service)?.unwrap_or_else(|| follow(path)))
 }
 
-/// Resolves all links in a path from the command line. Links owned by the service user are followed too, because an
-/// event handler may create them on purpose, such as a `current` link to the latest deployment. If the path goes
-/// through the service's state folder, the stricter [`resolve`] is used instead.
+/// Resolves all links in a path that was given on the command line. This includes links of the service user, because an
+/// event handler may create them on purpose, such as a `current` link to the latest deployment.
+///
+/// Paths through the service's state folder are the exception. They get the symlink attack checks of [`resolve`].
 pub(crate) fn resolve_named(path: &Path) -> io::Result<PathBuf> {
     let state_folder = Path::new(WORKING_FOLDER).canonicalize().ok();
     let mut enters_state_folder = false;
@@ -143,8 +148,9 @@ fn follow(path: &Path) -> PathBuf {
     path
 }
 
-/// Calls `action` with a path to the same file that is safe from symlink races: the parent folder is held open, so the
-/// service user cannot swap it for a link. `action` itself must not follow a link in the last component.
+/// Calls `action` with an equivalent of `path` that is safe from symlink races. The parent folder is held open during
+/// the call, so the service user cannot swap it for a link. The file name itself is not protected, so `action` must not
+/// follow a link there.
 pub(super) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     in_folder_distrusting(Distrust::Service, path, action)
 }

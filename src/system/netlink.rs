@@ -74,9 +74,9 @@ pub(crate) struct InterfaceAddress {
     /// Index of the interface.
     pub(crate) interface: u32,
     pub(crate) network: Network,
-    /// Whether this looks like a floating (virtual) IP address added by [`Netlink::add_floating`], which is deprecated
-    /// and has a finite lifetime. DHCP clients also deprecate old leases, so an IPv4 address with a prefix shorter than
-    /// /32 qualifies only if its lifetime is at most [`MAX_ADDRESS_LIFETIME`].
+    /// Whether the address looks like a floating (virtual) IP from [`Netlink::add_floating`]: marked as deprecated, and
+    /// with a finite lifetime. An old DHCP lease can look the same. To exclude such leases, an IPv4 address other than
+    /// a /32 must also expire within [`MAX_ADDRESS_LIFETIME`].
     pub(crate) is_floating: bool,
     /// Whether the lifetime of the address has ended, although the kernel has not removed the address yet.
     pub(crate) has_expired: bool,
@@ -186,12 +186,13 @@ impl Netlink {
         !tried.is_err_and(|why| why.kind() == io::ErrorKind::PermissionDenied)
     }
 
-    /// Adds or renews an address that expires after `seconds`.
+    /// Adds or renews a floating (virtual) IP address that expires after `seconds`.
     ///
-    /// The address is added as deprecated. With a host prefix ([`Network::single`]), the kernel then does not use it as
-    /// a source address, and no other address or route depends on it. With a shorter prefix, an IPv4 address does
-    /// become the source address for its subnet, and the kernel adds a subnet route. In that case, call
-    /// [`Netlink::enable_promote_secondaries`] first.
+    /// The address is marked as deprecated, so that the kernel avoids it as a source address. A /32 or /128 address
+    /// ([`Network::single`]) therefore affects no other address or route.
+    ///
+    /// An IPv4 address with a shorter prefix gets a subnet route, and does become the source address for that subnet.
+    /// Call [`Netlink::enable_promote_secondaries`] before adding such an address.
     pub(crate) fn add_floating(&mut self, interface: u32, address: Network, seconds: u32) -> io::Result<()> {
         let mut request = address_request(interface, address);
         if !address.is_single() {

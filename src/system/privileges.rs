@@ -101,8 +101,8 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Returns a sentence that lists the `needed` capabilities that this process lacks although it runs as root. Returns
-/// `None` for other users, and if no capability is known to be missing.
+/// Returns a hint for the user if this process is root but lacks some of the `needed` capabilities, as can happen in a
+/// container. The hint names the missing capabilities.
 pub(crate) fn describe_what_root_lacks(needed: &[Capability]) -> Option<String> {
     let rights = ProcessRights::read("self").filter(|_| is_root())?;
     let missing = needed.iter().filter(|capability| !rights.has(capability));

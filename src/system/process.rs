@@ -20,7 +20,7 @@ pub(crate) struct Process(pub(crate) u32);
 pub(crate) struct Stat {
     /// Whether the process has exited and is a zombie.
     pub(crate) has_ended: bool,
-    /// `None` if the parent is outside of the container.
+    /// PID of the parent process, or `None` if the parent is outside this PID namespace (container).
     pub(crate) parent: Option<Pid>,
     /// Time of the start, in clock ticks since the boot.
     pub(crate) started: u64,
@@ -61,9 +61,9 @@ impl Process {
         Some(words.skip(1).map(|word| OsStr::from_bytes(word).into()).collect())
     }
 
-    /// Moves the calling process into the root directory and working directory of the process `self`, so that the
-    /// caller sees the same files even if that process runs in a sandbox. Fails if the two processes are in different
-    /// network namespaces.
+    /// Changes the caller's root directory and working directory to those of the target process, `self`. The caller
+    /// then sees the same files as the target, even if the target is sandboxed. Fails if the target is in another
+    /// network namespace.
     pub(crate) fn enter_surroundings(self) -> io::Result<()> {
         let folder = fs::read_link(self.path("cwd"))?;
         if fs::read_link(self.path("ns/net")).ok() != fs::read_link("/proc/self/ns/net").ok() {
@@ -77,7 +77,8 @@ impl Process {
     pub(crate) fn listen_addresses(self) -> Option<Vec<SocketAddr>> {
         let descriptors = fs::read_dir(self.path("fd")).ok()?.flatten();
         let open: Vec<PathBuf> = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
-        // In a container, root may be able to list the descriptors, but not to read them.
+        // An empty list means that access was denied. In a container, even root may be allowed to list `/proc/PID/fd`
+        // but not to read the links in it.
         if open.is_empty() {
             return None;
         }

@@ -24,15 +24,15 @@ pub(crate) struct ProcessGroups {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimeoutGroups {
     Ended,
-    /// These groups and their descendant groups keep running until `timeout` itself terminates them.
+    /// The groups of `timeout` commands, and all groups below them, keep running until their own timeout expires.
     Spared,
 }
 
 #[derive(Debug)]
 struct Group {
     id: Pid,
-    /// Start time of the group leader, used to detect reuse of the group id. `None` for the script's initial group, so
-    /// that `/proc` is never read for a script that exits on its own.
+    /// Start time of the group leader, used to detect that the group id has been reused. It is `None` for the script's
+    /// initial group. This saves reading `/proc` in the common case that a script exits by itself.
     leader_started: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ enum Receiver {
     Nobody,
 }
 
-/// Process in the session of this process, but in another group.
+/// Process that shares the session of the current process, but not its process group.
 struct Neighbour {
     id: Pid,
     group: Pid,
@@ -58,15 +58,16 @@ impl ProcessGroups {
         }
     }
 
-    /// Excludes the process groups led by the `timeout` command from all later signals, and returns the PIDs of their
-    /// current leaders. Call this before sending any signal, because groups are found through their parent processes,
-    /// which a signal may kill.
+    /// Exempts the process groups of `timeout` commands from all later signals, and returns the PIDs of these commands.
+    ///
+    /// Call this before sending any signal. The groups are found through their parent processes, so they cannot be
+    /// found once a signal has killed the parents.
     pub(crate) fn spare_timeout_groups(&mut self) -> Vec<Pid> {
         self.update();
         let leaders: Vec<Pid> =
             self.groups.iter().map(|group| group.id).filter(|id| is_running_timeout(*id)).collect();
-        // Drop all groups except the script's initial one, and drop that too if `timeout` leads it. The next update
-        // rediscovers the groups that do not descend from a `timeout` group.
+        // Forget the `timeout` groups and all groups below them. The simplest way is to keep at most the script's
+        // initial group, and let the next `update` find the other groups again. That call skips `timeout` groups.
         self.groups.retain(|group| group.leader_started.is_none() && !leaders.contains(&group.id));
         self.timeout_groups = TimeoutGroups::Spared;
         leaders
@@ -82,7 +83,7 @@ impl ProcessGroups {
             |group: &Group| if signal == Signal::TERM { group.term_receiver() } else { Receiver::Group };
         let receivers: Vec<Receiver> = self.groups.iter().map(choose).collect();
         for (group, receiver) in self.groups.iter().zip(receivers) {
-            // An error only means that no process is left that may receive the signal.
+            // Errors are ignored. They only mean that the processes have exited, or that this user may not signal them.
             let _ = match receiver {
                 Receiver::Group => kill_process_group(group.id, signal),
                 Receiver::Leader => kill_process(group.id, signal),
@@ -135,13 +136,13 @@ impl ProcessGroups {
 }
 
 impl Group {
-    /// Returns which processes of the group should receive SIGTERM. The `timeout` command and serf's `-run` option
-    /// forward SIGTERM to the groups that they create. Signalling those groups directly would deliver a second SIGTERM,
-    /// which aborts the cleanup trap of a bash script.
+    /// Returns which processes of the group to send SIGTERM to, so that each receives it only once. The `timeout`
+    /// command and `serf` with `-run` already forward SIGTERM to the groups that they create. A second SIGTERM would
+    /// abort the cleanup trap of a bash script.
     fn term_receiver(&self) -> Receiver {
         let leader = Process::from(self.id);
-        // The script's initial group has no `leader_started`. This process created that group, so nothing else forwards
-        // the signal to it.
+        // Always signal the whole of the script's initial group (`leader_started` is `None`), because no other process
+        // forwards SIGTERM to it.
         let Some(stat) = self.leader_started.and_then(|_| leader.stat()) else { return Receiver::Group };
         if stat.parent.map(Process::from).is_some_and(|it| it.has_name("serf") || it.has_name("serf-ctl")) {
             Receiver::Nobody
@@ -203,9 +204,10 @@ fn list_processes() -> Option<impl Iterator<Item = Pid>> {
     Some(entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
 }
 
-/// Lists the processes that could belong to a script: those in this session, but outside this process's group. Uses
-/// `getsid` and `getpgid` instead of reading a file per process. On a host with thousands of processes, reading the
-/// files would delay the `stop` script of an election.
+/// Lists the processes that could belong to a script: those in the current session, but in another process group.
+///
+/// Uses `getsid` and `getpgid`, because reading a `/proc` file for each of thousands of processes is slow. That would
+/// delay the `stop` script that runs when a leader steps down.
 fn list_neighbours() -> Option<Vec<Neighbour>> {
     let own_session = getsid(None).ok()?;
     let own_group = read_group(getpid());

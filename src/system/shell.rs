@@ -75,8 +75,8 @@ pub(crate) struct ShellProcess {
     /// Helper process that the caller has placed in the command's process group. It is ignored when checking whether
     /// all of the command's processes have exited.
     pub(crate) guard: Option<Pid>,
-    /// Whether process groups started with the `timeout` command are also terminated when the time limit expires. An
-    /// earlier call to [`ShellProcess::terminate`] always terminates all groups.
+    /// Whether the time limit also terminates `timeout` commands that the script has started. This applies only to the
+    /// time limit: an explicit [`ShellProcess::terminate`] before then terminates them in any case.
     pub(crate) at_time_limit: TimeoutGroups,
     /// PIDs of the `timeout` commands that were left running when the time limit expired.
     pub(crate) spared: Vec<Pid>,
@@ -108,8 +108,8 @@ enum ProcessStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Running,
-    /// The time limit has expired, and SIGTERM was sent to all process groups except exempt `timeout` groups. Reported
-    /// once.
+    /// The time limit has expired, and the command was sent SIGTERM. Processes under a `timeout` command may have been
+    /// exempted. This state is returned only once.
     TimedOut,
     /// The process has not ended although it was killed. Reported once.
     Hanging,
@@ -162,8 +162,8 @@ impl ShellProcess {
                 self.stage = ProcessStage::Ending { kill_at, poll_at: now + GROUP_POLL_INTERVAL };
                 return Progress::Running;
             }
-            // Send SIGKILL even if the group seems to be empty. This is the last safe moment, because the group id can
-            // be reused once the shell has been reaped.
+            // Send SIGKILL even if the process group looks empty, in case a process was missed. It cannot be sent
+            // later: once the shell is reaped, an unrelated group may get the same id.
             self.send_signal(Signal::KILL);
             self.stage = ProcessStage::Killed { give_up_at: now + REAP_TIMEOUT };
         }
@@ -232,7 +232,8 @@ impl ShellProcess {
         is_running
     }
 
-    /// Reaps the process if it has ended, except between SIGTERM and SIGKILL. Returns whether it has been reaped.
+    /// Reaps the process if it has exited, and returns whether it has been reaped. Between SIGTERM and SIGKILL, reaping
+    /// is postponed to keep the process group id reserved.
     pub(crate) fn try_reap(&mut self) -> bool {
         if let ProcessStage::Running { .. } | ProcessStage::Killed { .. } = self.stage {
             match self.child.try_wait() {

@@ -15,11 +15,13 @@ struct SocketFacts {
 }
 
 impl SocketFacts {
-    /// Returns the owner's uid if the socket is a connected client that is still open.
+    /// Returns the owner's uid, but only for an open, connected client socket.
     ///
-    /// Other sockets would give the wrong user. A closed socket has no inode and appears to belong to root. A listening
-    /// socket is what the kernel returns if no connection matches. A socket that is still connecting may have reused
-    /// the port of a closed client.
+    /// In other states, the uid can be that of the wrong user:
+    ///
+    /// * A closed socket always appears to belong to root.
+    /// * A listening socket is only the kernel's fallback result when no connection matches the lookup.
+    /// * A socket that is still connecting may be a new one that reuses the client's port.
     fn client_owner(self) -> Option<u32> {
         // The states are ESTABLISHED, FIN_WAIT1 and FIN_WAIT2. A client is in FIN_WAIT after it has shut down its
         // sending side.
@@ -32,8 +34,8 @@ impl SocketFacts {
 #[derive(Debug, Default)]
 pub(crate) struct TcpOwners {
     netlink: Option<Netlink>,
-    /// Whether a sock_diag lookup has ever succeeded. Support cannot be detected from errors, because a kernel without
-    /// sock_diag returns the same error as for a socket that does not exist.
+    /// Whether a sock_diag lookup has ever succeeded, which proves that the kernel supports sock_diag. A failed lookup
+    /// proves nothing, because "not supported" and "no such socket" have the same error code.
     has_sock_diag: bool,
 }
 

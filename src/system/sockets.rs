@@ -108,8 +108,8 @@ pub(crate) fn is_local_address(mut addr: SocketAddr) -> bool {
     !bind(addr, SocketType::DGRAM).is_err_and(|why| why.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
-/// Returns whether the sysctl `ip_nonlocal_bind` lets programs bind to addresses of this family that the host lacks.
-/// [`is_local_address`] is then true for every such address. Returns `None` if the sysctl cannot be read.
+/// Returns whether the sysctl `ip_nonlocal_bind` is enabled for the address family of `ip`, or `None` if it cannot be
+/// read. With this sysctl, binding to any address succeeds, so [`is_local_address`] gives false positives.
 pub(crate) fn allows_nonlocal_bind(ip: IpAddr) -> Option<bool> {
     let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
     std::fs::read(format!("/proc/sys/net/{family}/ip_nonlocal_bind")).ok().map(|value| value != b"0\n")
@@ -140,9 +140,9 @@ pub(crate) fn create_socket(ip: IpAddr, kind: SocketType) -> io::Result<OwnedFd>
 /// receive buffer. The kernel caps the sizes at `net.core.rmem_max` and `net.core.wmem_max`.
 const BUFFER_BYTES: usize = 2 << 20;
 
-/// Enlarges the buffers of the UDP socket, which by default hold about a hundred datagrams. The receive buffer has to
-/// hold many more while this process is stalled. The send buffer fills up with datagrams for a host that was just
-/// switched off. The buffers use memory only while they contain data.
+/// Enlarges the buffers of the UDP socket, which by default hold only about a hundred datagrams. A larger receive
+/// buffer prevents losses while this process is stalled. A larger send buffer leaves room when datagrams for a dead
+/// host pile up. Empty buffers use no memory.
 pub(crate) fn enlarge_buffers(socket: &impl AsFd) {
     let receiving = sockopt::set_socket_recv_buffer_size(socket, BUFFER_BYTES);
     if let Err(e) = receiving.and(sockopt::set_socket_send_buffer_size(socket, BUFFER_BYTES)) {

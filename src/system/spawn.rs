@@ -6,7 +6,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::RwLock;
 
-/// Lock that each thread holds for reading while it creates a process.
+/// Lock that keeps children from being reaped while a process is being spawned. Spawning takes the read lock, and
+/// reaping takes the write lock.
 static SPAWNS: RwLock<()> = RwLock::new(());
 
 /// Starts a command. Blocks until the kernel has opened the program, which can take long on a busy disk, but does not
@@ -21,8 +22,10 @@ pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
     command.spawn()
 }
 
-/// Reaps one child process that has exited, if there is any. Returns `None` while another thread is in [`spawn`]. If
-/// `execve` fails, the standard library reaps the child itself, and panics if the child has already been reaped.
+/// Reaps one child process that has exited, if there is any.
+///
+/// Does nothing while another thread is in [`spawn`]. When `execve` fails there, the standard library waits for the
+/// child, and would panic if this function had reaped it first.
 pub(crate) fn reap_any_child() -> Option<(Pid, ExitStatus)> {
     let _no_spawns = SPAWNS.try_write().ok()?;
     let (pid, status) = wait(WaitOptions::NOHANG).ok()??;

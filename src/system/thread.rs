@@ -27,9 +27,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Builder, JoinHandle};
 use std::time::Duration;
 
-/// Stack size of a thread in bytes. Only pages that are used take memory. The deepest call chains need tens of
-/// kilobytes, because input never causes recursion and large buffers are on the heap. The standard library's default of
-/// 2 MiB is too large on systems with a limited address space.
+/// Stack size of a thread, in bytes. The default of 2 MiB is too large for systems with a limited address space. The
+/// threads need only tens of kilobytes, because input never causes recursion and large buffers are on the heap. Unused
+/// stack pages take no memory.
 const STACK_BYTES: usize = 512 * 1024;
 
 pub(crate) type OnPanic = Box<dyn FnOnce() + Send>;
@@ -41,8 +41,10 @@ pub(crate) trait Actor {
     /// Maximum time that the thread may take to end after it was asked to stop.
     const END_TIMEOUT: Duration = Duration::from_secs(1);
 
-    /// Runs until `stop` is raised, then handles the remaining messages. The actor is boxed to save memory: moving its
-    /// kilobytes of state between stack frames would touch additional stack pages, which are never released.
+    /// Runs the actor until `stop` is raised, then handles the remaining messages.
+    ///
+    /// `self` is boxed to save memory. An actor holds kilobytes of state, and passing it by value would use more stack
+    /// pages, which stay allocated for the life of the thread.
     fn run(self: Box<Self>, stop: &StopFlag);
 }
 
@@ -170,12 +172,10 @@ fn thread_builder(name: &'static str) -> Builder {
     Builder::new().name(name.to_string()).stack_size(STACK_BYTES)
 }
 
-/// Waits until a socket is ready, the poll's waker is triggered or `timeout` has passed. A timeout of `None` waits
-/// indefinitely. If a signal interrupts the poll, the function returns without events. Returns `false` after an error,
-/// which is logged and means that the thread can no longer wait.
+/// Waits until a socket is ready, the waker is triggered, or `timeout` expires (`None` waits forever). A signal also
+/// ends the wait, with no events. If polling fails, logs the error and returns `false`.
 ///
-/// The timeout needs no safety margin, because mio rounds it up to whole milliseconds. The deadline has always passed
-/// when the timeout expires.
+/// The wait never times out early, because mio rounds `timeout` up to whole milliseconds.
 pub(crate) fn wait_for_events(
     name: &str,
     poll: &mut Poll,
