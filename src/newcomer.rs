@@ -26,14 +26,13 @@ use std::time::Duration;
 /// Maximum time for a connection or a response.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// When [`Newcomer::ask_seeds`] stops contacting further seeds. In either mode, it also stops if a seed refuses this
-/// host.
+/// Determines how many seeds [`Newcomer::ask_seeds`] contacts. A refusal by any seed always ends the check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AskUntil {
     /// Stop when one seed has accepted this host. This is faster, because each seed that is down delays the check by
     /// seconds.
     FirstAcceptance,
-    /// Ask all seeds. If another host has just joined with the same name, only one of the seeds may list it yet.
+    /// Ask all seeds. This detects a name conflict with a host that has joined so recently that only one seed lists it.
     LastSeed,
 }
 

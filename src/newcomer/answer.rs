@@ -9,8 +9,8 @@ use crate::wire::stream::StreamMessage;
 use std::net::{IpAddr, SocketAddr};
 use std::{fmt, io};
 
-/// Hint that is appended to errors that advise opening a firewall, because a late packet looks the same as a blocked
-/// one. The hint does not suggest a different timing profile, because these checks use fixed timeouts.
+/// Hint that follows any advice to open a firewall port. A timeout can also be caused by a slow link, and the check
+/// cannot tell the two apart. Suggesting a slower timing profile would not help, because the check uses fixed timeouts.
 pub(super) const SLOW_LINK_HINT: &str = "If the port is open, the link may be too slow.";
 
 /// Result of asking one seed.
@@ -65,13 +65,13 @@ impl Answer {
 /// Reason why this host must not join through a seed that has responded.
 #[cfg_attr(test, derive(Debug, PartialEq))]
 pub(crate) enum RefusalReason {
-    /// The member at `at` has the name of this host.
+    /// The member at the address `at` already uses this host's node name.
     NameTaken {
         name: NodeName,
         at: SocketAddr,
         is_active: bool,
     },
-    /// The connection does not come from the address that this host would announce.
+    /// The seed sees the connection coming from an address other than the one that this host would advertise.
     WrongSource {
         seen: IpAddr,
         stated: IpAddr,

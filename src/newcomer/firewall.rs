@@ -84,9 +84,11 @@ impl Newcomer {
 
     /// Pings the seed over UDP. Returns whether an ack has arrived.
     fn responds_to_ping(&self, seed: SocketAddr, seed_name: NodeName) -> io::Result<bool> {
-        // Send from a new port, so that the seed's firewall has no connection state that would let the ping through.
-        // Put this port into the ping as its source address. If the ping carried the gossip address, a seed that still
-        // lists this host as a member would send the ack there.
+        // Ping from a fresh port. On the gossip port, the seed's own earlier ping would have opened a stateful
+        // firewall, and hidden a blocked port.
+        //
+        // Also name the fresh port as the source inside the ping. Otherwise a seed that still lists this host as a
+        // member would send its ack to the gossip port.
         let udp = UdpSocket::bind((self.bind.ip(), 0))?;
         udp.set_read_timeout(Some(POLL_INTERVAL))?;
         let source = Source { addr: udp.local_addr()?, ..self.source.clone() };
@@ -112,8 +114,8 @@ impl Newcomer {
     }
 }
 
-/// Polls until `has_arrived` returns true, and calls `repeat` before each attempt but the first. Returns false if all
-/// attempts have timed out.
+/// Waits for a packet by polling `has_arrived`. After a timeout, calls `repeat` to retransmit, and waits again. Returns
+/// false if all attempts time out.
 fn retry(repeat: &dyn Fn(), has_arrived: &mut dyn FnMut() -> bool) -> bool {
     for attempt in 0..MAX_ATTEMPTS {
         if attempt > 0 {
