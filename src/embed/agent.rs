@@ -195,8 +195,8 @@ impl Agent {
 
     /// Sends a query, and returns its responses as they arrive.
     ///
-    /// This member also receives the query, unless a filter excludes it. Read subscriptions on a separate thread. A
-    /// thread that is blocked on the responses cannot answer the query, so the query would run until its timeout.
+    /// This member also receives its own query, unless a filter excludes it. Answer queries on a different thread from
+    /// the one that reads the responses. A single thread would wait for its own response until the query times out.
     pub fn query(&self, request: QueryRequest) -> Result<Responses, Error> {
         self.warn_before_first_join("query");
         let replies = self.submit_request(EventRequest::StartQuery(Box::new(request.validate()?)))?;
@@ -235,10 +235,9 @@ impl Agent {
     /// next one, because some members may not have applied the step. All steps are idempotent, so removing an unknown
     /// key succeeds.
     ///
-    /// A key change reaches only the running members in [`Agent::members`]. A member that misses it cannot rejoin
-    /// without the new key. Changes are therefore refused while this member is alone or lists a failed member (see
-    /// [`Agent::force_leave`]). Prefer to make changes on a long-running member, because a member does not list those
-    /// that failed before it started.
+    /// A member that is down misses the change, and cannot rejoin without the new key. Changes are therefore refused
+    /// while this member is alone, or while [`Agent::members`] contains a failed member (see [`Agent::force_leave`]).
+    /// Prefer to make changes on a long-running member. A recently started member may not list earlier failures.
     pub fn manage_keys(&self, action: KeyAction, key: &str) -> Result<KeyResponse, Error> {
         self.check_is_running()?;
         if action != KeyAction::List {
@@ -318,8 +317,8 @@ impl State {
         // After a leave, `Agent::leave` stops the threads.
         if self.stop_reason.set(reason.clone()).is_ok() && reason != StopReason::Left {
             let state = Arc::clone(self);
-            // A thread cannot join itself, so a new thread stops the member. If it cannot be started, the member's
-            // threads end when the `Agent` is dropped.
+            // Stop the member from a new thread, because the current thread is one of those to be joined. If spawning
+            // fails, the member's threads keep running until the `Agent` is dropped.
             if thread::spawn_named("serf-stop", move || state.stop()).is_err() {
                 self.subscriptions.close_all();
             }

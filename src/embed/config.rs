@@ -70,8 +70,8 @@ impl Config {
     /// Sets the encryption keys. The first key encrypts gossip, and all keys are accepted for decryption. Each key is
     /// encoded in base64, as printed by `serf keygen`. An empty list is an error.
     ///
-    /// The member applies key changes made with `serf keys`. Without [`Config::keyring_file`], these changes are lost
-    /// on restart. If the cluster has removed the configured key in the meantime, the member can no longer reach it.
+    /// Use [`Config::keyring_file`] to persist key changes made with `serf keys`. Without that file, a restarted member
+    /// goes back to the keys given here, and is locked out if the cluster no longer uses them.
     pub fn encryption_keys(mut self, keys: impl IntoIterator<Item = impl Into<String>>) -> Config {
         self.keys = Some(keys.into_iter().map(|key| Zeroizing::new(key.into())).collect());
         self

@@ -63,8 +63,8 @@ pub enum StopReason {
 
 // These conversions do not use `From`, because trait implementations would become part of the public API.
 impl Error {
-    /// Converts an error from opening the sockets. If the message advises setting an address, it names the `Config`
-    /// methods instead of the command-line flags.
+    /// Converts an error from opening the sockets. Advice about `-bind` and `-advertise` is reworded to name the
+    /// corresponding `Config` methods.
     pub(super) fn from_sockets(error: io::Error) -> Error {
         let Some(needed) = error.get_ref().and_then(|cause| cause.downcast_ref::<AddressNeeded>()) else {
             return Error::Start(error);

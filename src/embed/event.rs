@@ -14,8 +14,8 @@ pub enum Event {
     User(UserEvent),
     /// A member has sent a query, to which this member may respond.
     Query(Query),
-    /// Number of events that were dropped at this point, because the subscription was read too slowly.
-    /// [`Agent::members`](crate::Agent::members) returns the current members.
+    /// The subscription was read too slowly, and this many events were dropped. Call
+    /// [`Agent::members`](crate::Agent::members) to catch up on missed membership changes.
     Lagged(u64),
 }
 

@@ -80,8 +80,8 @@ pub struct Response {
     pub payload: Vec<u8>,
 }
 
-/// Iterator that waits for the responses to a query. It ends when each member has responded or declined, when the
-/// timeout is over, or when this member stops. Members that run HashiCorp's Serf cannot decline.
+/// Blocking iterator over the responses to a query. It ends when the query times out, when this member stops, or when
+/// every member has either responded or signalled that it will not. HashiCorp's Serf never sends that signal.
 #[derive(Debug)]
 pub struct Responses(pub(super) Receiver<EventReply>);
 
@@ -167,8 +167,8 @@ impl Query {
 
     /// Sends the response. A member can respond only once.
     ///
-    /// The payload and this member's name can total up to 970 bytes. The encoded response is limited to 1,024 bytes,
-    /// and encoding overhead takes up nearly all of the difference.
+    /// The payload and this member's name together may be up to 970 bytes long. This keeps the encoded response within
+    /// its limit of 1,024 bytes.
     pub fn respond(&self, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let (sender, replies) = reply_channel();
         if let Err(SubmitError::Busy) = self.0.handle.respond_to_query(self.0.key, payload.into(), sender) {

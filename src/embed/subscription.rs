@@ -39,7 +39,7 @@ pub struct Subscription {
     queue: Receiver<UnreadEvent>,
     /// Number of events that were dropped after the last one in the queue.
     dropped: Arc<AtomicUsize>,
-    /// Event that was held back to return an [`Event::Lagged`] first.
+    /// Next event to return. It is stored here while the [`Event::Lagged`] that precedes it is returned.
     next: Option<UnreadEvent>,
 }
 
@@ -52,7 +52,8 @@ impl Subscription {
 
     fn wait_for_event(&mut self, timeout: Option<Duration>) -> Result<Event, RecvTimeoutError> {
         if self.next.is_none() && self.queue.is_empty() {
-            // Report dropped events now, because there may never be a later event that carries the count.
+            // The number of dropped events is usually attached to the next queued event. Report the number now, because
+            // the queue is empty and another event may never arrive.
             if let dropped @ 1.. = self.dropped.swap(0, Ordering::SeqCst) {
                 return Ok(Event::Lagged(dropped as u64));
             }
@@ -100,7 +101,8 @@ impl Subscriptions {
         let (sender, queue) = bounded_with_byte_limit(MAX_UNREAD_EVENTS, MAX_UNREAD_BYTES, size);
         let dropped = Arc::<AtomicUsize>::default();
         if let Some(queues) = &mut *self.queues.lock() {
-            // Remove the queues of dropped subscriptions. Nothing else holds a reference to their counters.
+            // Remove the queues whose `Subscription` no longer exists. In that case, this list holds the only reference
+            // to the queue's `dropped` counter.
             queues.retain(|(_, dropped)| Arc::strong_count(dropped) > 1);
             if queues.is_empty() {
                 self.handle.set_handler_filters(vec![EventFilter::All]);
