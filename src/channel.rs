@@ -170,15 +170,16 @@ struct Parking {
     woken: AtomicBool,
     /// The sleeping thread. Set when it waits for the first time.
     thread: OnceLock<Thread>,
-    /// Time at which the thread's current sleep ends, on the clock of [`sleep_clock_after`], or 0 while the thread is
-    /// running. Senders always wake a running thread, because it may already have checked its channel.
+    /// Time at which the thread will wake up by itself (see [`sleep_clock_after`]). Senders use it to skip needless
+    /// wake-ups. It is 0 while the thread is running. Senders must then call `wake`, because the thread may be about to
+    /// sleep.
     waits_until: AtomicU64,
 }
 
 impl Parking {
     /// Wakes the thread. If the thread is not sleeping, its next wait ends immediately.
     fn wake(&self) {
-        // Before the first wait of the thread, setting the flag is sufficient.
+        // `thread` is unset until the receiver waits for the first time. That wait will see `woken` and return at once.
         if !self.woken.swap(true, Ordering::SeqCst)
             && let Some(thread) = self.thread.get()
         {
@@ -192,10 +193,10 @@ impl Parking {
     }
 }
 
-/// Returns the `CLOCK_MONOTONIC` time, in nanoseconds, at which a sleep of `duration` that starts now would end.
+/// Returns the current `CLOCK_MONOTONIC` time plus `duration`, in nanoseconds.
 ///
-/// The agent's own clock is unsuitable here, because it keeps running while the host is suspended, whereas sleep timers
-/// stop. After a resume, that clock could show a deadline as passed while the thread still has a long time to sleep.
+/// This predicts when a sleep ends, because `CLOCK_MONOTONIC` and sleep timers both pause while the host is suspended.
+/// The agent's own clock keeps running during a suspend, so it would predict the wake-up too early.
 fn sleep_clock_after(duration: Duration) -> u64 {
     let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
     u64::try_from(now.saturating_add(duration).as_nanos()).unwrap_or(u64::MAX)
@@ -214,8 +215,8 @@ impl Parking {
     }
 }
 
-/// Number of queued messages at which the receiving thread is woken before its deadline. If a thread handled thousands
-/// of messages at once, the queues to which it passes them would overflow.
+/// Queue length at which the receiving thread is woken even for messages that are not urgent. If thousands of messages
+/// piled up, the thread would forward them in one burst and overflow the downstream queues.
 const WAKE_THRESHOLD: usize = 256;
 
 /// Sending side of a channel to a thread. Wakes the thread after each message.
@@ -278,8 +279,8 @@ impl<T> Mailbox<T> {
         sent
     }
 
-    /// Sends a message like [`Mailbox::send`], but does not wake the receiving thread. The caller must wake the thread,
-    /// unless it is due to check its channel soon enough.
+    /// Like [`Mailbox::send`], but does not wake the receiving thread. The caller is responsible for the wake-up, if
+    /// the message cannot wait for the thread's next timer.
     pub(crate) fn send_without_waking(&self, message: T) -> Result<(), T> {
         self.sender.try_send(message).map_err(TrySendError::into_inner)
     }
@@ -303,9 +304,10 @@ impl<T> Mailbox<T> {
         self.send_all_within([message], delay).pop().map_or(Ok(()), Err)
     }
 
-    /// Sends messages that the thread has to process within `delay`. Returns the messages for which the channel has no
-    /// room. The thread is woken at most once. If it is due to wake up in time anyway, it is woken early only if many
-    /// messages are queued.
+    /// Sends messages, and ensures that the receiving thread wakes up within `delay`. Returns the messages that did not
+    /// fit into the channel.
+    ///
+    /// If the thread's own timer expires within `delay`, the wake-up is skipped, unless the channel is filling up.
     pub(crate) fn send_all_within(&self, messages: impl IntoIterator<Item = T>, delay: Duration) -> Vec<T> {
         let mut messages = messages.into_iter().peekable();
         if messages.peek().is_none() {
