@@ -89,8 +89,9 @@ pub(super) fn refuse_other_member(mut client: Client, flags: &Flags) -> Result<C
         let own = info.name.as_ref();
         let is_named =
             |member: &&MemberInfo| flags.rest.iter().any(|word| names_host(&word.to_lossy(), member));
-        // An argument can match several members, because they may share an IP address or a short host name. Accept the
-        // arguments if they match this agent, unless one is the exact name of another member.
+        // Several members can share an IP address or a short host name, so an argument may match both the connected
+        // agent and another member. Assume that the user means the connected agent, unless an argument is the other
+        // member's exact name.
         let means_own = members.iter().filter(is_named).any(|it| Some(&it.name) == own)
             && !members.iter().any(|it| Some(&it.name) != own && flags.rest.contains(&it.name));
         if let Some(other) = members.iter().filter(is_named).find(|it| !means_own && Some(&it.name) != own) {

@@ -85,9 +85,8 @@ pub(super) fn format_topic_list(program: &str, topics: &[Topic]) -> String {
     )
 }
 
-/// Prints the manual topic that `words` names, or searches the manual if there is no such topic. If `words` names a
-/// command, prints the command's help, followed by the manual sections that demonstrate the command and mention it in
-/// their title.
+/// Prints the help for `words`. For a manual topic, prints that topic. For a command, prints its help and the manual
+/// sections about it. For anything else, prints the results of a search in the manual.
 pub(super) fn print_help(
     program: Program,
     words: &[String],

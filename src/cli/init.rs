@@ -319,8 +319,8 @@ fn read_token(console: &mut Console<'_>) -> Result<Token, TokenError> {
     for line in io::stdin().lock().take(MAX_INPUT_BYTES).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         match Token::decode(&line) {
-            // Keep reading piped input. On a terminal, skip only empty lines, so that a wrong paste is reported at
-            // once.
+            // This line contains no token. Skip it if the input is piped or the line is empty. A wrong paste on a
+            // terminal is reported at once.
             Err(TokenError::Missing) if !is_pasted || line.trim().is_empty() => {}
             result => return result,
         }

@@ -18,9 +18,9 @@ pub(super) fn exit_on_interrupt(code: i32, message: Option<&'static str>) -> std
 
 /// Makes Ctrl-Z print a warning before it suspends the process. Call this function before starting any other thread.
 ///
-/// SIGTSTP is blocked and re-raised rather than caught, so that it keeps its default action. A signal handler would
-/// have to raise SIGSTOP instead. Unlike SIGTSTP, that suspends the process even if there is no shell to resume it, as
-/// under `ssh -t`.
+/// A thread waits for the blocked SIGTSTP, prints the warning, and raises SIGTSTP again with its default action. An
+/// ordinary signal handler would have to raise SIGSTOP. But SIGSTOP suspends the process even if no shell can resume
+/// it, as under `ssh -t`.
 pub(super) fn warn_before_suspension(warning: &'static str) -> std::io::Result<()> {
     let signals = SigSet::from(Signal::SIGTSTP);
     signals.thread_block()?;
@@ -46,8 +46,8 @@ pub(super) fn call_on_signal(
 ) -> std::io::Result<()> {
     let mut signals = Signals::new(signals)?;
     let wait = move || {
-        // Block all signals in this thread, so that the signal handler runs on another thread. `serf as-root` relies on
-        // that.
+        // Block all signals in this thread. `serf as-root` needs the low-level signal handler to run on its input
+        // thread, which must notice a signal before it treats the input as complete.
         let _ = SigSet::all().thread_block();
         if let Some(signal) = signals.forever().next() {
             end(signal);

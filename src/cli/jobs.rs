@@ -51,8 +51,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut gaps = Vec::new();
     add_gaps(&mut gaps, &first);
 
-    // If the user gave a run id, the first responses already contain that run's details. Without an id, they contain
-    // only an outline of each history. The loop then requests the details of the runs to be listed.
+    // With a run id, the first request has already returned the details of that run. Without an id, it has returned
+    // only an outline of each member's history, and the loop fetches the details of the runs to list.
     let mut runs = if call.id.is_some() { summarize_runs(&first.histories, filter) } else { Vec::new() };
     for ids in choose_runs(&first.histories, filter, last) {
         let call = JobsCall {

@@ -93,7 +93,8 @@ fn to_json(report: &KeyResponse) -> Value {
         "failed": report.num_err,
         "messages": report.messages,
     });
-    // Only `-list` returns the keys. HashiCorp's agents do not report the number of members that encrypt with a key.
+    // `keys` is present only for `-list`. `primary` counts the members that encrypt with a key. It is null if the agent
+    // is HashiCorp's, which does not report that number.
     if let Some(keys) = &report.keys {
         let primary = |key| Some(report.primary_keys.as_ref()?.get(key).copied().unwrap_or(0));
         let row = |(key, installed)| json!({ "key": key, "installed": installed, "primary": primary(key) });
@@ -199,8 +200,7 @@ fn describe_incomplete_list(info: &AgentInfo) -> Option<&'static str> {
     } else if info.has_lost_list == Some(true) {
         Some(LOST_MEMBERS)
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
-        // Older agents do not report whether they have seeds, so it is unknown whether this agent is meant to run
-        // alone.
+        // The agent is alone. It is too old to report whether it has seeds, so warn in case it should be in a cluster.
         Some("this agent knows no other member, so only its own keys have changed")
     } else {
         None
@@ -229,7 +229,7 @@ fn list_keys(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     console.print_line("==> Asking all members for installed keys...")?;
     let report =
         report_outcome(client.manage_keys(KeyAction::List, ""), "Failed to gather member keys", console)?;
-    // Print the members' messages, because they are the only sign that a member's list of keys is incomplete.
+    // Print any messages from the members. A message is the only indication that a member sent a partial key list.
     if let Some(messages) = format_messages(&report, "", console.error_reader) {
         console.print_error_line(messages);
     }

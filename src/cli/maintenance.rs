@@ -104,8 +104,8 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
              To go on anyway, add -force."
         )));
     }
-    // Leave out the checks that a rollout has drained (taken out of service) until the handovers have succeeded. A
-    // failed handover deletes the tags set here, which would put those checks back into service.
+    // Do not tag health checks that a rollout has already taken out of service (`drained`) yet. If a leader handover
+    // fails, the tags set here are deleted again, which would put those checks back into service.
     let added = set_tags(client, before, before.undrained_names())?;
     // Also stop waiting if no successor is left. A successor can drop out because its `start` script fails, or because
     // it is put into maintenance too.
@@ -163,8 +163,9 @@ fn set_tags<'a>(
         .collect())
 }
 
-/// Fails if a check in maintenance has also been drained (taken out of service) by a rollout. Ending the maintenance
-/// would end the drain too, and the user may be unaware of the drain, because the tag shows only `maintenance`.
+/// Fails if a rollout has taken a health check out of service (drained it) while that check is in maintenance. Ending
+/// the maintenance would also undo the drain. The user may be unaware of the drain, because the check's tag shows only
+/// `maintenance`.
 fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
     match host.names_in_maintenance().find(|name| host.is_drained(name)) {
         Some(name) => Err(Failure::Message(format!(
@@ -179,12 +180,12 @@ fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
 fn end(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
     let checks =
         before.checks.iter().filter(|(_, tag)| **tag == Some(ResultTag::Maintenance)).map(|(name, _)| name);
-    // Delete the tags of all elections, not only those that show `maintenance`. A leader's tag does not show the
-    // maintenance until its `stop` script has finished.
+    // Delete the tag of every election, whatever its value. A leader that is entering maintenance keeps its old tag
+    // value until its `stop` script has finished, so filtering by value would miss it.
     let delete_tags = checks.chain(before.elections.keys()).cloned().collect();
     change_tags(client, &TagsCall { delete_tags, ..TagsCall::default() })?;
-    // Wait until no tag shows `maintenance`. A check that a rollout had also taken out of service briefly shows
-    // `drained` next, so wait for that to clear as well.
+    // Wait until no tag shows `maintenance`. If a rollout had also taken a health check out of service, its tag briefly
+    // changes to `drained` first. Wait for that value to disappear too.
     let after = wait_for(client, timeout, |host| {
         let is_drained = |name| host.checks.get(name) == Some(&Some(ResultTag::Drained));
         host.names_in_maintenance().next().is_none() && !before.names_in_maintenance().any(is_drained)

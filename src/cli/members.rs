@@ -83,7 +83,8 @@ fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     if words.is_empty() || words.contains(['(', ')', '[', '{', '\\', '?', '+', '^', '$']) {
         return;
     }
-    // Without parentheses, the anchors apply only to the beginning of the first word and the end of the last one.
+    // The agent wraps the expression in `^` and `$`. In `^a|b$`, neither word is anchored at both ends. So a word must
+    // match a whole status only if it stands alone or the alternatives are in parentheses.
     let is_anchored = group.is_some() || !words.contains('|');
     let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed].map(Status::as_str);
     let can_match = |word: &str| {
@@ -99,8 +100,8 @@ fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     }
 }
 
-/// Returns the list format that `-line` or `-format` selects. Returns `None` for the standard outputs: the text table,
-/// and JSON that is not written to an `-output` file.
+/// Returns the list format that `-line` or `-format` selects. Returns `None` if the default printing code applies: for
+/// the text table, and for JSON without `-output`.
 fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<ListFormat>, Problem> {
     match (flags.text_value(&LINE), format) {
         (Some(line), OutputFormat::Text) => {

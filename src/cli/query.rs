@@ -94,7 +94,8 @@ const RELAY_FACTOR: Flag<i64> = option(
 
 /// Extra time to wait for data from the agent after the query timeout, before the connection is considered broken.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
-/// Upper bound that is assumed for the agent's default query timeout, which grows with the size of the cluster.
+/// Query timeout to assume if the user has given none. The agent's actual default grows with the cluster size, so this
+/// is a generous upper bound.
 const MAX_DEFAULT_QUERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {

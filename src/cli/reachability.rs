@@ -31,7 +31,7 @@ const VERBOSE: Flag<bool> = option(
 )
 .into_flag();
 
-/// Name of the query that every member acknowledges without a response.
+/// Name of the internal ping query. Members only acknowledge it, and send no response.
 const PING: &str = "_serf_ping";
 /// Maximum time to wait for the next acknowledgement before the connection to the agent is considered broken. The query
 /// itself takes only seconds.

@@ -62,8 +62,8 @@ fn execute(
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
     let starting = |error| Failure::from_request("Error starting the run", error);
-    // The local agent's name is needed to resume the run if the script restarts that agent. Resuming is possible only
-    // in a batched run, where this host runs alone in its batch.
+    // If the script restarts the local agent, this command needs the agent's name to resume the run. Only runs with
+    // batches can be resumed, because the local host then gets a batch of its own.
     let has_batches = !call.batch.is_empty() || call.drain > 0;
     let local_name = if has_batches { client.agent_info().map_err(starting)?.name } else { None };
     let interrupted = Arc::new(AtomicBool::new(false));
@@ -142,8 +142,8 @@ fn resume_run(
 
 /// Installs handlers that set `interrupted` on SIGINT, SIGTERM and SIGHUP. Returns the signals that are handled.
 ///
-/// If the flag is already set, SIGINT or SIGTERM terminates the process. SIGHUP never does, because closing a terminal
-/// sends it twice.
+/// After the first signal, another SIGINT or SIGTERM terminates the process at once. Another SIGHUP does not, because
+/// closing a terminal sends SIGHUP twice.
 fn catch_interrupts(interrupted: &Arc<AtomicBool>) -> std::io::Result<Vec<c_int>> {
     // If SIGHUP is already ignored, as under `nohup`, leave it ignored, so that the run continues after the terminal
     // closes.
@@ -159,8 +159,8 @@ fn catch_interrupts(interrupted: &Arc<AtomicBool>) -> std::io::Result<Vec<c_int>
     Ok(signals)
 }
 
-/// Calls `follow` with the run. A separate thread cancels the run on a signal, because `follow` may be blocked by a
-/// full pipe.
+/// Runs the closure `follow`, and cancels `run` if a signal arrives meanwhile. The cancellation happens on a separate
+/// thread, because `follow` may be blocked writing to a full pipe.
 fn cancel_on_signal<T>(
     mut run: Run,
     signals: &[c_int],

@@ -8,8 +8,8 @@
 //!
 //! The first form copies the flags, the user and the working directory from the running agent. The second form is for
 //! scripts that start the agent themselves. There, `PID` is the agent that the script would stop, and an empty `USER`
-//! means the calling user. The check switches to the agent's user, because root can read more files than that user, but
-//! follows fewer symbolic links.
+//! means the calling user. The check runs as the agent's user, because root would get different results: root can read
+//! any file, and this program refuses to follow other users' symbolic links when it runs as root.
 //!
 //! If the agent would not start, the exit status is [`REFUSAL_STATUS`], and the last line of standard error gives the
 //! cause. Callers proceed on any other status, so that a broken check never blocks the service.
@@ -107,8 +107,8 @@ fn imitate_script(arguments: &[OsString]) -> Result<PlannedStart, Problem> {
     let held =
         if id.is_empty() { Some(Vec::new()) } else { starting_agent.and_then(Process::listen_addresses) };
     let entrance = match held.as_deref() {
-        // No agent is listening: either none is running, or it is still waiting for its address. Treat this as a first
-        // start rather than a restart, because no working agent would be stopped.
+        // The agent has no listening sockets: it is not running, or it is still waiting for its IP address. No working
+        // agent would be stopped, so apply the rules for a start rather than a restart.
         Some([]) if kind == "start" => Entrance::Start,
         Some([]) => Entrance::SupervisedStart,
         _ => Entrance::Restart,

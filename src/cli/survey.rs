@@ -1,4 +1,5 @@
-//! Asks all members through the local agent, for `serf jobs`, `serf run -retry` and `serf version -all`.
+//! Sends a request to all members through the local agent, and collects their responses. Used by `serf jobs`,
+//! `serf run -retry` and `serf version -all`.
 
 use super::console::Failure;
 use crate::model::Text;

@@ -51,8 +51,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     options: &[RPC_ADDR.spec, RPC_AUTH.spec],
 };
 
-/// Maximum number of inputs that are queued while the terminal is busy. When the queue is full, the thread that polls
-/// the agent blocks. If the agent closes the connection meanwhile, that thread reconnects and requests everything
+/// Capacity of the main loop's input queue. If a slow terminal lets the queue fill up, the polling thread blocks, and
+/// the agent may close its connection. No state is lost, because the thread then reconnects and fetches everything
 /// again.
 const MAX_WAITING: usize = 256;
 /// Maximum time between two updates of the screen, which shows the age of each status.

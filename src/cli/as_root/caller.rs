@@ -33,8 +33,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Offset of the exit status of a process that was killed by a signal. Shells report 128 plus the signal number.
 const SIGNAL_STATUS_BASE: u8 = 128;
 
-/// Exit status if the program cannot be started, as in a shell. `serf status` reports event handlers that exit with
-/// this status.
+/// Exit status if the program cannot be started. Shells use the same status. If an event handler exits with it,
+/// `serf status` reports a problem.
 const NOT_STARTED_STATUS: u8 = 126;
 
 /// Runs the program with this name as root. The name is validated only by the runner process, so that an invalid name
@@ -59,9 +59,8 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
         Ending::Exited { status: 0 } => output_error.map_or(Ok(()), |error| Err(error.into())),
         Ending::Exited { status } => Err(Failure::Status(status)),
         Ending::Killed { signal } => {
-            // The program was killed by a signal. For these three signals, raise the same signal in this process, so
-            // that the agent reports it as it would for any script. Other signals could cause a core dump, so they are
-            // converted to an exit status.
+            // If SIGINT, SIGKILL or SIGTERM killed the program, die of the same signal, so that the agent reports the
+            // real cause. Raising other signals could dump core, so they become the exit status 128 + signal.
             if [SIGINT, SIGKILL, SIGTERM].contains(&signal.into()) {
                 let _ = emulate_default_handler(signal.into());
             }
@@ -164,10 +163,9 @@ fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Resu
 
 /// Returns the environment variables to send with the request: those that the agent sets for its scripts.
 ///
-/// The runner refuses calls from the event handlers of an unprotected agent, such as one without encryption. It
-/// recognises a handler by `SERF_EVENT`. A wrapper such as `env -i` removes that variable, so the call would look like
-/// a manual one and be allowed. To prevent this, the function restores `SERF_EVENT` from the nearest ancestor process
-/// that has it, if that ancestor is such a handler.
+/// The root process refuses calls from event handlers if their agent is insecure, for example unencrypted. It
+/// recognises a handler by the variable `SERF_EVENT`. A wrapper such as `env -i` removes the variable, and would bypass
+/// the check. So if an ancestor process is the handler of an insecure agent, its `SERF_EVENT` is sent too.
 fn collect_variables() -> Vec<(Text, Text)> {
     let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
     let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));
@@ -246,7 +244,7 @@ impl OutputCopy {
         Ok(OutputCopy { pipe: Some(pipe), target: target.try_clone_to_owned()?.into(), error: None })
     }
 
-    /// Copies at least the bytes that are in the pipe now, but does not wait for more.
+    /// Copies the data that is currently buffered in the pipe, without waiting for more.
     fn copy_available(&mut self) {
         let Some(pipe) = &self.pipe else { return };
         let mut remaining = ioctl_fionread(pipe).unwrap_or_default();

@@ -47,11 +47,10 @@ pub(super) fn start_input_copy(
             let _ = shared_error.set(why);
             let _ = socket.shutdown(Shutdown::Write);
         }
-        // After a read error or a signal, keep the pipe open until this process exits, so that the program does not
-        // mistake truncated input for complete input. A signal can truncate the input because Ctrl-C also kills the
-        // process that produces it.
+        // Closing the pipe tells the program that its input is complete. So keep the pipe open if the input may be
+        // truncated: after a read error, or after a signal (Ctrl-C also kills the process that writes the input).
         let _open = (shared_error.get().is_some() || signals.have_arrived()).then_some(pipe);
-        // Keep the thread alive, because it is the only one that receives signals.
+        // Keep this thread alive to receive signals. All other threads block them.
         loop {
             std::thread::park();
         }

@@ -87,7 +87,8 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
         };
         match started {
             Ok(runner) => runners.push(runner),
-            // The connection has been closed unread, which makes the caller retry. systemd behaves the same way.
+            // The connection was closed without reading the request, so the caller will retry. systemd rejects calls in
+            // the same way.
             Err(why) => log_call(&format!("Put off a call: {why}")),
         }
     }

@@ -165,8 +165,8 @@ fn add_length(message: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&length.to_be_bytes(), message].concat())
 }
 
-/// Fills `buffer` before `deadline`. It uses `read` rather than `recvmsg`, so that the kernel closes any file
-/// descriptors that the caller has attached.
+/// Fills `buffer` from the socket, or fails at `deadline`. Uses `read` rather than `recvmsg`, so that the kernel
+/// discards any file descriptors that the untrusted caller sends along.
 fn read_until(mut socket: &UnixStream, mut buffer: &mut [u8], deadline: Instant) -> io::Result<()> {
     while !buffer.is_empty() {
         let time = deadline.saturating_duration_since(Instant::now());

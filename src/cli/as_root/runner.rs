@@ -101,8 +101,8 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
         remove_untrusted_tags(&mut request.variables);
     }
     let file = find_trusted_program(&name).map_err(not_run)?;
-    // Do not start the program if the caller has given up. If this process was slow to start, the calling script may
-    // have been stopped, and another script may already be running in its place.
+    // Do not start the program if the caller is no longer waiting. The agent may have killed the calling script and
+    // started the next one, which the program could interfere with.
     if read_caller_state(socket) != CallerState::Waiting {
         return Err(not_run("The caller has stopped waiting.".into()));
     }
@@ -129,13 +129,13 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
     Ok(Call { name, program, deputy, pipes })
 }
 
-/// Checks that a caller other than root may run programs.
+/// Checks that a non-root caller may run programs as root.
 ///
-/// The caller must be the agent's user. That user is identified as the owner of the socket, which only root can change.
+/// The caller must be the user that the agent runs as. The owner of the socket identifies that user, because only root
+/// can change the owner.
 ///
-/// If the caller is an event handler, its agent must be protected, meaning that it requires encryption and does not
-/// expose RPC to everyone. This check relies on variables that the caller sends, so it only catches configuration
-/// mistakes.
+/// An event handler may call only if its agent requires encryption and does not expose RPC to everyone. The caller
+/// supplies this information itself, so the check catches misconfiguration but not attacks.
 fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
     if !std::fs::symlink_metadata(SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
         return Err(other_user_error());

@@ -1,9 +1,9 @@
-//! Signal handling in the calling process of `serf as-root`. On a signal, the caller has the program terminated, and
-//! exits only after the program has ended.
+//! Signal handling in the calling process of `serf as-root`. On a signal, the caller asks the root process to terminate
+//! the program, and waits until the program has ended.
 //!
-//! The caller must not exit first, for two reasons. The agent would consider the script finished, and could start the
-//! next script while the program is still running. And the program's input would be closed, so truncated input would
-//! look complete.
+//! Exiting earlier would cause two problems. The agent would consider the calling script finished, and could start the
+//! next script while the program is still running. Also, the program's input would be closed, so the program would
+//! mistake truncated input for complete input.
 
 use super::supervision::STOP_SIGNALS;
 use crate::cli::interrupt::call_on_signal;
@@ -20,7 +20,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[derive(Clone, Default)]
 pub(super) struct StopSignals {
-    /// Connection to the runner process. The signal thread shuts down its write half to have the program terminated.
+    /// Connection to the root process that runs the program. On a signal, the write half is shut down, which tells that
+    /// process to terminate the program.
     socket: Arc<Lock<Option<UnixStream>>>,
     /// Number of the signal that has arrived, or 0.
     arrived: Arc<AtomicUsize>,
@@ -46,8 +47,8 @@ impl StopSignals {
         Ok(signals)
     }
 
-    /// Registers the socket on which a future signal requests termination of the program. Fails if a signal has already
-    /// arrived.
+    /// Registers the connection to the root process, so that a later signal terminates the program. Fails if a signal
+    /// has already arrived.
     pub(super) fn forward_to(&self, socket: &UnixStream) -> io::Result<()> {
         *self.socket.lock() = Some(socket.try_clone()?);
         if self.have_arrived() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
@@ -55,9 +56,8 @@ impl StopSignals {
 
     /// Returns whether a signal has arrived.
     ///
-    /// The result is guaranteed to be current only on the thread that receives signals, that is, the one that has not
-    /// called [`block_signals_in_thread`]. On that thread, the kernel runs a pending signal handler before a system
-    /// call returns.
+    /// For an up-to-date result, call this on the thread that receives signals. There, the signal handler always runs
+    /// before a system call returns. Threads that have called [`block_signals_in_thread`] may see the signal late.
     pub(super) fn have_arrived(&self) -> bool {
         self.arrived.load(Ordering::SeqCst) != 0
     }

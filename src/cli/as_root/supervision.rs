@@ -2,12 +2,12 @@
 //!
 //! | event | what happens to the process group |
 //! | --- | --- |
-//! | the caller asks for the end, or the runner receives a signal | SIGTERM, and SIGKILL after [`TERM_GRACE`] |
-//! | the program exits | SIGKILL after [`TERM_GRACE`], if a child still has the output of the call |
+//! | the caller requests termination, or the runner (this process) receives a signal | SIGTERM, and SIGKILL after [`TERM_GRACE`] |
+//! | the program exits | SIGKILL after [`TERM_GRACE`], if a child still holds the program's output pipes open |
 //! | the caller is gone, or the runner is killed | SIGKILL |
 //!
-//! A child that has closed or redirected the call's output is treated as a daemon, and survives a normal exit of the
-//! program. Process group membership cannot identify daemons, because some stay in the group, such as OpenRC's
+//! A child that has closed or redirected those pipes is treated as a daemon, and survives a normal exit of the program.
+//! Daemons cannot be recognised by their process group, because some never leave the program's group, such as OpenRC's
 //! supervisor. When the runner terminates the program, it also signals the program's other [`ProcessGroups`].
 
 use super::processes::has_writer;
@@ -71,8 +71,8 @@ impl Deputy {
     /// Starts the watchdog shell. It inherits the connection to the caller, so that the caller does not exit before the
     /// program has been killed.
     pub(super) fn start(socket: &UnixStream) -> io::Result<Deputy> {
-        // The script reads the process group id, and then blocks in the second `read` until the runner dies and its
-        // pipe closes.
+        // The first `read` gets the id of the process group. The second `read` blocks until standard input is closed,
+        // which happens when this process dies. The shell then kills the group.
         const SCRIPT: &str = "read group || exit; read end; kill -KILL -$group";
         let mut command = Command::new(SHELL);
         command.args(["-c", SCRIPT]).env_clear().process_group(0).stdin(Stdio::piped());
@@ -110,7 +110,8 @@ pub(super) fn supervise(
     loop {
         let is_signalled = signals.pending().filter(|signal| *signal != SIGCHLD).count() > 0;
         let has_exited = !matches!(program.try_wait(), Ok(None));
-        // Stop once all processes are gone. Until then, signalling the group is safe, because its id cannot be reused.
+        // Stop once the program and its process groups have ended. Signalling a group after that would be unsafe,
+        // because the kernel may reuse its id.
         if has_exited && groups.have_ended() {
             break;
         }
@@ -131,8 +132,8 @@ pub(super) fn supervise(
                 groups.send(Signal::TERM);
             }
         }
-        // A half-closed socket stays readable, so the socket is polled only until the termination of the group begins.
-        // Poll errors are ignored, because the next iteration checks everything again.
+        // Once termination has begun, stop polling the socket. A half-closed socket is always readable, so the loop
+        // would spin. Poll errors are ignored, because the next iteration checks everything again.
         let mut polled = [PollFd::new(signals.get_read(), PollFlags::IN), PollFd::new(socket, PollFlags::IN)];
         let _ = match kill_at {
             None => poll(&mut polled, None),

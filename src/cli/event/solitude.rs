@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 /// Maximum time that `serf event` waits for the agent to join its cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after an agent's start during which its first join is assumed to be in progress. Later, the agent retries the
-/// join only rarely, so waiting for it would just delay every event.
+/// Maximum uptime at which `serf event` waits for the agent's first join. An agent that has been up for longer retries
+/// the join only rarely, so waiting would just delay every event.
 const STARTUP_PERIOD: Duration = Duration::from_secs(10);
 
 /// Reason why an agent has no other members.
@@ -27,8 +27,8 @@ impl Solitude {
     /// report whether it has seeds.
     fn detect(info: &AgentInfo) -> Option<Solitude> {
         info.has_seeds?;
-        // Check `has_cluster` before the member count. During a join, the agent can briefly list other members before
-        // it has received the cluster's Lamport clocks.
+        // Check `has_cluster` first, because the member count can mislead. In the middle of a join, the agent already
+        // lists other members, but still lacks the cluster's Lamport clocks, which it needs to send an event.
         if info.has_cluster == Some(false) {
             return Some(Solitude::NeverJoined);
         }

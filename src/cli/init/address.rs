@@ -80,7 +80,7 @@ impl HostNetwork {
         let bind = match stated {
             Some(bind) if !self.has_address(bind.ip()) => return Err(AddressError::Unreachable(bind)),
             Some(bind) => bind,
-            // Keep the wildcard address, because the user has configured `advertise`.
+            // Keep a wildcard `bind` if `advertise` is set, because `advertise` tells other members where to connect.
             None if config.bind.ip().is_unspecified() && config.advertise.is_some() => return Ok(config.bind),
             None => SocketAddr::new(self.choose_ip(config.interface.as_deref())?, config.bind.port()),
         };
@@ -88,8 +88,8 @@ impl HostNetwork {
         if bind.port() == 0 { Err(AddressError::Unreachable(bind)) } else { Ok(bind) }
     }
 
-    /// Chooses the local IP address that routes to the seeds. If there are no seeds, or if `interface` is set, chooses
-    /// the only suitable address instead, and fails if there are several.
+    /// Chooses the IP address to bind to. By default, this is the source address of the route to the seeds. Without
+    /// seeds, or with `interface`, the host or interface must have exactly one suitable address.
     fn choose_ip(&self, interface: Option<&str>) -> Result<IpAddr, AddressError> {
         let command = match self.route {
             Route::From(ip) if interface.is_none() => return self.replace_if_temporary(ip),

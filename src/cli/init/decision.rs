@@ -31,8 +31,8 @@ pub(super) enum Action {
     Create,
     /// The host joins the cluster that the join token describes. It stores the token's keys unless it already has keys.
     Join,
-    /// The host is already set up. It keeps its keys and its cluster, and only missing settings are added. If a token
-    /// is given, this action applies only if the agent is already a cluster member at the requested address.
+    /// The host is already set up. It keeps its keys and its cluster, and only missing settings are added. With a join
+    /// token, this action is chosen only if the agent already belongs to a cluster and keeps its address.
     Repeat,
     /// The host is already set up, and changes its address while staying in the same cluster.
     Move,
@@ -42,10 +42,10 @@ pub(super) enum Action {
 pub(super) struct Decision {
     pub(super) action: Action,
     pub(super) bind: SocketAddr,
-    /// New content of [`OWN_FILE`]. Member addresses obtained from the token's seeds are added in a later step.
+    /// New content of `init.json` ([`OWN_FILE`]). When joining a cluster, a later step adds some members as seeds.
     pub(super) settings: OwnSettings,
-    /// Whether the restart succeeds only if the agent finds another member. Finding one also proves that a new address
-    /// works. Ignored if a token is given, because the agent must then always find a member of the token's cluster.
+    /// Whether the agent must find another member after the restart, or else `serf init` fails. This also verifies a
+    /// changed address. With a join token, the field is ignored, because finding a member is always required.
     pub(super) expects_members: bool,
 }
 
@@ -148,8 +148,8 @@ pub(super) fn find_up_to_date_agent<'a>(
 ) -> Option<&'a RunningAgent> {
     let StoredKeys::Present(keys) = &facts.keys else { return None };
     let config = &facts.config;
-    // Also check the merged configuration, because another file may override the settings that `serf init` writes. In
-    // that case, return `None`, so that the command continues and reports the conflict.
+    // Check both `init.json` and the configuration merged from all files, because another file may override
+    // `init.json`. An override yields `None`, so that `serf init` continues and reports the conflict.
     let is_configured = *settings == facts.own_settings && config.bind == bind && config.rejoin_after_leave;
     facts.agent.as_ref().filter(|agent| {
         is_configured
@@ -263,8 +263,9 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     if !config.rejoin_after_leave {
         settings.set("rejoin_after_leave", true.into());
     }
-    // Always write an `rpc_users` list, even an empty one; it is merged with the lists in other files. If no file had
-    // this setting, the RPC port would be open to all users, so deleting another file could open it by accident.
+    // Always write `rpc_users`, even as an empty list. If no file sets `rpc_users`, every local user has full RPC
+    // access. The empty list keeps access restricted if other files are deleted. It locks out none of the users in
+    // those files, because the lists are merged.
     if !settings.contains("rpc_users") {
         settings.set("rpc_users", Value::Array(Vec::new()));
     }
@@ -274,8 +275,8 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     settings
 }
 
-/// Sets the cluster label from the token. If the host gets new keys, the label and the seeds in [`OWN_FILE`] belong to
-/// its previous cluster, and are replaced.
+/// Takes the cluster label from the join token. A host without keys is joining a new cluster, so any label and seeds in
+/// its `init.json` ([`OWN_FILE`]) are stale and are discarded.
 fn adopt_cluster(settings: &mut OwnSettings, facts: &InitFacts, token: &Token) -> Result<(), InitRefusal> {
     let gets_new_keys = matches!(facts.keys, StoredKeys::Missing(_));
     if facts.config.label != token.label {

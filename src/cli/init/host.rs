@@ -64,8 +64,8 @@ impl InitFacts {
         let agent = match AgentState::find(&config) {
             AgentState::Answering(agent) => Some(*agent),
             AgentState::Absent => None,
-            // The agent does not respond, but this is a new installation, so a restart cannot cut it off from a
-            // cluster.
+            // Treat an unreachable agent as absent if this is a new installation. Such an agent has no cluster yet, so
+            // restarting it is harmless.
             AgentState::Silent(why)
                 if has_no_listener(&why) && own_file.is_none() && former_peers.is_empty() =>
             {
@@ -98,8 +98,8 @@ impl InitFacts {
     }
 }
 
-/// Returns whether `SERF_ENCRYPT_KEY` is set. If it is, this command sees a different configuration than the service
-/// does.
+/// Returns whether `SERF_ENCRYPT_KEY` is set. The service does not inherit this variable, so it would run with a
+/// different configuration than this command has loaded.
 pub(super) fn has_key_variable() -> bool {
     std::env::var_os("SERF_ENCRYPT_KEY").is_some()
 }
@@ -132,8 +132,8 @@ pub(super) fn default_snapshot(state_folder: &Path) -> PathBuf {
     state_folder.join("snapshot")
 }
 
-/// Returns the path of the tags file to use if the configuration has no `tags_file`. The name must not end in `.json`,
-/// because on OpenWrt the agent would load the file as configuration.
+/// Returns the default path of the tags file. The name must not end in `.json`: on OpenWrt, the state directory is also
+/// a configuration directory, so the agent would load the file as configuration.
 pub(super) fn default_tags_file(state_folder: &Path) -> PathBuf {
     state_folder.join("tags")
 }
@@ -243,8 +243,8 @@ impl RunningAgent {
         self.members.iter().skip(1).map(MemberInfo::gossip_addr).collect()
     }
 
-    /// Filters `seeds` down to the agent's live peers, or returns all seeds if none of them is a live peer. The seeds
-    /// come from a join token, which may be old, so some of them may have moved to other clusters.
+    /// Returns the `seeds` that are live peers of the agent, or all `seeds` if there is no such peer. The seeds come
+    /// from a join token. If the token is old, some of its hosts may belong to other clusters by now.
     pub(super) fn choose_seeds(&self, seeds: &[SocketAddr]) -> Vec<SocketAddr> {
         let peers = self.peers();
         let listed: Vec<SocketAddr> = seeds.iter().copied().filter(|seed| peers.contains(seed)).collect();

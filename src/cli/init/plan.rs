@@ -84,8 +84,8 @@ impl Plan {
             None => ExpectedMembers::None,
         };
         let mut settings = decision.settings;
-        // Add the reported members as seeds, unless this host is already a member and has seeds. The reported addresses
-        // are a random sample, so adding them every time would change the file on every run.
+        // Add the member addresses that the cluster has returned as seeds. Skip this if the host has already joined and
+        // has seeds. The cluster returns a random sample, so every repeated `serf init` would change the file.
         if let ExpectedMembers::OneOf(members) = &expected_members
             && !(decision.action == Action::Repeat
                 && facts.config.has_seeds()
@@ -114,7 +114,8 @@ fn ask_cluster(facts: &InitFacts, decision: &Decision, token: &Token) -> Result<
         other => Problem::new(other),
     };
     if decision.action == Action::Repeat {
-        // Skip the firewall check, because it needs the gossip ports, which the running agent is using.
+        // This host has already joined. Only ask the seeds, and skip the firewall test. That test would have to bind
+        // the gossip ports, which the running agent holds.
         let seeds =
             facts.agent.as_ref().map_or(token.seeds.clone(), |agent| agent.choose_seeds(&token.seeds));
         let acceptance = newcomer.ask_seeds(&seeds, AskUntil::LastSeed).map_err(explain)?;

@@ -59,9 +59,8 @@ pub(super) fn check_sandbox() -> Result<(), Problem> {
     })
 }
 
-/// Checks that the configured paths of the snapshot and the tags file are those that the running agent uses. With
-/// different paths, the restarted agent would forget its known members, and whether it was taken out of service by a
-/// rollout or by a `maintenance` tag.
+/// Checks that `snapshot_path` and `tags_file` have not changed since the agent started. With new paths, the restarted
+/// agent would lose its state: its known members, and the fact that it has been taken out of service.
 fn check_files_stay(facts: &InitFacts, agent: &RunningAgent) -> Result<(), Problem> {
     let Some(Startup { files: running, flags, .. }) = agent.info.startup() else { return Ok(()) };
     let configured = StoredFiles::from_config(&facts.config);
@@ -92,8 +91,8 @@ fn check_members_accept(config: &AgentConfig, agent: &RunningAgent) -> Result<()
     match find_refusal(config, announced, &agent.peers())? {
         // The name is taken by the running agent itself, which releases it when it stops.
         Some(Refusal { reason: RefusalReason::NameTaken { at, .. }, .. }) if Some(at) == own_addr => Ok(()),
-        // Ignore a mismatch of the source address if the announced address is unchanged. Behind NAT, the two addresses
-        // differ even for a working agent.
+        // The member saw a source address other than the advertised one. That is normal behind NAT, so accept it unless
+        // the advertised address has changed.
         Some(Refusal { reason: RefusalReason::WrongSource { .. }, .. }) if !has_moved => Ok(()),
         Some(Refusal { member, reason: reason @ RefusalReason::WrongSource { .. } }) => Err(problem!(
             "The new 'advertise' cannot be confirmed: {member} {reason}. If it is right, restart the service yourself."

@@ -5,9 +5,9 @@
 //! failed reset can therefore be repeated.
 //!
 //! The command reports only what it has verified, and restarts the agent only after checking that other hosts cannot
-//! connect to it. Its information comes from the configuration files and from the running agent, which is the only
-//! source for the service's flags. A path that only the agent reports is never deleted, because the agent's user could
-//! make root delete any file that way.
+//! connect to it. It reads the configuration files, and asks the running agent for the service's command-line flags.
+//! Paths that the agent reports are not trusted for deletion: by reporting a false path, the agent's user could make
+//! root delete any file.
 //!
 //! | file | step |
 //! | --- | --- |
@@ -81,8 +81,8 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         return Err(add_nothing_changed_note("Cancelled.".into()));
     }
     let namesake = retirement::find_namesake(&membership);
-    // Catch signals, because leaving can move a floating address and thereby end the SSH session that runs this
-    // command.
+    // Survive SIGHUP and other signals. Leaving the cluster can move a floating IP address to another host, which may
+    // disconnect the SSH session that runs this command.
     let is_interrupted = catch_signals().map_err(add_nothing_changed_note)?;
 
     let files = StoredFiles::from_config(&config);
@@ -120,9 +120,9 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     console.print_line(report?)
 }
 
-/// Runs the reset in a detached process, for use in the agent's own scripts. The reset stops the agent, and the agent
-/// then kills the process groups of its scripts. Under systemd, the unit of `serf as-root` is stopped as well, so the
-/// new process also gets its own scope.
+/// Runs the reset in a detached process. This is needed when one of the agent's scripts calls the reset: the reset
+/// stops the agent, which kills its scripts, and would kill the reset too. Under systemd, the process also gets its own
+/// scope, because the unit of `serf as-root` is stopped along with the agent.
 fn run_detached() -> Result<(), Failure> {
     let own_program = env::current_exe()
         .context("Error finding this program in /proc")
@@ -166,8 +166,8 @@ fn ask_user(name: &Text, console: &mut Console<'_>) -> bool {
         && ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str())
 }
 
-/// Deletes the stored files. Fails if a key or a file may remain, according to the configuration or to what the agent
-/// reported before it was stopped.
+/// Deletes the agent's state files. Fails if a key or a state file may still be on this host. To find leftovers, it
+/// uses both the configuration and the information that the agent reported before it was stopped.
 fn delete_files(
     configured: StoredFiles,
     loaded: &Result<AgentConfig, Problem>,
@@ -175,8 +175,8 @@ fn delete_files(
 ) -> Result<(), Problem> {
     // Also delete the default files, because an interrupted `serf init` can leave a keyring that no setting refers to.
     let deleted = deletion::delete_all(&[configured, default_files(service::state_folder())]);
-    // Run this check before returning any error. It also saves the paths that the agent reported, which a repeated
-    // reset needs.
+    // Call `check_are_gone` even if the deletion failed. It saves the paths of leftover files for the next reset, which
+    // can no longer get them from the stopped agent.
     let startup = former_agent.and_then(|agent| agent.info.startup());
     let checked = deletion::check_are_gone(&startup.map(|startup| startup.files).unwrap_or_default());
     deleted?;
@@ -218,8 +218,8 @@ fn start_closed_service(
                     "The agent accepts connections only from this host, as after a new installation.".into()
                 );
             }
-            // The agent is not in the expected local-only state. The service's command-line flags may have changed
-            // since the previous agent started.
+            // The restarted agent should be local-only, but has an external address, seeds or a key. Someone may have
+            // edited the service's command-line flags since the previous agent started.
             Ok(_) => return Err("The flags of the service give the agent an address, seeds or a key.".into()),
             Err(why) if start.elapsed() > START_TIMEOUT || is_interrupted.load(Relaxed) => {
                 return Err(problem!("The agent has not started: {why}\n{SEE_LOG}"));

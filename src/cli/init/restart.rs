@@ -33,8 +33,8 @@ pub(super) struct Restart<'a> {
 impl Restart<'_> {
     /// Restarts the service, and returns its agent. Returns `None` if this host has no service.
     pub(super) fn run(&self) -> Result<Option<RunningAgent>, Problem> {
-        // If the old agent started less than a second ago, wait a second. The new agent is recognised by its lower
-        // uptime, and uptimes are reported in whole seconds.
+        // After the restart, the new agent is told apart from the old one by its lower uptime. Uptime is reported in
+        // whole seconds, so wait until the old agent's uptime is at least 1 s.
         if ask_agent(self.config).is_ok_and(|agent| agent.info.uptime == Some(Duration::ZERO)) {
             std::thread::sleep(Duration::from_secs(1));
         }
@@ -61,9 +61,9 @@ impl Restart<'_> {
             }
             Ok(agent)
         });
-        // Ask the seeds again whether they accept this host. Since the first check, another host may have taken the
-        // name, or the keys may have changed. A refusal is reported in place of any error above, because it is the
-        // likely cause.
+        // Ask the seeds once more whether they accept this host. Since the check before the restart, another host may
+        // have taken this host's name, or the cluster's keys may have changed. A refusal takes precedence over any
+        // error above, because it is probably the root cause.
         if let Some(token) = self.token
             && let Some(keys) = load_keys(&self.config.keys)?
         {
@@ -76,8 +76,9 @@ impl Restart<'_> {
         agent
     }
 
-    /// Waits until the agent runs with the new configuration, and has found the expected members. The uptime is checked
-    /// too, because an init script can succeed although an agent from before `restarted_at` still holds the ports.
+    /// Waits until the agent runs with the new configuration, and has found the expected members. Also checks that the
+    /// agent started after `restarted_at`, because an init script can report success while the old agent is still
+    /// running.
     fn wait_for_agent(&self, restarted_at: Instant) -> Result<RunningAgent, Problem> {
         let start = Instant::now();
         loop {

@@ -1,5 +1,7 @@
-//! Restores the snapshot after a failed join. Otherwise the snapshot would list members of a cluster whose key this
-//! host no longer has, and a later `serf init` would conclude that this cluster has locked the host out.
+//! Restores the snapshot after a failed join.
+//!
+//! A failed join removes the new cluster's key, but may leave that cluster's members in the snapshot. A later
+//! `serf init` would find these members, and wrongly conclude that this host has been locked out of its cluster.
 
 use super::files::remove_if_present;
 use super::host::stop_service_and_wait;

@@ -24,11 +24,11 @@ const INDENT: &str = "  ";
 /// Level of detail in the histories that the members have sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
-    /// Only the results, because the user has read-only access.
+    /// Results only. Sent to users with read-only access.
     Results,
-    /// Results, payloads and messages, for a list of runs.
+    /// Results, payloads and messages. Sent when several runs are listed.
     Payloads,
-    /// Also the end of each output, for a single run.
+    /// Like `Payloads`, plus the tail of each script's output. Sent when a single run is shown.
     Output,
 }
 

@@ -100,8 +100,8 @@ impl Progress<'_, '_> {
             KeyOperation::Remove => "==> Removing the old keys from all members...",
         };
         if self.latest_step != line {
-            // Ignore write errors. Propagating a closed pipe, as in `serf keys -rotate | head`, would abort the
-            // rotation with exit status 0.
+            // Ignore write errors, so that the rotation continues. In `serf keys -rotate | head`, the closed pipe would
+            // end the command halfway, yet with exit status 0.
             let _ = self.console.print_line(line);
             self.latest_step = line.into();
         }
@@ -151,8 +151,8 @@ fn find_local_obstacle(info: &AgentInfo, expected: Option<i64>) -> Option<String
     if info.awaits_first_join() {
         return Some("this agent has not joined its cluster".into());
     }
-    // Skip the remaining checks if the agent has no key or runs an earlier release. Such an agent rejects the first
-    // rotation query with a more precise error.
+    // Report no obstacle if the agent has no key or is too old for key rotation. The rotation then fails at its first
+    // query, with a more precise error from the agent.
     let listed =
         info.members.filter(|_| info.is_encrypted == Some(true) && info.has_lost_list.is_some())?.all;
     if info.encrypts_outgoing == Some(false) {

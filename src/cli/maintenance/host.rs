@@ -25,12 +25,13 @@ pub(super) struct Election {
     pub(super) others: Others,
 }
 
-/// Whether another live member can take over an election, judged by the best candidate. The variants are ordered from
-/// worst to best.
+/// Readiness of the other live members to take over as leader. The value describes the best candidate among them. The
+/// variants are ordered from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Others {
     Unable,
-    /// Another member is becoming the leader or stepping down. Its tag does not distinguish the two.
+    /// Another member is either becoming the leader or stepping down. Its election tag has the same value in both
+    /// cases.
     Changing,
     /// Another member is the leader, or is on standby.
     Ready,
@@ -118,10 +119,11 @@ impl Host {
         checks.map(|(name, _)| name).chain(self.elections.keys())
     }
 
-    /// Returns the checks that the agent reports as drained (taken out of service by a rollout).
+    /// Returns the health checks that a rollout has taken out of service (drained), as reported by the agent.
     ///
-    /// Agents before 1.6.0 report none, so their `drained` tags are never overwritten with `maintenance`. This is
-    /// intended, because `serf maintenance off` could not detect the drain afterwards.
+    /// Agents before 1.6.0 do not report drains, so the result is empty and their `drained` tags stay untouched. This
+    /// is intended: on those agents, overwriting the tag with `maintenance` would hide the drain from
+    /// `serf maintenance off`.
     pub(super) fn drained_checks(&self) -> impl Iterator<Item = &Text> {
         self.checks.keys().filter(|name| self.is_drained(name))
     }
@@ -156,7 +158,7 @@ impl Host {
         warnings
     }
 
-    /// Prints the state. `before` is the state from before the command has changed anything.
+    /// Prints the host's health checks and elections. `before` is the host's state when the command started.
     pub(super) fn print(&self, before: &Host, console: &mut Console<'_>) -> Result<(), Failure> {
         console.print_json(&self.to_json())?;
         let mut checks: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -83,7 +83,7 @@ impl LineTemplate {
     /// regex engine would increase the size of `serf-ctl` by a fifth.
     pub(super) fn fetch_allowed_values(&mut self, client: &mut Client) -> Result<(), Failure> {
         let Some(only) = &self.only else { return Ok(()) };
-        // The agent adds `^` and `$` around the expression. The group makes these anchors apply to all alternatives.
+        // The agent wraps the expression in `^` and `$`. Add a group, so that `a|b` becomes `^(?:a|b)$`, not `^a|b$`.
         let whole = Text::from([&b"(?:"[..], only.as_bytes(), b")"].concat());
         self.allowed.clear();
         for piece in &self.pieces {
@@ -142,8 +142,8 @@ impl LineTemplate {
     }
 }
 
-/// Returns the member's name or tag value for this field of the template. Returns `None` for other fields, whose text a
-/// member cannot choose freely.
+/// Returns the member's name or tag value if `piece` is a name or tag field. Returns `None` for all other pieces, such
+/// as the address, because a member cannot put arbitrary text into them.
 fn name_or_tag_value<'a>(piece: &Piece, member: &'a MemberInfo) -> Option<&'a Text> {
     match piece {
         Piece::Name => Some(&member.name),

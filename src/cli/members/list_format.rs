@@ -9,7 +9,7 @@ use crate::rpc::Client;
 use crate::rpc::record::MembersFilteredCall;
 use std::collections::BTreeMap;
 
-/// Explanation in the warning that lists the members that were left out of the `-line` output.
+/// Reason that the warning gives when members are omitted from the `-line` output.
 const FORBIDDEN_TEXT: &str = " (a control character, or what -only forbids, in a name or tag of the line)";
 
 pub(super) enum ListFormat {

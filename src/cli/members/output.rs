@@ -37,17 +37,17 @@ const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay between attempts to reconnect to the agent, or to get a reliable member list from an agent that seems
 /// isolated.
 const RETRY: Duration = Duration::from_secs(1);
-/// Maximum time to wait for a reliable member list when running without `-watch`, as in an event handler.
+/// Maximum time to wait for a reliable member list when running without `-watch`, for example in an event handler.
 ///
-/// After an outage, the last member event arrives while the agent's health score is still bad. If the command gave up
-/// at once, no later event would trigger it again, and the file would stay stale.
+/// After an outage, the list is considered unreliable until the agent's health score recovers. That happens only after
+/// the last member event. If the handler gave up at once, nothing would run it again, and the file would stay stale.
 const TRUST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time during which a member list that contains only the agent itself is ignored, because the agent may not have
-/// joined its cluster yet. With `-watch`, the time starts when the command connects. Without `-watch`, it starts when
-/// the agent starts, and applies only to agents with seeds.
+/// Time to wait for a lone agent to join its cluster, before its one-member list is written to the file. With `-watch`,
+/// the time is measured from when the command connects. Without `-watch`, it is measured from the agent's start, and
+/// there is no wait if the agent has no seeds.
 const ALONE_GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// Paths that refer to this process's open file descriptors. Output is appended to them and never replaces them, even
-/// if the descriptor is a regular file.
+/// Paths that refer to this process's open file descriptors. Output to such a path is always appended, even if the
+/// descriptor is a regular file.
 const STREAMS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
 pub(super) const HOSTS_FILE: &str = "/etc/hosts";
 
@@ -158,8 +158,8 @@ impl<'a> Output<'a> {
         let started = Instant::now();
         loop {
             match self.write_if_changed(&mut client, None, console)? {
-                // Retry only if the agent is missing responses. If the agent is alone, the next member to join causes
-                // an event, which triggers another update.
+                // Poll while the agent is not getting responses from its peers. An agent that is alone needs no
+                // polling, because the next join causes an event, which runs this command again.
                 Update::Kept(Distrust::MissesResponses) if started.elapsed() < TRUST_TIMEOUT => sleep(RETRY),
                 update => return Ok(update),
             }
@@ -327,9 +327,9 @@ fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Resu
 
 /// Returns why the agent's member list must not overwrite the file, or `None` if the list is reliable.
 ///
-/// If the agent reaches no other member, it is more likely that the agent is isolated or has just started than that all
-/// members are down. The exception is an agent that has lost its only peer: its list is used unless the output would be
-/// empty.
+/// If the agent reaches no other member, the others are probably not all down. More likely, the agent is isolated or
+/// has just started, so its list is rejected. In a cluster of two, however, the only peer may well be down. That list
+/// is accepted, unless the output would be empty.
 fn reason_to_distrust_list(
     info: &AgentInfo,
     is_empty: bool,
@@ -340,8 +340,9 @@ fn reason_to_distrust_list(
     };
     let is_isolated = info.contact == Some(Contact::Isolated);
     if members.running() > 1 {
-        // After an outage, members reappear one by one, so the list is incomplete for a while. The agent's health score
-        // recovers more slowly than the list, so a bad score together with failed members indicates this phase.
+        // After an outage, members come back one by one, and the list is incomplete until all are back. Detect this
+        // phase by a bad health score combined with failed members. This works because the score recovers more slowly
+        // than the list.
         return (is_isolated || info.reports_bad_health() && members.failed > 0)
             .then_some(Distrust::MissesResponses);
     }
@@ -352,8 +353,9 @@ fn reason_to_distrust_list(
     // still be joining.
     let may_be_joining = info.has_joined.map_or(members.all == 1, |has_joined| !has_joined)
         && (connected.is_some() || info.has_seeds != Some(false));
-    // The grace period is measured from this command's connection (`-watch`), or else by the agent's uptime. If neither
-    // is known, skip the grace period, because it would never end. Only an empty list is rejected in that case.
+    // While the agent may still be joining, reject its list during a grace period, and always reject an empty list. The
+    // period starts when the command connects (with `-watch`) or when the agent starts. If that time is unknown, there
+    // is no grace period, because it would never end.
     let is_early = connected.or(info.uptime).is_some_and(|time| time < ALONE_GRACE_PERIOD);
     (may_be_joining && (is_early || is_empty)).then_some(Distrust::Joining)
 }

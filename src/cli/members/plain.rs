@@ -16,8 +16,8 @@ pub(super) fn format_names(members: &[MemberInfo]) -> FormattedMembers<'_> {
     format_matching_members(members, |m| !m.name.as_bytes().contains(&b'\n'), |m| m.name.as_bytes().to_vec())
 }
 
-/// Formats the members as lines for `/etc/hosts`. A name with dots could override a website's DNS name. Such names are
-/// included only if the `dots` argument is true, which means that the user has selected the members by name.
+/// Formats the members as lines for `/etc/hosts`. Names that contain dots are omitted unless `dots` is true, because a
+/// member named `example.com` would hijack that domain. `dots` is true if the user has selected the members by name.
 pub(super) fn format_hosts_lines(members: &[MemberInfo], dots: bool) -> FormattedMembers<'_> {
     // Host names are case-insensitive, and the first line in `/etc/hosts` wins. If several names differ only in case,
     // all of them are omitted.

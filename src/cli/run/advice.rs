@@ -8,8 +8,8 @@ use crate::config::options::SettingKind;
 use crate::model::{JobResult, Status, TagKind, TagTally, Text};
 use crate::rpc::record::{MemberInfo, RunCall};
 
-/// Advice for a run in which a member is down. It deliberately offers no retry command to copy: a blind retry could
-/// cost an election its quorum, or crash one host after another.
+/// Advice to print if a selected member is down. It deliberately suggests no retry command. Retrying before the repair
+/// could take down more hosts, or leave an election without a quorum.
 const MEMBER_IS_DOWN: &str = "A selected member is down. Repair it first. Leave it out only if it is no voter of an \
                               election, and this script has not brought it down (serf help rollouts retry).";
 const SELECT_BY_NAME: &str = "After the repair, select the remaining members with -node.";
@@ -55,8 +55,8 @@ pub(super) fn advise(
         Connection::Broken => None,
     };
     let Some(members) = members else { return Some(format!("{failure} {SELECT_BY_NAME}")) };
-    // Check the current member list too. A member that went down while running the script does not have the result
-    // `down`, which is only for members that were down beforehand.
+    // The result `down` marks only members that were down before the run. To find members that went down during the
+    // run, also check the current member list.
     let is_down = |it: &MemberInfo| it.status != Status::Alive.as_str() && report.has_result_of(&it.name);
     if results.contains(&JobResult::Down) || members.iter().any(is_down) {
         return Some(format!("{failure} {MEMBER_IS_DOWN}"));
@@ -77,8 +77,9 @@ fn is_election(key: &Text, members: &[MemberInfo]) -> bool {
 }
 
 fn format_retry(flags: &Flags, call: &RunCall, id: String) -> String {
-    // Omit `-expect`, because a retry selects fewer members. Omit `-tag`, because a failed member may now be tagged
-    // `drained` and no longer match. `-retry` limits the run to the original members anyway.
+    // Drop `-expect` (the required number of members), because a retry selects fewer members. Drop `-tag`, because the
+    // failure may have changed a member's tag to `drained`, so that the filter would miss it. This is safe, because
+    // `-retry` selects only members of the original run.
     let omitted = [RPC_AUTH.spec.name(), RETRY.spec.name(), EXPECT.spec.name(), TAG.spec.name()];
     let mut options: Vec<(&str, Text)> =
         flags.given().filter(|(name, _)| !omitted.contains(name)).cloned().collect();

@@ -27,7 +27,7 @@ pub(super) struct Report {
     results: BTreeMap<Text, JobOutcome>,
     /// Batches that a dry run would start. `None` for a real run.
     planned: Option<Vec<Vec<Text>>>,
-    /// The agent's description of what the run waits for. Empty if it waits only for scripts.
+    /// Text from the agent that says what the run is currently waiting for. Empty if it is just waiting for scripts.
     wait: Text,
     /// Whether the agent has reported the end of the run.
     pub(super) has_ended: bool,
@@ -81,9 +81,9 @@ impl Report {
         }
     }
 
-    /// Builds the request that resumes rollout `id` after the local agent has restarted. Returns `None` unless the
-    /// local member is the only one in the current batch. If the rollout has already had a failure, the members that
-    /// have not started yet are left out.
+    /// Builds the request that resumes rollout `id` after the script has restarted the local agent. Returns `None` if
+    /// the current batch is not exactly the local member. After a failure on any member, the request excludes the
+    /// members that are still waiting, so that the rollout goes no further.
     pub(super) fn resuming_call(&self, id: u32, local: &Text, call: &RunCall) -> Option<RunCall> {
         let succeeded = self.results.iter().filter(|(_, outcome)| outcome.result == JobResult::Ok);
         let finished: Vec<Text> = succeeded.map(|(name, _)| name.clone()).collect();
@@ -96,8 +96,8 @@ impl Report {
             filter_tags: BTreeMap::new(),
             filter_status: Text::default(),
             expect: 0,
-            // Send `pause` and `max_failures` only if another batch follows. The script may have downgraded the agent
-            // to a release that does not support them.
+            // Send `pause` and `max_failures` only if another batch needs them. The script may have just downgraded the
+            // local agent to a release that does not support these fields.
             pause: if has_next_batch { call.pause } else { 0 },
             max_failures: if has_next_batch { call.max_failures } else { 0 },
             finished,
@@ -189,9 +189,9 @@ impl Report {
     /// members without a result are reported as lost or skipped.
     pub(super) fn print_final_report(&mut self, console: &mut Console<'_>) -> Result<bool, Failure> {
         let lost = JobResult::Lost.with_message("the local agent is gone");
-        // If the connection broke between two batches, the agent may have started the next batch without reporting it.
-        // In that case, report the waiting members as lost rather than skipped. During the `-pause` interval, no batch
-        // can have started, so they are skipped.
+        // Choose the result for members that were still waiting. They are normally "skipped". But if the connection
+        // broke between two batches, the agent may have started them unnoticed, so they are "lost". This cannot happen
+        // during the `-pause` interval, when no batch starts.
         let rest = if self.running.is_empty() && !self.has_ended && !self.is_pausing() {
             lost.clone()
         } else {
@@ -204,8 +204,8 @@ impl Report {
             self.add_result(name, rest.clone(), console);
         }
         let succeeded = self.results.values().filter(|outcome| outcome.result == JobResult::Ok).count();
-        // In a dry run, the agent sends the planned batches only if it found no problem. Without them, print the
-        // results instead.
+        // A successful dry run prints the planned batches. If the dry run found a problem, the agent sends no batches,
+        // and the members' results are printed instead.
         let planned = self.planned.as_ref().filter(|planned| self.has_ended && !planned.is_empty());
         let printed = match (console.format, planned) {
             (OutputFormat::Text, Some(planned)) => print_planned_batches(planned, console),

@@ -11,7 +11,7 @@ use crate::rpc::record::{JobsCall, RunCall};
 use crate::runs::{RunState, RunSummary, TargetState, summarize_runs};
 
 pub(super) enum Retry {
-    /// The earlier run has succeeded as a whole.
+    /// The earlier run succeeded, so there is nothing to retry.
     Unneeded,
     /// Request that reruns the handler. Its member filter is never empty, because an empty filter would select all
     /// members.
@@ -124,8 +124,7 @@ fn warn_of_omission(why: &str, names: &[&Text], console: &mut Console<'_>) {
 /// Fetches the record of run `id`. Fails if that run cannot be retried with `call`, for example because the handler or
 /// the payload differs.
 fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary, Failure> {
-    // `filter_nodes` does not filter the returned records. It is sent only so that the agent rejects a misspelled
-    // `-node`.
+    // Pass the `-node` names only so that the agent rejects a misspelled name. They do not filter the returned records.
     let request = JobsCall { id: Some(id), filter_nodes: call.filter_nodes.clone(), ..JobsCall::default() };
     let responses = ask_for_histories(client, &request)?;
     let refuse = |why: &str| Err(Failure::Message(format!("Cannot retry the run {id:08x}: {why}")));
@@ -151,8 +150,8 @@ fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary,
     } else if let RunState::Stopped(why) = &run.state
         && run.targets.iter().any(|it| judge(&it.state) == Verdict::Succeeded)
     {
-        // Refuse to retry a stopped rollout that had successes. A member can report `ok` and crash later from the
-        // deployed change. A retry would ignore that member, so each retry would break one more host.
+        // Refuse to retry a stopped rollout if some members reported success. The deployed change may have crashed
+        // those members afterwards. A retry would skip them and move on, so each retry could break one more host.
         refuse(&format!(
             "it has stopped ({why}), and a retry would overlook members that broke after their success. \
              When these are healthy, leave out -retry, or use -node instead."

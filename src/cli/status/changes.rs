@@ -12,8 +12,8 @@ use crate::rpc::attention::{Concern, ConcernKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Number of times that a problem must appear to be considered flapping. Two is too few: a normal rollout can raise the
-/// same problem twice on a host, because restarting the agent interrupts the host's `drained` state.
+/// Number of times that a problem must appear to be considered flapping. A threshold of two would cause false alarms:
+/// when a rollout restarts an agent, the problem "host is out of service" disappears briefly and then reappears.
 const FLAPPING_BEGINNINGS: u32 = 3;
 
 /// State for detecting that a problem on one host is flapping. Dropped once the problem has been absent for
@@ -36,9 +36,9 @@ impl Recurrence {
 pub(super) struct ChangeFilter {
     /// Minimum time that a change must persist before it is reported.
     min_duration: Duration,
-    /// Keys of the concerns in the last report.
+    /// Problems that the last report listed.
     reported: BTreeSet<ConcernKey>,
-    /// Keys that have appeared or disappeared since the last report, each with the time of that change.
+    /// Problems that have appeared or disappeared since the last report, each with the time of that change.
     changes: BTreeMap<ConcernKey, Moment>,
     recurrences: BTreeMap<ConcernKey, Recurrence>,
 }
@@ -54,14 +54,14 @@ impl ChangeFilter {
         }
     }
 
-    /// Records the current concerns. Returns whether they have to be reported now.
+    /// Records the current problems. Returns whether a report is due now.
     pub(super) fn update(&mut self, concerns: &[Concern], now: Moment) -> bool {
         let current = collect_keys(concerns);
         self.count_beginnings(&current, now);
         let with_time = |key: &ConcernKey| (key.clone(), self.changes.get(key).copied().unwrap_or(now));
         self.changes = current.symmetric_difference(&self.reported).map(with_time).collect_map();
-        // If no problems remain, measure from the most recent change instead of the oldest. This delays the all-clear,
-        // in case the last problem comes back.
+        // Debounce the changes, starting from the oldest one. If no problems remain, start from the newest change
+        // instead, so that "all is well" is not reported while the last problem may still come back.
         let times = self.changes.values();
         let since = if current.is_empty() { times.max() } else { times.min() };
         let has_lasted = since.is_some_and(|since| now.since(*since) >= self.min_duration);

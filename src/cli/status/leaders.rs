@@ -1,8 +1,9 @@
 //! Decides when `serf status -watch -leaders` reports a leader change.
 //!
-//! Changes are detected by comparing the leader names in successive polls, which works on non-voters and across agent
-//! restarts. On a voter, the agent's election history is used as well. It reveals changes that end with the same
-//! leader, such as leadership moving away and back during a slow `start` script.
+//! Changes are detected by comparing the leader names in successive polls. This works on any member, and across agent
+//! restarts. However, it misses changes that end with the same leader, as when leadership moves away and back during a
+//! slow `start` script. To catch that case, the agent's election history is checked too. Only voters keep such a
+//! history.
 
 use crate::model::{Moment, Text};
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::time::Duration;
 /// Delay before a leader change is reported. Gives the agent time to receive the former leader's tags, which show the
 /// cause of the handover.
 const CAUSE_DELAY: Duration = Duration::from_secs(2);
-/// Allowance for the latency of the agent's reply, by which a reported age may be out of date.
+/// Assumed latency of the agent's reply. The age of a leader change in the reply may be too low by this much.
 const REPLY_TIME: Duration = Duration::from_millis(200);
 
 pub(super) struct LeaderFilter {
@@ -36,8 +37,8 @@ impl LeaderFilter {
         }
     }
 
-    /// Schedules a report if the latest leader change in the agent's history, `age` ago, happened after the previous
-    /// call.
+    /// Schedules a report if the leader has changed since the previous call. `age` is the time since the latest leader
+    /// change, according to the agent's history.
     pub(super) fn record_change(&mut self, age: Duration, now: Moment) {
         if age < now.since(std::mem::replace(&mut self.last_look, now)) + REPLY_TIME {
             self.schedule_report(now);

@@ -20,7 +20,8 @@ use crate::telemetry::{format_rfc3339, wall_clock};
 use std::thread::sleep;
 use std::time::Duration;
 
-/// Time between two requests. It is multiplied by `1 + members / 1000`, because a long list is costly for the agent.
+/// Base interval for polling the agent. It is multiplied by `1 + members / 1000`, because requests are more expensive
+/// in a large cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the process is interrupted.
@@ -83,7 +84,8 @@ fn add_time(report: &mut Report) {
     report.time = Some(format_rfc3339(wall_clock::now()));
 }
 
-/// Returns the report for the command of `-run`. The text is escaped, because a person will read the message.
+/// Formats the report as standard input for the `-run` command. Control characters are escaped, because such a command
+/// typically forwards the text to a person.
 fn format_input(report: &Report, console: &Console<'_>) -> Vec<u8> {
     let mut input = if console.format.is_json() {
         to_json_line(report).unwrap_or_default().into_bytes()

@@ -68,8 +68,8 @@ impl Peer {
         self.trips.back().copied().filter(|_| is_running(&self.info))
     }
 
-    /// Returns whether the member runs HashiCorp's Serf. Returns false for members that have left or failed, because
-    /// the agent reports HashiCorp's dialect for all of them.
+    /// Returns whether the member runs HashiCorp's Serf. Always false for members that have left or failed: the agent
+    /// reports all such members as HashiCorp's, whichever implementation they ran.
     pub(super) fn is_hashicorp(&self) -> bool {
         is_running(&self.info) && self.info.dialect() != MemberInfo::NATIVE
     }

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 const STATS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two updates of a member's round-trip time. In a large cluster, updates can be less frequent.
 const RTT_INTERVAL: Duration = Duration::from_secs(5);
-/// Intervals between requests for the member list. The shorter one applies after the agent has logged a membership
-/// change. The longer one catches changes that are not logged. Both are multiplied by `1 + members / 1000`.
+/// Intervals for polling the member list. `LIST_INTERVAL_AFTER_CHANGE` applies after the agent has logged a membership
+/// change. `LIST_INTERVAL` catches changes that are not logged. Both are multiplied by `1 + members / 1000`.
 const LIST_INTERVAL: Duration = Duration::from_secs(10);
 const LIST_INTERVAL_AFTER_CHANGE: Duration = Duration::from_millis(200);
 /// Limits for fetching coordinates. A round of requests ends after `MAX_ROUND` requests or after `ROUND_TIME`. If
@@ -48,11 +48,13 @@ struct AgentPoller<'a> {
     deliver: &'a Deliver,
     /// Name of the agent, once it has reported one.
     me: Option<Text>,
-    /// Names of the live members, and the index of the member whose coordinates were requested last.
+    /// Names of the live members. Their coordinates are requested round-robin, and `next` is the index of the last
+    /// request.
     names: Vec<Text>,
     next: usize,
     list_due: Instant,
-    /// Earliest time at which a change reported in the log may trigger another request for the member list.
+    /// Earliest time at which a logged membership change may trigger a refresh of the member list. Acts as a rate
+    /// limit.
     changes_due: Instant,
     stats_due: Instant,
     trips_due: Instant,

@@ -13,8 +13,8 @@ const MIN_LINE: usize = 8;
 const MIN_TAGS: usize = 12;
 /// Widest value expected in the column that shows how long a member has had its status.
 const MAX_AGE: &str = "9999d";
-/// Minimum width to reserve for the tags column before any space goes to the address column or to a sparkline wider
-/// than `MIN_LINE`.
+/// Preferred width of the tags column. Only space beyond this width is used to show addresses or to widen the
+/// sparkline.
 const WIDE_TAGS: usize = 36;
 
 pub(super) fn status_style(status: Status) -> Style {
@@ -59,7 +59,7 @@ impl Columns {
         let longest = cluster.peers.values().map(|peer| peer.info.addr.0.to_string().len()).max();
         let needed = longest.unwrap_or(0).max("ADDRESS".len()) + GAP;
         let address_width = if needed <= spare { needed } else { 0 };
-        // Widen the sparkline only with the space that is left after the address column.
+        // The address column has priority. Only the space beyond its width can widen the sparkline.
         let spare = spare.saturating_sub(needed);
         let line_width = if room < MIN_LINE { 0 } else { MIN_LINE + (spare / 2).min(2 * MIN_LINE) };
         let agent = line + line_width + if line_width > 0 { GAP } else { 1 };
@@ -147,8 +147,8 @@ pub(super) fn format_megabytes(bytes: u64) -> String {
     }
 }
 
-/// Draws round-trip times as a sparkline. The scale goes from the shortest time to at least twice that time, so that
-/// small differences do not look large.
+/// Draws round-trip times as a sparkline. The lowest bar is the minimum time. The full height stands for at least twice
+/// the minimum, so that small jitter does not look like a spike.
 pub(super) fn sparkline<'a>(trips: impl Iterator<Item = &'a Duration> + Clone, caps: TerminalCaps) -> String {
     let levels: &[char] = if caps.blocks { &BLOCKS } else { &SPARKLINE_ASCII };
     let least = trips.clone().min().map_or(0.0, Duration::as_secs_f64);

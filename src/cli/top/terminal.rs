@@ -83,8 +83,8 @@ pub(super) fn restore_terminal() {
     let mut before = SAVED_SETTINGS.lock();
     if let Some(before) = before.take() {
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
-        // Resumes the output, in case the user has stopped it with Ctrl-S. `OOn` has an effect only after `OOff`, so
-        // both are sent.
+        // Resume the output, in case the user has paused it with Ctrl-S. `OOn` only undoes an `OOff`, not a Ctrl-S, so
+        // send `OOff` first.
         let _ = tcflow(io::stdout(), Action::OOff).and_then(|()| tcflow(io::stdout(), Action::OOn));
         let _ = io::stdout().write_all(LEAVE.as_bytes()).and_then(|()| io::stdout().flush());
     }

@@ -107,7 +107,7 @@ impl View {
             Key::Up | Key::Char('k') => at.map_or(0, |at| at.saturating_sub(1)),
             Key::Down | Key::Char('j') => at.map_or(0, |at| at + 1),
             Key::PageUp => at.map_or(0, |at| at.saturating_sub(page)),
-            // If no member is selected, start from the bottom of the first page, so that the list scrolls at once.
+            // Without a selection, act as if the last visible row were selected, so that the first PageDown scrolls.
             Key::PageDown => at.unwrap_or(page) + page,
             Key::End => usize::MAX,
             Key::Home => 0,

@@ -70,8 +70,8 @@ fn ask_for_releases(client: &mut Client) -> Result<BTreeMap<Text, Release>, Clie
             releases.insert(name, number.map_or(Release::Earlier, Release::Reported));
         }
     })?;
-    // A member that is in several lists keeps the first value assigned to it. `unsupported` also contains HashiCorp's
-    // agents, so it must come after `hashicorp`.
+    // Order matters: if a member is in several lists, the first entry wins. HashiCorp's agents are in both `hashicorp`
+    // and `unsupported`, so `hashicorp` comes first.
     for (names, release) in [
         (reply.asked, Release::NoResponse),
         (reply.down, Release::Down),

@@ -47,8 +47,8 @@ pub(super) fn delete_all(sets: &[StoredFiles]) -> Result<(), Problem> {
     Err(problem!("{}\nDelete what is left yourself, and repeat this command.", failures.join("\n")))
 }
 
-/// Checks that `files` no longer exist, nor any files left over by an earlier reset. The error lists the remaining
-/// files.
+/// Checks that `files` have been deleted, along with any leftovers from an earlier reset. The error lists the files
+/// that still exist.
 pub(super) fn check_are_gone(files: &StoredFiles) -> Result<(), Problem> {
     let mut left = files.configured_paths();
     left.retain(|path| path.is_file());

@@ -51,7 +51,7 @@ impl Membership<'_> {
         self.own_member().map_or_else(|| announced_address(self.config), MemberInfo::gossip_addr)
     }
 
-    /// Returns whether other members may list this host.
+    /// Returns whether this host may belong to a cluster: it has seeds, or it has or once had peers.
     pub(super) fn has_cluster(&self) -> bool {
         !self.former_peers.is_empty()
             || self.config.has_seeds()
@@ -86,7 +86,8 @@ impl Membership<'_> {
         warnings
     }
 
-    /// Returns the elections in which this host votes: the configured ones, and those for which it has a `witness` tag.
+    /// Returns the elections in which this host votes. Besides the configured elections, these include any in which a
+    /// tag marks the host as a witness (a voter that never leads).
     fn elections(&self) -> Vec<&Text> {
         let mut names: Vec<&Text> = self.config.leader.iter().map(|election| &election.name).collect();
         for (name, value) in self.own_member().map_or(&self.config.tags.0, |own| &own.tags) {
@@ -97,8 +98,9 @@ impl Membership<'_> {
         names
     }
 
-    /// Returns whether other hosts are likely to have `addr` as a seed. Manually configured hosts usually all have the
-    /// same seeds, and `serf init` can choose any member as a seed.
+    /// Returns whether other hosts probably use this host's address, `addr`, as a seed. That is likely in two cases:
+    /// the address is among this host's own seeds, because hosts usually share one seed list; or the cluster was set up
+    /// with `serf init`, which can pick any member as a seed.
     fn may_be_seed(&self, addr: SocketAddr) -> bool {
         let has_peers =
             self.agent.is_some_and(RunningAgent::has_other_members) || !self.former_peers.is_empty();
@@ -139,8 +141,8 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
             report(&effect, sources.place_of_election(&election.name).as_slice());
         }
     }
-    // The reset deletes `init.json`, and thereby the `rpc_users` setting that keeps local users from triggering event
-    // handlers.
+    // Without the `rpc_users` setting, any local user can trigger event handlers. The reset may have removed that
+    // setting, because it deletes `init.json`.
     if config.has_handlers_for_local_users() {
         report(
             "Without 'rpc_users', every user of this host could run scripts",

@@ -59,9 +59,9 @@ pub(super) fn retire(
     let config = membership.config;
     let call = |skip_leave| connect(config).and_then(|mut client| client.call(&RetireCall { skip_leave }));
     if let Some(addr) = namesake {
-        // Another member has the same name, so exit without leaving. A leave message identifies the member only by
-        // name, and would remove that other member. Stopping the agent through the service manager would also send a
-        // leave message.
+        // Another member has the same name as this host. A leave message contains only the name, so it would remove
+        // that member from the cluster. Therefore tell the agent to exit without leaving. This requires RPC, because an
+        // agent that is stopped by the service manager would send a leave message.
         let _ = call(true);
         return Departure::NameOfOther(addr);
     }
