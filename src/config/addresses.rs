@@ -68,9 +68,9 @@ fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<Socket
     let invalid = |why: Problem| problem!("Invalid {option} address: {why}");
     let HostPort { host, port } = HostPort::parse(text, default_port).map_err(invalid)?;
     let unresolved = |reason: String| invalid(problem!("cannot resolve '{host}': {reason}"));
-    // Do not fall back to `getent` for this host's own name. If DNS is down, `getent` resolves that name through the
-    // NSS module `myhostname`, which returns an arbitrary local address. The agent would then keep using that address,
-    // even if it is a public one.
+    // Resolve this host's own name with the C library only, without the usual `getent` fallback. While DNS is down,
+    // `getent` returns an arbitrary local address for this name (through the NSS module `myhostname`). The agent would
+    // then keep using that address, even if it is a public one.
     let found = if is_own_host_name(&host) {
         let advice = "If no name server has this name, add it to /etc/hosts, or use an IP address";
         ask_c_library(&host, port).map_err(|e| unresolved(format!("{e}. {advice}")))?

@@ -157,13 +157,13 @@ agent_config! {
         tombstone_timeout: Duration;
         /// Whether network coordinates are disabled.
         disable_coordinates: bool;
-        /// Whether name conflict resolution is off, so that the agent keeps running even if it would lose a name
-        /// conflict.
+        /// Whether name conflict resolution is disabled. If so, the agent never shuts down because another member has
+        /// its name.
         disable_name_resolution: bool;
         /// Whether names of members may contain only letters, digits, dashes and dots, and at most 128 characters.
         validate_node_names: bool;
-        /// Whether messages may be compressed for members that support compression. Messages to members that run this
-        /// implementation of Serf are never compressed.
+        /// Whether messages to HashiCorp's agents may be compressed, if they support it. Messages to agents of this
+        /// implementation are never compressed.
         enable_compression: bool;
         /// Whether the agent uses only the native dialect and rejects messages from HashiCorp's agents.
         native_only: bool;

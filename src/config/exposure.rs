@@ -43,8 +43,8 @@ impl AgentConfig {
         self.keys != KeySource::None && self.encrypt_verify_incoming
     }
 
-    /// Returns whether the agent gossips on a loopback address. `interface: lo` is enough only with a wildcard `bind`,
-    /// because `lo` can also carry routable addresses.
+    /// Returns whether the agent gossips on a loopback address. With a wildcard `bind`, `interface: lo` implies such an
+    /// address. With a specific `bind`, only that address matters, because `lo` can also have routable addresses.
     pub(crate) fn is_gossip_local(&self) -> bool {
         let ip = self.bind.ip();
         ip.is_loopback() || ip.is_unspecified() && self.interface.as_deref() == Some("lo")

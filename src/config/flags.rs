@@ -59,8 +59,8 @@ impl Flags {
         self.all_values(&[flag.spec.name()])
     }
 
-    /// Returns whether a flag was repeated with different values. An empty value that is overridden later is not a
-    /// conflict.
+    /// Returns whether a flag was repeated with different values, as in `-remove A -remove B`. An earlier empty value,
+    /// as in `-remove= -remove B`, is ignored.
     pub(crate) fn has_conflicting_values(&self, flag: &Flag<Text>) -> bool {
         self.all_values(&[flag.spec.name()])
             .iter()
@@ -146,8 +146,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
     while !command.options.is_empty()
         && let Some(argument) = arguments.next()
     {
-        // `--` ends the flags. A command without positional arguments is an exception: whatever follows `--` was
-        // probably meant as flags, so it goes through the check for misplaced flags below.
+        // `--` ends the flags, and the rest are positional arguments. If the command takes no positional arguments, the
+        // rest were probably meant as flags. They then fall through to the check for misplaced flags below.
         if argument == "--" && command.operands != Operands::None {
             flags.rest.extend(arguments);
             return Ok(Parsed::Run(Flags { has_terminator: true, ..flags }));
@@ -207,8 +207,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
     Ok(Parsed::Run(flags))
 }
 
-/// Returns an error if a flag follows a positional argument, where it would be ignored. For commands that accept
-/// positional arguments, only the command's own flag names are rejected.
+/// Returns an error if a flag follows a positional argument, because the flag would be ignored there. If the command
+/// takes positional arguments, they may start with a dash, unless they match one of the command's flags.
 fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), Problem> {
     if matches!(command.operands, Operands::Ignored | Operands::Words(_)) {
         return Ok(());
@@ -269,7 +269,8 @@ fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, Problem> {
             _ => (None, "true or false"),
         },
         Syntax::Number => (parse_number(&shown).map(|number| number.to_string().into()), "a whole number"),
-        // As in HashiCorp's Serf, a duration flag may be empty only if it has an equivalent in the configuration file.
+        // Accept an empty duration if the flag corresponds to a setting in the configuration file. HashiCorp's Serf
+        // does the same.
         Syntax::Duration if text.is_empty() && option.key.is_some() => return Ok(text),
         Syntax::Duration => {
             let value = option.parse_duration(&shown).ok().map(|_| text.clone());

@@ -127,8 +127,8 @@ impl<'a> JsonReader<'a, '_> {
                 let what = format!("key '{}' is already set on line {first}", shorten_for_message(&full));
                 return Err(FileProblem::on_line(line, what));
             }
-            // In the option table, the key `mdns.interface` stands for the key `interface` in the object `mdns`. Keys
-            // in files cannot contain a dot.
+            // Reject keys that contain a dot. Dotted names such as `mdns.interface` are only the internal notation for
+            // nested keys. In a file, that setting is written as `{"mdns": {"interface": …}}`.
             let is_dotted = key.contains('.');
             // As in HashiCorp's Serf, keys are case-insensitive.
             let known = || settings().filter(|_| !is_dotted);
@@ -201,8 +201,8 @@ impl<'a> JsonReader<'a, '_> {
                     let place = || shorten_for_message(&format!("{key}.{name}"));
                     let text = text.ok_or_else(|| self.type_error(place(), item, false, &expected))?;
                     if option.kind.object_example().is_some() {
-                        // Warn about repeated keys in the nested object now. The object is parsed later, when line
-                        // numbers are no longer available.
+                        // Parse the nested object only to warn about repeated keys. Its values are read later, when
+                        // line numbers are no longer available for a warning.
                         self.object_entries(&place(), item.get())?;
                     }
                     self.push_value(option, item, Some(name.into()), text);

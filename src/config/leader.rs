@@ -134,9 +134,9 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
         _ => Ok(optional_script(key)?.unwrap_or_default().into()),
     };
     let second = Duration::from_secs(1);
-    // Without a `stop` script, a leader steps down instantly by removing the floating address. `stop_time` then
-    // defaults to zero, and `spare_time` adds just enough slack for the leader to keep the address through a short
-    // pause.
+    // `stop_time` is the time that a leader gets to step down. A leader without a `stop` script only has to remove its
+    // floating address, which is instant, so the default is zero. In that case, `spare_time` adds a small margin, so
+    // that a short pause of the leader does not cost it the address.
     let needs_no_time = address.is_some() && script("stop")?.is_empty();
     let default_stop_time = if needs_no_time { Duration::ZERO } else { second };
     let stop_time = values.duration_or_default("stop_time", default_stop_time, Duration::ZERO)?;
@@ -153,8 +153,8 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
     if rules.stop_time > MAX_STOP_TIME {
         return Err(problem!("stop_time is too long (expected {MAX_STOP_TIME:?} or less)"));
     }
-    // If the `stop` script times out, another member can become the leader while the service still runs here. The
-    // script's timeout must therefore be at least `stop_time`.
+    // `stop_time` is the time that the `stop` script gets to stop the service. A shorter `timeout` would kill the
+    // script early, and the service could still be running here when another member becomes the leader.
     if rules.timeout < values.duration_or_default("stop_time", Duration::ZERO, Duration::ZERO)? {
         return Err("timeout is shorter than stop_time, and would end `stop` too early; raise timeout".into());
     }

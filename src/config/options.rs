@@ -1,13 +1,13 @@
-//! Descriptions of commands, flags and settings, which are used for parsing, validation, reloads, the help and the
-//! manual.
+//! Declarative tables that describe commands, flags and settings. Argument parsing, validation, reloading, the help
+//! texts and the manual are all driven by these tables.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `spec` | types of the rows |
-//! | `settings` | table of the settings of an agent, with and without flags; how to add a setting |
+//! | `spec` | types of the table entries |
+//! | `settings` | table of all agent settings, and instructions for adding one |
 //!
-//! `flags` parses arguments with these rows, and `reading` converts and validates the settings of an agent. The flags
-//! of the other commands are in `cli/`.
+//! The flags of commands other than `serf agent` are declared in `cli/`. The code that applies the tables is in
+//! `config/flags.rs` (argument parsing) and `config/reading.rs` (conversion and validation).
 
 mod settings;
 mod spec;

@@ -96,8 +96,8 @@ impl RawConfig {
                 self.push_value(option, Value { name: None, text, source: ValueSource::Flag(option.name()) });
             }
         }
-        // As in HashiCorp's Serf, only the flag `-disable-compression` controls compression. `enable_compression` in a
-        // configuration file is always overridden, even if the flag is absent.
+        // Always override `enable_compression` from the configuration files, as HashiCorp's Serf does. Compression is
+        // on unless the flag `-disable-compression` is given.
         let flag = "disable-compression";
         let row = const { setting_spec("enable_compression") };
         let text = if flags.is_set_to_true(flag) { "false" } else { "true" };
@@ -136,8 +136,8 @@ pub(super) fn invalid_value_message(row: &OptionSpec, value: &str, expected: &st
 /// Value of a setting whose syntax has been checked. The `reading` module converts it to the setting's type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Value {
-    /// Name of the entry, if the value comes from a JSON object such as `tags`. `None` for a `name=value` flag, which
-    /// is split later.
+    /// Key of the entry if the setting is a JSON object, for example the tag name in `tags`. `None` for a `name=value`
+    /// flag, where the name is still part of `text`.
     pub(super) name: Option<Text>,
     /// Value as text. Booleans are normalized to `true` or `false`, and numbers to decimal notation.
     pub(super) text: Text,
@@ -151,7 +151,7 @@ pub(crate) enum ValueSource {
     Default,
     /// The command-line flag with this name.
     Flag(&'static str),
-    /// The method of `Config` with this name, in a program that embeds a member.
+    /// A program that embeds the library has set the value, by calling the `Config` method with this name.
     Program(&'static str),
     /// The environment variable with this name.
     Environment(&'static str),

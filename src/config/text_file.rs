@@ -103,8 +103,8 @@ impl TextFile {
         let room = usize::try_from(metadata.len()).unwrap_or(max_size).min(max_size);
         let mut text =
             Zeroizing::new(Vec::with_capacity(1 + if metadata.is_file() { room } else { max_size }));
-        // Configuration files are owned by the administrator and can be opened normally. Other files may be in a
-        // directory of the agent's user, so a process that runs as root must not follow symlinks there.
+        // Open configuration files normally, because the administrator owns them. Other files, such as the keyring, may
+        // be in a directory where the agent's user can plant symlinks. `links::open` keeps root from following those.
         let file =
             if kind == FileKind::Settings { File::open(path) } else { links::open(path, OFlags::RDONLY) };
         // The file may grow in the meantime, so the size is checked again after reading.

@@ -41,8 +41,8 @@ const DETECTION_TIME_RANGE: (Duration, Duration) = (Duration::from_millis(500), 
 const MAX_USER_EVENT_SIZE: i64 = 9 * 1024;
 /// Maximum value of `query_size_limit`, in bytes. Larger messages do not fit into a datagram.
 const MAX_QUERY_SIZE: i64 = 64 * 1024;
-/// Default time after which members that have left or failed are removed from the member list. Stale messages about a
-/// removed member are still recognized after that (`membership/removed_members.rs`), even if the timeout is short.
+/// Default time after which members that have left or failed are removed from the member list. A short timeout is safe,
+/// because stale messages about a member are recognized even after its removal (`membership/removed_members.rs`).
 const DEFAULT_TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) const CHECK_CONFIG: Flag<bool> = option(
@@ -403,7 +403,8 @@ const FLAGS: &[OptionSpec] = &[
 
 /// Settings of `serf agent` that have no flag, sorted by key. `manual/settings.md` describes them.
 pub(crate) const FILE_ONLY: &[OptionSpec] = &[
-    // Accepted only for compatibility with newer versions of HashiCorp's Serf, hence the spelling. It has no effect.
+    // This setting has no effect. It is accepted for compatibility with newer versions of HashiCorp's Serf, which spell
+    // the key in CamelCase.
     file_setting(Switch, "MsgpackUseNewTimeFormat"),
     file_setting(Duration, "crash_patience")
         // If `detection_time` is set, the default is derived from that setting.

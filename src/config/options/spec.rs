@@ -196,8 +196,9 @@ impl OptionSpec {
         }
     }
 
-    /// Parses a duration. A negative duration is an error, unless the setting has a minimum. In that case, 1 ns is
-    /// returned, which the caller later raises to the minimum, as HashiCorp's Serf does.
+    /// Parses a duration. If the setting has a minimum, a negative duration is accepted, as in HashiCorp's Serf. It is
+    /// returned as 1 ns, which the caller then raises to the minimum. For other settings, a negative duration is an
+    /// error.
     pub(crate) fn parse_duration(&self, text: &str) -> Result<Duration, Problem> {
         match (text.strip_prefix('-'), self.limits) {
             (Some(length), Limits::AtLeast(_)) if !length.starts_with('+') => {
