@@ -14,7 +14,8 @@ const ARTICLES: [&str; 3] = ["a", "an", "the"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     Text,
-    /// All search words are in the topic's name and description. Used only for a topic's introduction.
+    /// All search words occur in the topic's title line (its name and description). Only the introduction of a topic
+    /// can match this way.
     Description,
     PartOfTitle,
     WholeTitle,
@@ -25,7 +26,8 @@ pub(crate) enum Place {
 pub(crate) struct Match {
     pub(crate) section: Section,
     pub(crate) place: Place,
-    /// Ranking score: the weighted occurrence count of the rarest search word, then the total for all search words.
+    /// Ranking score. Each search word is scored by its number of occurrences, with extra weight for the title. The
+    /// pair holds the lowest of these scores, and their sum as a tiebreaker.
     score: (usize, usize),
 }
 

@@ -69,7 +69,8 @@ impl Section {
     }
 }
 
-/// Formats the `serf help` command for each section, one per line, with a smaller indent than examples have.
+/// Lists the `serf help` commands that print these sections, one per line. Each line is indented by two spaces, to
+/// distinguish it from an example.
 pub(crate) fn format_commands<'a>(sections: impl IntoIterator<Item = &'a Section>) -> String {
     sections.into_iter().map(|section| format!("  {}", section.command())).collect::<Vec<_>>().join("\n")
 }

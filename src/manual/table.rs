@@ -49,8 +49,8 @@ fn render_as_columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
     let Some((head, body)) = wrapped.split_first() else { return Vec::new() };
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
     let rule = rule.join(&" ".repeat(GAP)).trim_end().to_string();
-    // Separate the rows with blank lines if some rows span several lines and the first column does not show where each
-    // row begins, because one of its cells is empty or wrapped.
+    // If rows span several lines, the reader finds the start of each row by its first cell. That fails if a first cell
+    // is empty or wrapped, so the rows are then separated by blank lines.
     let first_lines = |row: &Vec<String>| row.first().map_or(0, |cell| wrap_text(cell, widths[0]).len());
     let several = body.iter().any(|lines| lines.len() > 1);
     let apart = several && rows.iter().skip(1).any(|row| first_lines(row) != 1);
