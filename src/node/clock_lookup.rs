@@ -1,6 +1,6 @@
-//! Requests a sync when this agent receives a timestamp from a cluster clock that it does not have, or has not
-//! synchronized since a restart. This happens after two clusters have merged, after all members have restarted, and
-//! while this agent is joining.
+//! Requests a sync when this agent cannot interpret an event timestamp. Each timestamp refers to a clock that the
+//! cluster shares. This agent may lack that clock, or may not have synchronized it since a restart. This happens during
+//! a join, after two clusters have merged, and after all members have restarted.
 
 use crate::membership::{Members, StreamRequest};
 use crate::model::Moment;

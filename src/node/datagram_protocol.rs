@@ -73,8 +73,8 @@ impl DatagramProtocol {
         }
     }
 
-    /// Returns the address that this agent was advertising when it last received a ping while it had other active
-    /// members. Such a ping proves that the agent has joined a cluster and is reachable at this address.
+    /// Returns this agent's advertised address at the time of the last incoming ping. Pings that arrive while the agent
+    /// is alone do not count. The result is thus an address at which the cluster has reached this agent.
     pub fn last_pinged_address(&self) -> Option<SocketAddr> {
         self.reached_at
     }
@@ -89,11 +89,11 @@ impl DatagramProtocol {
         deadline
     }
 
-    /// Handles received datagrams and inputs from other state machines, doing only the work that needs no more than a
-    /// read lock on the membership table. It responds to pings, and forwards broadcasts before they are applied.
+    /// First of two phases for received datagrams and inputs from other state machines. Responds to pings and forwards
+    /// broadcasts, which needs only a read lock on the membership table.
     ///
-    /// Returns the inputs that change the table. Pass them to [`DatagramProtocol::apply_updates`]. That call can be
-    /// omitted if no inputs are returned and the prober has nothing to do.
+    /// Returns the inputs that change the table. Pass them to the second phase, [`DatagramProtocol::apply_updates`],
+    /// which may be skipped if there are none and the prober has nothing to do.
     pub fn handle_inputs(
         &mut self,
         mut packets: Vec<(SocketAddr, ReceivedPacket)>,
@@ -185,13 +185,14 @@ impl DatagramProtocol {
         updates
     }
 
-    /// Stores a user event from a datagram if it is new, and decides whether to deliver it. The decision cannot be left
-    /// to the event thread, because a sync may have raised the minimum Lamport time by then.
+    /// Stores a user event from a datagram if it is new, and decides whether to deliver it. The decision is made here,
+    /// because a sync could raise the minimum accepted Lamport time before the event thread sees the event.
     ///
-    /// If the event's timestamp refers to a cluster clock that is not running on this agent, the agent requests a sync.
-    /// It stores the event without the timestamp, because it could not forward the clock along with the event. Two
-    /// kinds of events are dropped instead, and delivered by the sync: retransmitted events, which may be very old, and
-    /// events that would be skipped without a timestamp, because the timestamp may show that they are new.
+    /// An event's timestamp may refer to a cluster clock that this agent does not have. The agent then requests a sync,
+    /// and stores the event without its timestamp, which receivers could not interpret without the clock.
+    ///
+    /// In two cases, such an event is dropped and left to the sync. A retransmitted event is dropped because it may be
+    /// very old. An event that looks outdated is dropped because its timestamp may later prove that it is new.
     fn store_event(
         &mut self,
         mut event: UserEvent,

@@ -114,7 +114,7 @@ impl Runs {
 #[derive(Debug, Default)]
 struct PendingRequests {
     requests: Vec<(RequestId, EventRequest)>,
-    /// Time at which the requests are sent even without current clocks.
+    /// Deadline after which the queued requests are sent, even if no member has reported its Lamport clocks.
     until: Moment,
     /// Time at which another member last responded with its Lamport clocks.
     clocks_received_at: Moment,
@@ -138,9 +138,9 @@ struct QueryAdmission {
 /// Component that marks a user event as handled in the snapshot, if the event matches an event handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EventRecorder {
-    /// This state machine, when it delivers the event.
+    /// `EventProtocol` marks the event as handled when it delivers the event.
     Protocol,
-    /// The script executor, when it queues the event for the handlers.
+    /// The script executor marks the event as handled when it queues the event for the handlers.
     Scripts,
 }
 
@@ -206,8 +206,9 @@ impl EventProtocol {
         self.update_event_receivers();
     }
 
-    /// Makes the script executor, instead of this state machine, mark user events as handled in the snapshot if they
-    /// match an event handler. This keeps a restart from losing an event that is still queued for its handler.
+    /// Leaves it to the script executor to mark user events as handled in the snapshot. This applies only to events
+    /// that match an event handler. If such an event were marked on delivery, a restart could lose it before its
+    /// handler runs.
     pub fn let_scripts_record_user_events(&mut self) {
         self.recorder = EventRecorder::Scripts;
     }
@@ -401,9 +402,9 @@ impl EventProtocol {
     }
 
     fn record_handled(&self, event: &UserEvent, ctx: &mut EventContext) {
-        // If a handler or RPC stream receives user events, record each event individually. If none does, skipping an
-        // event after a restart is harmless, so only raise the Lamport time below which all events are considered
-        // handled. That saves one snapshot line per event.
+        // Write one snapshot line per event only if a handler or RPC stream receives user events. Without receivers, it
+        // is enough to mark everything up to this Lamport time as handled. A restart may then skip an event that was
+        // never delivered, but nobody would miss it.
         let line = if self.events.has_receivers() {
             Line::Handled(event.key())
         } else {
@@ -426,8 +427,9 @@ impl EventProtocol {
     ) -> Result<(), EventTooLarge> {
         let event = self.events.create_event(name, payload, coalesce, ctx.now)?;
         self.deliver_user_event(event.clone(), ctx);
-        // Do not broadcast while this agent is alone. Members that join soon afterwards would receive the event without
-        // the cluster clock that its timestamp refers to. They get both the event and the clock from a sync instead.
+        // Skip the broadcast while this agent is alone. A member that joins a moment later could receive the queued
+        // broadcast before it has the clock needed to interpret the event's timestamp. A sync gives that member both
+        // the event and the clock.
         if ctx.members.num_active() > 1 {
             request_broadcast(event, ctx);
         }
@@ -468,8 +470,8 @@ impl EventProtocol {
                 SyncedEvent::Ignored => {}
             }
         }
-        // Most other members already have these events, so they are not broadcast. Instead, the disseminator offers
-        // them to its neighbours by their ids.
+        // Do not broadcast the merged events, because most members already have them. The disseminator only announces
+        // their ids to this agent's neighbours.
         if !new_events.is_empty() {
             ctx.output.datagram_inputs.push(DatagramInput::MergedEvents(new_events));
         }
@@ -487,8 +489,8 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
             Some(Line::Active(member.name.clone(), member.addr, description))
         }
         MemberEventKind::Leave | MemberEventKind::Failed => Some(Line::from_event(event)),
-        // Keep the address of a reaped member in the snapshot if the member has not responded since this agent
-        // restarted. This host may be the one that is cut off, and would need the address to rejoin.
+        // A reap does not remove the member's address from the snapshot. If the member has been silent ever since this
+        // agent restarted, this host may be the one that is cut off, and needs the address to rejoin.
         MemberEventKind::Reap => None,
     };
     ctx.output.snapshot_lines.extend(line);

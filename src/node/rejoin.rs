@@ -55,9 +55,9 @@ pub fn choose_former_members(
     alive
 }
 
-/// Returns whether `addr` is this agent's current address, or a loopback address with the same port, which the agent
-/// may have used before it was configured to listen on the network. If the host was renamed, its snapshot lists the old
-/// name at such an address, and the agent must not try to rejoin itself.
+/// Returns whether `addr` belongs to this agent. After the host is renamed, the snapshot lists its old name at such an
+/// address, and the agent must not try to join itself. A loopback address with the agent's port also counts, because
+/// the agent may have listened on loopback before.
 fn is_own_address(addr: SocketAddr, own: SocketAddr) -> bool {
     let was_closed = addr.ip().is_loopback() && !own.ip().is_loopback() && addr.port() == own.port();
     addr == own || was_closed

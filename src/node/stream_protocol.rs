@@ -73,11 +73,11 @@ pub struct StreamProtocol {
     reconnect: ReconnectSchedule,
     /// Whether the next sync also requests the failed, left and pruned members.
     is_departure_request_due: bool,
-    /// Earliest time at which this agent may again react to a member's request for failed and left members by sending
-    /// its own request back.
+    /// Rate limit for counter-requests. When a member asks for this agent's list of failed and left members, this agent
+    /// may ask for that member's list in return, but not before this time.
     next_invitation: Moment,
-    /// Whether this process has synced with another member. Until then, it cannot tell whether the members of its
-    /// snapshot belong to the cluster that it joins.
+    /// Whether this process has synced with another member yet. Before the first sync, the members restored from the
+    /// snapshot may belong to a different cluster than the one that this agent is joining.
     has_synced: bool,
     /// Member that has revealed in a sync that this agent was offline for a long time. For a few seconds, lists of
     /// failed and left members are accepted only from that member.
@@ -223,8 +223,8 @@ impl StreamProtocol {
         let is_present = |row: &&PeerRow| matches!(row.state, PeerState::Alive | PeerState::Suspect);
         let supports_delta_sync =
             remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_delta_sync());
-        // Also check the versions in the rows. With `native_only`, the first message of a join carries no cluster
-        // clocks, even if its sender supports them.
+        // A sender that includes cluster clocks supports event timestamps. With the setting `native_only`, however, a
+        // join request never includes clocks, so fall back to the protocol versions of the listed members.
         let supports_stamps = remote_state.event_history.cluster.is_some()
             || remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_stamps());
         let sync =
@@ -345,8 +345,8 @@ impl StreamProtocol {
             PendingSync::OpenPushPull { to, purpose } => {
                 let is_join = matches!(purpose, StreamPurpose::Join(_) | StreamPurpose::JoinAddress(_));
                 if is_join && to.dialect == Dialect::NativeWithoutStamps {
-                    // Omit the events, because this dialect would strip their timestamps. If the receiver turns out to
-                    // support timestamps, it gets the complete events in a later sync.
+                    // Send no user events with this join, because the wire format in use would strip their timestamps.
+                    // If the receiver turns out to support timestamps, a later sync sends it the events intact.
                     event_history.events.clear();
                 }
                 let state = match purpose {
@@ -370,8 +370,8 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         let members = &ctx.table.members;
-        // A received state with `PARTIAL_PUSH_PULL_ROWS + 1` rows may be partial: it contains the sender and
-        // `PARTIAL_PUSH_PULL_ROWS` random members, of which this agent may be one.
+        // A partial push/pull has `PARTIAL_PUSH_PULL_ROWS + 1` rows: the sender plus random members, which may include
+        // this agent. So the received state is certain to be complete only if it has fewer rows than that.
         let is_complete = members.len() <= PARTIAL_PUSH_PULL_ROWS + 1 && num_rows <= PARTIAL_PUSH_PULL_ROWS;
         let Some(row) =
             members.active_row_at(peer).filter(|row| row.name != *members.local_name() && !is_complete)
@@ -383,8 +383,8 @@ impl StreamProtocol {
         let sync = if row.versions.supports_delta_sync() {
             PendingSync::DeltaSync { node, to, is_newcomer: was_alone }
         } else if was_alone {
-            // No further sync is needed. A member without delta sync always sends its complete state, and this agent
-            // had only its own row to send.
+            // No further sync is needed. The peer does not support delta sync, so it has already sent its whole table.
+            // This agent was alone, so it has nothing more to send either.
             return;
         } else {
             PendingSync::OpenPushPull { to, purpose: StreamPurpose::PushPull(node) }
@@ -441,9 +441,9 @@ impl StreamProtocol {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
-                // Check whether the peer belongs to an unknown cluster only if this agent was alone. A seed behind NAT
-                // is contacted repeatedly although it is already a member, and its address would look unknown each
-                // time.
+                // Only a lone agent checks whether it has just joined an unknown cluster. Other agents would get false
+                // positives: a seed behind NAT is contacted again and again, and its address never matches a known
+                // member.
                 let sync_reason = if was_alone {
                     self.classify_join(peer, &remote_state.rows, ctx)
                 } else {
@@ -454,8 +454,8 @@ impl StreamProtocol {
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
                 self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
             }
-            // An ack without a digest means that the member does not have this agent in its table. The member has
-            // therefore moved to another cluster, so stop trying to reconnect to it.
+            // The pinged member had left the cluster. Its ack has no digest, which means that it no longer knows this
+            // agent and has moved to another cluster. Stop trying to reconnect to it.
             (
                 StreamPurpose::Reconnect { node, has_left: true, .. },
                 StreamMessage::Ack(Ack { digest: None, .. }),
@@ -502,8 +502,8 @@ impl StreamProtocol {
 /// has the member's name.
 fn start_reconnect_sync(node: &NodeName, to: Target, has_left: bool, ctx: &mut StreamContext) {
     if has_left && let Some(since) = ctx.table.members.row(node).map(|row| row.state_since) {
-        // A member that was listed as left is running. The member's report of its own state has precedence over the
-        // reports of other members.
+        // The table lists this member as left, but it has just answered a ping. Ask the member for its own state, which
+        // overrides what other members have reported about it.
         let purpose = StreamPurpose::VerifyState { node: node.clone(), since };
         ctx.effects.push(StreamEffect::StartSync(PendingSync::OpenPushPull { to, purpose }));
     }

@@ -69,8 +69,8 @@ pub struct Table {
     pub broadcasts: BroadcastOutbox,
     /// Member events to deliver to event handlers, RPC streams and the log, oldest first.
     pub events: VecDeque<MemberEvent>,
-    /// Members whose snapshot entries have to be updated, because their departure or latest intent has changed without
-    /// a member event.
+    /// Members whose snapshot entries are outdated because of a change that caused no member event. The change is
+    /// either to the record of a failure or leave, or to the Lamport time of the latest intent.
     pub relisted: VecDeque<NodeName>,
     /// Address of another process that claims the name of this agent, if `EventProtocol` has not handled the conflict
     /// yet. Only the latest address is kept.

@@ -47,9 +47,11 @@ impl EventProtocol {
         self.handle_query(&query, ctx);
     }
 
-    /// Sets the minimum Lamport time of accepted queries to another member's query clock, and handles the queries that
-    /// were held back. This happens at the first sync. It happens again during a join (`is_joining`), because the first
-    /// sync may have been with an agent outside the cluster.
+    /// Starts to reject queries that are older than `theirs`, another member's query clock. Then handles the queries
+    /// that were held back until now.
+    ///
+    /// Only the first sync and joins (`is_joining`) have this effect. A join can raise the limit again because the
+    /// first sync may have been with an agent outside the cluster.
     pub(super) fn exclude_earlier_queries(
         &mut self,
         theirs: LamportTime,
@@ -59,8 +61,8 @@ impl EventProtocol {
         if self.admission.min_time.is_some() && !is_joining {
             return;
         }
-        // The local clock has already advanced to `theirs`, unless `theirs` was rejected as being above the Lamport
-        // time ceiling. Taking the minimum keeps a forged clock from blocking all queries.
+        // Cap the limit at the local clock, so that a forged value cannot block all queries. The cap does not affect a
+        // plausible value, because the local clock has already advanced to it.
         let min_time = theirs.min(self.queries.lamport_time());
         self.admission.min_time = self.admission.min_time.max(Some(min_time));
         for (arrived, mut query) in std::mem::take(&mut self.admission.early) {

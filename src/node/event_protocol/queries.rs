@@ -149,8 +149,8 @@ impl EventProtocol {
         self.dispatch_response(effects, own_response, ctx);
     }
 
-    /// Adds the messages in `effects` to the output. `own` is a response to a query of this agent, which is handled
-    /// directly.
+    /// Sends the response messages in `effects`. If this agent has answered its own query, `own` contains that
+    /// response, and it is handled locally.
     fn dispatch_response(&mut self, effects: Effects, own: Option<QueryResponse>, ctx: &mut EventContext) {
         ctx.output.outgoing.transmits.extend(effects.transmits);
         ctx.output.outgoing.streams.extend(effects.streams);

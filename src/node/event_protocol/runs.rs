@@ -12,9 +12,9 @@ use crate::telemetry::counters;
 use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind};
 use std::time::Duration;
 
-/// Minimum time for which TCP connections to the caller of `serf run` must fail before a truncated response, with only
-/// the end of the job's output, is sent over UDP instead. A firewall can reject connections briefly while it reloads
-/// its rules.
+/// Time for which a job's result is retried over TCP before a truncated version is sent over UDP. The truncated version
+/// has only the end of the job's output. The delay allows for a firewall that rejects connections briefly while it
+/// reloads its rules.
 const SUBSTITUTE_DELAY: Duration = Duration::from_secs(3);
 
 /// Maximum number of concurrent `serf run` commands that this agent executes.
@@ -90,9 +90,9 @@ impl EventProtocol {
             .replies
             .extend(output.progress.into_iter().map(|report| (request_id, EventReply::Run(report))));
         for (to, query) in output.queries {
-            // `_serf_run` must not advance the query clock. It is not broadcast, so this agent's clock would get ahead
-            // of the other members' clocks. A new member that joins through this agent takes this agent's clock as the
-            // minimum for queries, and would then drop the other members' queries as outdated.
+            // Do not advance the query clock for `_serf_run`. This query is not broadcast, so only this agent's clock
+            // would move ahead. A new member that joins through this agent would adopt that clock as its minimum, and
+            // then drop the other members' queries as too old.
             if query.name != RUN_QUERY {
                 self.queries.witness_clock(query.ltime.next(), ctx.now);
             }

@@ -10,9 +10,9 @@ use crate::telemetry::{RateLimit, counters};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Delay after a change until the Lamport clock for joins and leaves is read again. A join or leave intent can advance
-/// that clock shortly after the member event, without being recorded as a change itself. During a continuous series of
-/// changes, this is also the interval between writes.
+/// Delay between a member change and the next read of the Lamport clock for joins and leaves. The clock is read again
+/// because a join or leave intent may advance it just after the change. While changes keep arriving, the file is
+/// written at this interval.
 pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 /// Maximum total size of the lines that wait to be written, in bytes. The limit is reached only if the cluster changes
 /// faster than the disk can write.
@@ -31,14 +31,15 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Condition under which the line with the cluster record is written next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClusterWrite {
-    /// The line is written with the first lines of this process. It has to precede the member and event lines, which
-    /// would otherwise be read as if an older release had written them.
+    /// Write the cluster record with the first lines that this process writes. If member or event lines came before the
+    /// record, the parser would assume that an older release wrote them.
     WithFirstLines,
-    /// The line is written immediately, because the record has changed or this agent has left.
+    /// Write the cluster record immediately, because it has changed or this agent has left.
     Required,
-    /// Only the cluster time has advanced. The line is added to the first write after this moment.
+    /// Add the cluster record to the first write after this moment. The record is not urgent, because only its clock
+    /// readings have changed.
     WithLinesFrom(Moment),
-    /// Only the cluster time has advanced, but the line is written because the process is stopping.
+    /// Write the cluster record now, so that its final clock readings are saved before the process stops.
     AtStop,
 }
 
@@ -66,7 +67,7 @@ pub struct SnapshotBuffer {
     cluster_write: ClusterWrite,
     /// Latest reported date, and the time at which it arrived. `None` until the first one arrives.
     reported_date: Option<(Duration, Moment)>,
-    /// Time from which the date is written even if no member has changed.
+    /// Time at which the next periodic `date` line is due. That line is written even if no member has changed.
     date_due: Moment,
     /// Whether this process has written a `query-clock` line. Earlier releases need such a line to accept the file as a
     /// snapshot.
@@ -86,8 +87,8 @@ impl SnapshotBuffer {
             retagged: BTreeSet::new(),
             tags_due: Moment::ZERO,
             unwritten_events: HandledEvents::default(),
-            // Start at zero to force a new `handled-before` line. The loaded value may not be in the file, because it
-            // can be derived from the `event-clock` line of an older release.
+            // Start at zero, so that the first write includes a `handled-before` line. A file from an older release
+            // lacks that line, and its value was derived from `event-clock` when the file was loaded.
             written_floor: LamportTime::ZERO,
             unwritten_waiting: UnwrittenChanges::default(),
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
@@ -113,8 +114,8 @@ impl SnapshotBuffer {
 
     /// Records a change. `time` is the current value of the Lamport clock for joins and leaves.
     pub fn record_change(&mut self, line: &Line, time: LamportTime, now: Moment) {
-        // Record the clock first: if `line` is this agent's leave, all later updates are ignored. The agent needs the
-        // latest clock value when it rejoins.
+        // Save the Lamport clock before applying `line`. If `line` records this agent's leave, later clock updates are
+        // ignored, but the agent needs the latest value when it rejoins.
         self.update_clock(time, now);
         self.update_at = now + UPDATE_DELAY;
         if self.state.has_left_permanently() {
@@ -150,9 +151,11 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Records that a user event was added to or removed from the queues of the event handlers. The event is marked as
-    /// handled as soon as it is queued, because from then on the snapshot lists the handlers that still have to run.
-    /// Call [`SnapshotBuffer::take_lines`] soon afterwards.
+    /// Records that a user event has entered or left the queues of the event handlers. Call
+    /// [`SnapshotBuffer::take_lines`] soon afterwards.
+    ///
+    /// A queued event is marked as handled right away. A restart does not lose the event, because the snapshot also
+    /// lists the handlers that still have to run.
     pub fn record_progress(&mut self, progress: EventProgress, now: Moment) {
         match progress {
             EventProgress::Queued(waiting) => {
@@ -191,8 +194,8 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Records that the process stops, so that the next [`SnapshotBuffer::take_lines`] returns the final time of the
-    /// cluster, the date and all tags.
+    /// Prepares the last write before the process stops. The next [`SnapshotBuffer::take_lines`] then also returns the
+    /// updates that are normally delayed: the cluster clocks, the date and changed tags.
     pub fn record_stop(&mut self) {
         self.date_due = Moment::ZERO;
         self.tags_due = Moment::ZERO;
@@ -204,9 +207,9 @@ impl SnapshotBuffer {
 
     /// Removes and returns the lines for all changes since the last call.
     ///
-    /// A crash can truncate the written text anywhere. The lines are ordered so that two things hold even then:
-    /// `event-clock` is never ahead of the record of handled events, and an event that is queued for a handler is
-    /// stored before it is marked as handled.
+    /// The order of the lines keeps the file consistent even if a crash cuts the write short. An event that waits for a
+    /// handler is stored before the line that marks it as handled. The `event-clock` line advances only after the lines
+    /// for the handled events that it covers.
     pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
         self.append_tags_if_due(now);
         self.append_date_if_due(now);
@@ -216,15 +219,16 @@ impl SnapshotBuffer {
         let waiting = self.unwritten_waiting.take_lines(&self.state.waiting);
         let has_lines =
             clocks != written || !waiting.is_empty() || !events.is_empty() || !self.lines.is_empty();
-        // Whenever the cluster record changes, write the event clock again too. The event clock is derived from that
-        // record, and a compaction may have written a value that was based on the previous record.
+        // The `event-clock` value depends on the cluster record, so rewrite it whenever that record changes. A
+        // compaction may have written a value that was computed from the old record.
         let repeats_event_clock = self.cluster_write == ClusterWrite::Required;
         let cluster = self.take_cluster_line(has_lines, now);
 
         let mut text = Vec::new();
         let mut written_query = written.query;
-        // Start with a `query-clock` line, because earlier releases reject a file that has only comments and `clock` or
-        // `leave` lines. Repeat the line after a leave, because the file may have been emptied.
+        // Start with a `query-clock` line, which earlier releases need to recognize the file as a snapshot. Comments,
+        // `clock` and `leave` lines are not enough for them. After a leave, the file may have been emptied, so write
+        // the line again.
         if (has_lines || cluster.is_some()) && (!self.is_recognizable || self.state.has_left()) {
             text.extend(Line::Clock(ClockKind::Query, clocks.query).to_bytes());
             written_query = clocks.query;
@@ -271,8 +275,8 @@ impl SnapshotBuffer {
             return;
         }
         self.date_due = Moment::NEVER;
-        // Member lines must be followed by a date line. Otherwise they would be read as if an older release had written
-        // them.
+        // Always write a date line after member lines. If it is missing, the parser assumes that an older release wrote
+        // the file.
         let is_needed = !self.lines.is_empty() || self.state.members.has_list();
         if let Some((date, arrived_at)) = self.reported_date.filter(|_| is_needed) {
             let line = Line::Date(date.saturating_add(now.since(arrived_at)));
@@ -282,9 +286,9 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Returns the lines for newly handled user events. A `HandledBefore` line comes first if the floor has risen,
-    /// which is the Lamport time below which events are not listed individually. A `Handled` line follows for each
-    /// unwritten event at or above the floor.
+    /// Returns the lines for newly handled user events. Events below a certain Lamport time (the floor) are covered by
+    /// one `HandledBefore` line, which is included if the floor has changed. Each newer event gets its own `Handled`
+    /// line.
     fn take_event_lines(&mut self) -> Vec<Line> {
         let floor = self.state.handled().floor();
         let mut lines = Vec::new();

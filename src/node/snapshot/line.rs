@@ -60,7 +60,7 @@ pub enum Line {
     Cluster(ClusterRecord),
     /// The user event must not be delivered again.
     Handled(EventKey),
-    /// Any user event before this Lamport time may have been handled.
+    /// All user events before this Lamport time are treated as handled, and are not delivered after a restart.
     HandledBefore(LamportTime),
 }
 
@@ -194,7 +194,7 @@ impl ClockKind {
 pub struct Clocks {
     /// Time of the latest join or leave.
     pub member: LamportTime,
-    /// Time of the latest user event that must not be delivered again.
+    /// Lamport time of the latest user event that is recorded as handled.
     pub event: LamportTime,
     /// Time of the latest received query.
     pub query: LamportTime,

@@ -71,10 +71,10 @@ pub(super) fn encode_completeness(completeness: Completeness) -> String {
     match completeness {
         Completeness::Unknown => format!("{FORGOT}{UNDATED}\n"),
         Completeness::KeptSince(date) => format!("{FORGOT}{}\n", to_millis(date)),
-        // Write a `forgot` line, which marks the member list as incomplete, and then override it with `complete`. A
-        // file with neither line is read as complete, as in release 1.3.0, so losing the `complete` line must leave
-        // `forgot` behind. Release 1.3.0 sees only `forgot`, which is correct for it, because it drops members whose
-        // dates seem too old.
+        // Write two lines: `forgot` marks the member list as incomplete, and `complete` overrides that mark. If the
+        // second line is lost, the list is read as incomplete, which is the safe default. Without `forgot`, it would be
+        // read as complete. Release 1.3.0 understands only `forgot`, and its list is indeed incomplete, because it
+        // drops members whose dates seem too old.
         Completeness::Complete => format!("{FORGOT}{UNDATED}\n{COMPLETE}yes\n"),
     }
 }

@@ -93,8 +93,8 @@ impl SnapshotReader {
         self.line.clear();
     }
 
-    /// Updates the flags that distinguish snapshots from other files. Blank lines and null bytes change neither flag,
-    /// because a power failure can leave them in any file.
+    /// Checks whether the current line suggests that the file is a snapshot, or some other kind of file. Lines with
+    /// only white space or null bytes are ignored, because a power failure can leave them in any file.
     fn classify_line(&mut self, is_torn: bool) {
         let line = self.line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.line);
         let begins =

@@ -19,8 +19,8 @@ pub struct SnapshotState {
     date: Option<Duration>,
     /// Whether the member list is complete. `None` until a line about this has been read or recorded.
     completeness: Option<Completeness>,
-    /// Whether a member line was read after the last date line. This release always follows member lines with a date
-    /// line, so if the flag is still set at the end of the file, an older release was the last writer.
+    /// Whether the parser has seen a member line that no date line has followed yet. Only older releases omit the date
+    /// line, so if this flag is set at the end of the file, an older release wrote the file last.
     has_undated_members: bool,
     clocks: Clocks,
     /// `None` until a cluster line has been read or recorded.
@@ -79,8 +79,8 @@ impl SnapshotState {
         &self.handled
     }
 
-    /// Returns the value for the `event-clock` line, derived from the handled events and the cluster record. Older
-    /// releases read only that line, and skip all events up to its time.
+    /// Computes the value of the `event-clock` line from the handled events and the cluster record. Older releases rely
+    /// on this line alone: after a restart, they skip all user events up to this Lamport time.
     fn derive_event_clock(&self) -> LamportTime {
         let min_time = self.cluster.as_ref().map_or(LamportTime::ZERO, |cluster| cluster.min_time);
         let latest = self.handled.keys().next_back().map_or(LamportTime::ZERO, |key| key.ltime);
@@ -103,8 +103,8 @@ impl SnapshotState {
             Line::Date(date) => {
                 self.has_undated_members = false;
                 self.date = Some(date);
-                // Release 1.3.0 writes a completeness line only for an incomplete list, so a date without such a line
-                // means that the list is complete.
+                // Assume that the member list is complete unless another line says otherwise. Release 1.3.0 writes date
+                // lines too, but records the completeness only when the list is incomplete.
                 self.completeness.get_or_insert(Completeness::Complete);
             }
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
@@ -122,11 +122,10 @@ impl SnapshotState {
         true
     }
 
-    /// Completes the state after the last line of the file.
+    /// Finalizes the state after the whole file has been read.
     ///
-    /// An older release advances `event-clock` without listing the handled events, and drops that list when it compacts
-    /// the file. If such a release was the last writer, `event-clock` is the only record of which events were
-    /// delivered.
+    /// If an older release wrote the file last, the handled events are reconstructed from the `event-clock` line. Older
+    /// releases update only that line, and drop the list of handled events when they compact the file.
     pub(super) fn finish_replay(&mut self) {
         if std::mem::take(&mut self.has_undated_members) {
             self.completeness = Some(Completeness::Unknown);
@@ -159,9 +158,8 @@ impl SnapshotState {
                 self.completeness.replace(*completeness) != Some(*completeness)
             }
             _ if self.left || self.members.lacks_room_for(line) => false,
-            // Do not set the event clock directly. Instead, mark all events up to this time as handled, and let the
-            // clock be derived from that. A file whose event clock is ahead of its handled events would be mistaken for
-            // the file of an older release.
+            // Advance the event clock indirectly, by marking all events up to `time` as handled. If the clock were
+            // ahead of the handled events, the next process would assume that an older release wrote the file.
             Line::Clock(ClockKind::Event, time) => {
                 *time > self.clocks.event && self.handled.raise_floor(time.next())
             }
@@ -193,9 +191,9 @@ impl SnapshotState {
         self.left
     }
 
-    /// Returns whether this agent has left the cluster and is not configured to rejoin. The snapshot file can then be
-    /// emptied: only the events that are queued for handlers, and the record of whether the member list is complete,
-    /// would be lost.
+    /// Returns whether this agent has left the cluster and is not configured to rejoin. In that case, the snapshot file
+    /// may be emptied. Doing so loses only the events that wait for handlers, and the marker that says whether the
+    /// member list is complete.
     pub fn has_left_permanently(&self) -> bool {
         self.left && !self.rejoin
     }

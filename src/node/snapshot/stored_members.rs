@@ -15,8 +15,8 @@ pub(super) struct StoredMembers {
     /// Members that are recorded as alive. The entries are boxed to save memory, because names often arrive in sorted
     /// order, which leaves the nodes of the B-tree half empty.
     alive: BTreeMap<NodeName, Box<AliveMember>>,
-    /// Members that have failed, left or been removed. A member that has not responded since this agent restarted also
-    /// stays in `alive`, without a description.
+    /// Members that have failed, left or been removed. If a member has been silent ever since this agent restarted, it
+    /// is listed both here and in `alive`, which keeps its address for a rejoin.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
 }
 
@@ -46,8 +46,8 @@ impl StoredMembers {
             Some((name.clone(), ActiveMember { member, ltime }))
         });
         let active = active.collect_map();
-        // Find the members whose failure was only assumed and never reported. A failed or leave event removes a member
-        // from `alive`, so a member that is in both maps has not had such an event.
+        // Find the members that were assumed to have failed because they did not reappear after a restart. They are in
+        // both `alive` and `departed`, whereas a real failed or leave event removes a member from `alive`.
         let assumed_failed = self.alive.keys().filter_map(|name| {
             let Departure { ltime, fate, .. } = &self.departed.get(name)?.departure;
             let member = fate.last_known().filter(|_| fate.is_assumed_failure())?.clone();

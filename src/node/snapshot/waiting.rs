@@ -20,8 +20,8 @@ pub(super) enum Refusal {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
-    /// Key of the delivered copy of the event. Keys are compared exactly, including their timestamp, which is safe
-    /// because the member delivers only one copy of each event.
+    /// Key that identifies the event. The same event can arrive with different timestamps, and thus different keys. An
+    /// exact comparison still works, because only one of these copies is ever delivered.
     key: EventKey,
     waiting: WaitingEvent,
 }

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 pub(super) struct UnwrittenChanges {
     /// Events that have to be appended.
     queued: BTreeSet<EventKey>,
-    /// Events in `queued` that are certainly not in the file, because no compaction has started since they were queued.
+    /// Subset of `queued` that is known to be absent from the file. These events need no `dequeued` line. The set is
+    /// cleared when a compaction starts, because a compaction writes all events.
     absent: BTreeSet<EventKey>,
     /// Pairs of an event and a handler for which a `dequeued` line has to be written.
     dequeued: Vec<(EventKey, HandlerKey)>,
@@ -31,7 +32,7 @@ impl UnwrittenChanges {
         Ok(())
     }
 
-    /// Removes all handlers but `remaining` from an event in `events`.
+    /// Updates the stored event `key` so that it waits only for the handlers in `remaining`.
     pub(super) fn dequeue(&mut self, events: &mut WaitingEvents, key: EventKey, remaining: &[HandlerKey]) {
         let mut handlers = events.handlers(key).to_vec();
         handlers.retain(|handler| !remaining.contains(handler));
@@ -47,8 +48,8 @@ impl UnwrittenChanges {
         }
     }
 
-    /// Records that a compaction is about to write all queued events to a new file. The unwritten events are still
-    /// appended afterwards, because the compaction can fail.
+    /// Records that a compaction is about to write all queued events to a new file. The pending changes are kept and
+    /// will still be appended, in case the compaction fails.
     pub(super) fn record_compaction(&mut self) {
         self.absent.clear();
     }
@@ -57,7 +58,8 @@ impl UnwrittenChanges {
     pub(super) fn take_lines(&mut self, events: &WaitingEvents) -> Vec<u8> {
         let UnwrittenChanges { queued, dequeued, .. } = std::mem::take(self);
         let mut text = Vec::new();
-        // Write the `dequeued` lines first, so that a reader has room for the new events that follow.
+        // Write the `dequeued` lines first. The parser stores a limited number of events, so finished events must be
+        // removed before new ones are added.
         for (key, handler) in dequeued {
             encode_dequeued(key, handler, &mut text);
         }

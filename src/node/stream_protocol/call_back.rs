@@ -37,8 +37,8 @@ pub(super) fn handle_request(
     ctx.output.outgoing.transmits.push(Transmit { allow_piggyback: true, ..datagram });
     ctx.output.outgoing.streams.push(StreamRequest::Ping { to, ping: call });
     let mut others = members.random_rows(MAX_SEEDS, ctx.rng, |row: &Row| row.is_alive() && row.addr != *addr);
-    // Fill the remaining slots with members that are down. They cannot learn of the new host now, so the new host must
-    // be able to contact them later.
+    // If too few members are alive, fill up the seed list with members that are down. Those members will miss the new
+    // host's join, so the new host needs their addresses to contact them later.
     let is_down = |row: &Row| !row.is_alive() && row.addr != *addr;
     others.extend(members.random_rows(MAX_SEEDS - others.len(), ctx.rng, is_down));
     let seeds = [members.local_row()].into_iter().chain(others).map(|row| row.addr).collect();

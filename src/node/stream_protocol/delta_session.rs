@@ -388,8 +388,8 @@ fn hash_events(history: &EventHistory) -> u64 {
             current_time = *ltime;
             hashes_at_current_time.clear();
         }
-        // Count equal hashes only once, because earlier releases store events that differ only in their timestamps as
-        // one event.
+        // Skip duplicate hashes. Two events hash equally if they differ only in timestamps that the sync omits. Earlier
+        // releases store such events only once, and their digest has to match this one.
         if !hashes_at_current_time.contains(&hash) {
             hashes_at_current_time.push(hash);
             digest ^= hash;

@@ -25,7 +25,7 @@ const INVITATION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Reason why this agent asks another member for its failed and left members.
 enum RequestCause {
-    /// This agent starts the exchange as part of a sync. The other member may respond with a request of its own.
+    /// The request is part of a sync. The receiver may ask for this agent's list in return.
     Sync,
     Invitation,
     /// The previous page was full, and ended with this name.
@@ -56,13 +56,13 @@ impl StreamProtocol {
         }
     }
 
-    /// Requests the failed and left members of `peer` during a delta sync, if they could change this agent's member
-    /// list.
+    /// Asks `peer` for its list of failed and left members during a delta sync. The request is skipped if the response
+    /// could not change this agent's member list.
     pub(super) fn compare_departures(&mut self, peer: &NodeName, ctx: &mut StreamContext) {
         let members = &ctx.table.members;
         let lists_departures = members.num_active() < members.len();
-        // Only a key rotation needs to know all failed and left members, so an agent without encryption keys does not
-        // try to complete its list.
+        // Try to complete the list of failed and left members only if encryption is enabled. Key rotation is the only
+        // feature that needs the complete list.
         let needs_copy = self.keyring.is_some() && members.completeness(ctx.now) != Completeness::Complete;
         // Skip members that run release 1.3.0. That release forgets old pruned members, so its checksums would never
         // match this agent's.
@@ -78,8 +78,8 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         let is_valid = request.sums.len().is_power_of_two() && request.sums.len() <= MAX_BUCKETS;
-        // Refuse requests before the first sync. A host that has moved to another cluster still lists the members of
-        // its previous cluster until its join is answered, and must not spread them to the new cluster.
+        // Refuse the request until this agent has synced once. If the host has moved to another cluster, its table
+        // still contains members of the old cluster, and these must not spread to the new one.
         if !is_valid || !self.has_synced {
             return ctx.effects.push(StreamEffect::Close(stream));
         }
@@ -113,8 +113,8 @@ impl StreamProtocol {
             });
         });
         if has_learned {
-            // Other members may also lack the entries that this agent has just merged. Schedule another request,
-            // because its receiver can then fetch the entries from this agent in return.
+            // Other members may also lack the entries that were just merged. Schedule a request to another member,
+            // which prompts that member to fetch this agent's list in return.
             self.schedule_departure_request(ctx);
         }
         fetch.pages += 1;

@@ -115,14 +115,14 @@ impl PendingSync {
         }
     }
 
-    /// Returns whether the sync may include cluster clocks and event timestamps, which requires that the other member
-    /// can decode them or at least ignore them.
+    /// Returns whether the sync may include cluster clocks and event timestamps. They are sent only to members that can
+    /// either decode or safely ignore them.
     pub(super) fn can_carry_stamps(&self) -> bool {
         match self {
             PendingSync::Respond { supports_stamps, .. } => *supports_stamps,
             PendingSync::RespondToHello { hello, .. } => hello.cluster.is_some(),
-            // A delta sync is always encoded in the native dialect, so it can include timestamps only if the member
-            // supports that dialect in full.
+            // Delta sync always uses the native wire format. Include timestamps only if the member supports the version
+            // of that format that has them.
             PendingSync::DeltaSync { to, .. } => to.dialect == Dialect::Native,
             PendingSync::OpenPushPull { to, .. } => to.dialect != Dialect::NativeWithoutStamps,
         }

@@ -33,9 +33,8 @@ impl StreamProtocol {
                 && self.user_events.cluster_attachment() == ClusterAttachment::Alone;
             let completeness = ctx.table.members.completeness(ctx.now);
             self.handle_peer_clocks(sender.map(|row| &row.node), &event_history, sync_reason, ctx);
-            // When two lone agents sync, they form a new cluster, which cannot have any failed or left members that
-            // this agent has missed. So restore the completeness of the member list, which `handle_peer_clocks` may
-            // have reset.
+            // `handle_peer_clocks` may have marked the member list as incomplete. Undo that if two lone agents have
+            // just formed a new cluster, because this agent cannot have missed any failures or leaves in it.
             if founds_cluster {
                 change_table(ctx, |members, _, effects| members.set_completeness(completeness, effects));
             }
@@ -51,8 +50,9 @@ impl StreamProtocol {
             change_table(ctx, |members, now, effects| members.merge_intents(intents, now, effects));
         });
         if !is_from_myself {
-            // Request the failed and left members now only if no delta sync follows. After a partial state, the delta
-            // sync sends that request instead, and can pick another member if the seed is overloaded by joins.
+            // Request the list of failed and left members, unless the push/pull was partial. A partial push/pull is
+            // followed by a delta sync, which sends this request itself, and can pick another member if the seed is
+            // overloaded by joins.
             if sender.is_none() || rows.len() <= PARTIAL_PUSH_PULL_ROWS {
                 self.request_due_departures(sender.map(|row| &row.node), ctx);
             }

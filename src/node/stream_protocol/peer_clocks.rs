@@ -25,14 +25,14 @@ impl StreamProtocol {
         sync_reason: SyncReason,
         ctx: &mut StreamContext,
     ) {
-        // Normally, use the time for which this agent has known the sender. But if the cluster is reconnecting to this
-        // agent after it restarted alone, treat the agent as a member since its own start, so that it delivers the
-        // events that were sent in the meantime.
+        // Pick the row whose age determines since when this agent has been in the sender's cluster. Normally, that is
+        // the sender's row. On a reconnect, use this agent's own row: the agent has restarted, but the cluster has
+        // listed it all along, so it should deliver the events that were sent since its start.
         let known =
             if sync_reason == SyncReason::Reconnect { Some(ctx.table.members.local_name()) } else { sender };
         let row = known.and_then(|name| ctx.table.members.row(name)).filter(|row| row.is_active());
-        // Apply the replay flag of a pending join to every sync, because other members can start a sync before the
-        // response to the join has arrived.
+        // If a pending join has asked to replay past user events, replay them in any sync. Another member may start a
+        // sync before the response to the join arrives.
         let wants_replay = self.joins.values().any(|join| join.replay);
         let peer_clocks = PeerClocks {
             cluster: theirs.cluster.as_ref(),
@@ -48,8 +48,8 @@ impl StreamProtocol {
             if is_first && has_entered_cluster(attachment, &peer_clocks, comparison) {
                 return members.forget_previous_cluster(now, effects);
             }
-            // Check in every sync, not only the first, whether the cluster kept running while this agent was stopped.
-            // The first peer may have been switched off as well, and then could not reveal the downtime.
+            // A lagging clock shows that the cluster kept running while this agent was stopped. Check for a lag in
+            // every sync, because the first peer may have been switched off for just as long as this agent.
             if !comparison.lag.is_zero() {
                 members.age_restored_members(comparison.lag, now, effects);
                 self.is_departure_request_due = true;
@@ -58,8 +58,8 @@ impl StreamProtocol {
                 self.sole_source = sender.map(|name| SoleSource::new(name.clone(), now));
             }
             if !is_first && attachment == ClusterAttachment::Connected && comparison.has_changed_cluster {
-                // The member list may now be incomplete: new hosts that start together can found a cluster of their own
-                // before they reach the older cluster.
+                // This agent has moved to another cluster, so it may have missed failures and leaves there. This
+                // happens when new hosts start together, and form their own cluster before they reach the existing one.
                 members.mark_incomplete(now, effects);
             }
         });
@@ -87,9 +87,9 @@ impl StreamProtocol {
     ) -> SyncReason {
         let members = &ctx.table.members;
         let was_former = |addr: &SocketAddr| self.former_addrs.contains(addr);
-        // Also look for members of the snapshot in the response, because a seed can advertise a different address from
-        // the one that was contacted. Do so only while this agent is alone. Once it has members, the response may
-        // merely echo the rows that this agent sent.
+        // The cluster is also known if the response lists a member from the snapshot. This covers a seed that
+        // advertises a different address than the one that was contacted. The check is valid only while this agent is
+        // alone, because later the response may simply echo rows that this agent has sent.
         let lists_former = || members.has_witnessed_nobody() && rows.iter().any(|row| was_former(&row.addr));
         if members.lists_address(peer) || was_former(&peer) || lists_former() {
             SyncReason::Other
@@ -99,15 +99,15 @@ impl StreamProtocol {
     }
 }
 
-/// Returns whether the first sync shows that this host has entered a cluster which its snapshot does not describe.
-/// `attachment` describes this agent before the sync.
+/// Returns whether the first sync shows that this host is now in a different cluster than the one in its snapshot.
+/// `attachment` is this agent's cluster membership state before the sync.
 fn has_entered_cluster(
     attachment: ClusterAttachment,
     peer_clocks: &PeerClocks<'_>,
     comparison: ClockComparison,
 ) -> bool {
-    // If the other host has never met a member, it joins this agent's cluster rather than the reverse, no matter which
-    // side has opened the stream.
+    // A peer that has never met another member has no cluster that this agent could enter. Instead, that peer joins
+    // this agent's cluster, whichever side opened the connection.
     let is_in_cluster =
         peer_clocks.cluster.is_none_or(|theirs| theirs.attachment != ClusterAttachment::Alone);
     let has_joined_stranger = peer_clocks.sync_reason == SyncReason::JoinOfStranger && is_in_cluster;

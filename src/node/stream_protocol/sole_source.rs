@@ -8,11 +8,11 @@ use std::time::Duration;
 /// were already in progress have ended.
 const SOLE_SOURCE_TIME: Duration = Duration::from_secs(5);
 
-/// Member whose sync has just revealed that this agent was offline for a long time. For a few seconds, this agent
-/// accepts lists of failed and left members only from this member.
+/// The only member from which this agent temporarily accepts lists of failed and left members. It is the member whose
+/// sync has just revealed that this agent was offline for a long time.
 ///
-/// Other members may have been offline too, and still list members that the cluster has reaped. Their next sync with
-/// this agent corrects their lists, but a sync that was already in progress does not.
+/// Other members may have been offline too, so their lists may contain members that the cluster has long reaped. A new
+/// sync with this agent corrects such a list, but a sync that is already in progress could still deliver it.
 #[derive(Debug)]
 pub(super) struct SoleSource {
     name: NodeName,
