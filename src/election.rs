@@ -123,8 +123,8 @@ pub struct Elections {
     /// Earliest time at which the table is read again.
     next_read: Moment,
     next_step: Moment,
-    /// Time of the oldest change to the election results that the script thread has not yet acknowledged by calling
-    /// [`Elections::set_candidacies`]. It is used to detect that the thread is blocked.
+    /// Time since which a changed election result has been waiting for the script thread, which acknowledges results by
+    /// calling [`Elections::set_candidacies`]. A long wait shows that the thread is blocked.
     unanswered_since: Option<Moment>,
 }
 
@@ -159,15 +159,15 @@ impl Elections {
             self.voter.set_election_removed(&new.name, new.is_ending);
             match self.elections.iter_mut().find(|known| known.candidacy.name == new.name) {
                 Some(known) => {
-                    // Store a renewed address lifetime without triggering a step. It only affects the next vote
-                    // requests.
+                    // Store the floating address's new expiry time without re-evaluating the election. The value is not
+                    // needed until the next vote requests are sent.
                     if let (Some(expires), Some(new)) =
                         (&mut known.candidacy.address_expires, new.address_expires)
                     {
                         *expires = new;
                     }
-                    // New ARP results do not trigger a step. The regular requests of a leader or a candidate cause the
-                    // next step soon enough.
+                    // Store new ARP results without re-evaluating the election. The periodic vote requests trigger an
+                    // evaluation soon enough.
                     known.candidacy.observations.clone_from(&new.observations);
                     known.candidacy.arp_evidence = new.arp_evidence;
                     if known.candidacy == new {
@@ -323,10 +323,11 @@ impl Elections {
             ContestStage::Standby if election.is_removed => return,
             ContestStage::Standby => election.next_connectivity_test(self.lease),
             _ if stall::lets_votes_expire(election) => return,
-            // Voters report who the leader is, based on these requests. So send a request immediately when this member
-            // starts or stops being the active leader.
+            // Vote requests also tell the voters who the leader is. So send them immediately when this member becomes
+            // the active leader, or stops being it.
             _ if election.has_claimed != election.is_active(ctx.now) => Moment::ZERO,
-            // Until a quorum has granted a renewal, retry at shorter intervals.
+            // Renew the votes one interval after the last successful renewal. If no quorum responds, retry every
+            // sixteenth of a lease.
             _ => {
                 let interval = holds::renewal_interval(&election.candidacy, self.lease);
                 let renewal = election.latest_quorum_time(ctx).map_or(Moment::ZERO, |at| at + interval);

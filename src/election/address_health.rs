@@ -39,8 +39,8 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(4);
 /// Maximum gap between two ARP summaries from a candidate. After a longer gap, its reporting is considered interrupted.
 /// The value tolerates one lost message.
 const MAX_REPORT_GAP: Duration = Duration::from_millis(2500);
-/// Maximum time by which a candidate's last ARP reply may lag behind the newest reply that any candidate has received.
-/// If the lag is larger, the leader forwards the newer result to the lagging candidate. A small lag is normal, because
+/// Threshold for detecting a candidate that misses ARP replies. If its last reply is this much older than another
+/// candidate's, the leader forwards the other candidate's results to it. Smaller differences are normal, because
 /// candidates send their ARP requests at different times.
 const MAX_ANSWER_LAG: Duration = Duration::from_secs(2);
 /// Time after a takeover during which a late ARP reply can still come from the previous leader.
@@ -53,9 +53,9 @@ struct Report {
     from: NodeName,
     /// Time at which the leader requested the report.
     sent: Moment,
-    /// Time since which this candidate's reports have arrived without interruption. ARP requests that went unanswered
-    /// during an interruption are ignored. The leader may merely have been paused, and only `stop_time` should decide
-    /// how long a pause may last before the address moves.
+    /// Start of the current unbroken series of reports from this candidate. Unanswered ARP requests from before this
+    /// time are ignored, because the leader may just have been paused. How long a leader may pause is governed by
+    /// `stop_time` alone.
     unbroken_since: Moment,
     summary: ArpSummary<Moment>,
 }
@@ -105,8 +105,9 @@ impl HeldSegment {
         })
     }
 
-    /// Returns the ARP summary with the most recent reply, if the candidate `name` has had no reply or its last reply
-    /// is more than `MAX_ANSWER_LAG` older. The leader forwards that summary to `name`.
+    /// Returns the ARP results that the leader should forward to the candidate `name`, to show it that other candidates
+    /// get replies. Returns `None` unless another candidate's last reply is more than `MAX_ANSWER_LAG` newer than the
+    /// last reply to `name`, if there is one.
     fn summary_to_forward(&self, name: &NodeName) -> Option<&ArpSummary<Moment>> {
         let answered = self.reports.iter().map(|it| &it.summary).filter(|it| it.unanswered_since().is_none());
         let best = answered.max_by_key(|summary| summary.last_answered)?;
@@ -119,8 +120,9 @@ impl HeldSegment {
     /// another candidate that can lead, because an address that no member holds is unreachable too.
     fn has_stopped_answering(&self, own: &Observation, group: &Electorate) -> bool {
         let Some(last_answer) = self.last_answer else { return false };
-        // Count a report only if its unanswered requests began after the last reply, and the leader has read its own
-        // hardware addresses since then. A changed hardware address would otherwise look like missing replies.
+        // Select the candidates whose unanswered ARP requests all came after this host's last known reply. This host
+        // must also have reread its own hardware addresses since those requests began. Otherwise, replies from a
+        // changed hardware address would be mistaken for missing replies.
         let accusers = self.unanswered_reports().filter(|report| {
             report
                 .summary
@@ -128,8 +130,8 @@ impl HeldSegment {
                 .is_some_and(|start| last_answer < start && start < own.summary.last_asked)
         });
         accusers.clone().any(|report| {
-            // A standby that gets no ARP replies stops offering to lead, but can still take over. So check its role as
-            // well as its offer.
+            // Accept the role `standby` even without an offer to lead. A standby withdraws its offer when it gets no
+            // ARP replies, but it can still take over.
             let can_lead = group
                 .peer(&report.from)
                 .is_some_and(|peer| peer.record.offer.is_some() || peer.role == Role::Standby);
@@ -172,15 +174,15 @@ pub(super) struct AddressHealth {
     leader_hardware: LeaderHardware,
     /// Parameters for this member's ARP requests. `None` while it sends none.
     pub(super) arp_plan: Option<ArpPlan>,
-    /// ARP reply for a floating address from a host other than the leader, and the time at which the leader last
-    /// reported that reply.
+    /// ARP reply in which a host other than the leader claims a floating address, and the time at which the leader last
+    /// reported this conflict.
     intruder: Option<(Claim, Moment)>,
 }
 
 impl AddressHealth {
-    /// Returns whether this member is barred from leading because its addresses stopped answering ARP requests. While
-    /// no leader is known, the bar is suspended but not cleared, because this member may merely be cut off from the
-    /// leader.
+    /// Returns whether this member must not lead, because its floating addresses stopped answering ARP requests during
+    /// its last term. The ban is lifted while no leader is known. It applies again when a leader appears, because this
+    /// member may only have been cut off from that leader.
     pub(super) fn is_unreachable(&self) -> bool {
         self.has_given_up && !self.is_vacant
     }
@@ -212,8 +214,9 @@ impl AddressHealth {
             return None;
         }
         self.next_inquiry = ctx.now + INQUIRY_INTERVAL;
-        // Also list the hardware addresses that candidates have seen in this host's replies. Linux replies on every
-        // interface that receives a request, and some bonds reply with the address of one of their ports.
+        // Tell the candidates which hardware addresses belong to the leader. Include any that they have seen in this
+        // host's ARP replies, because Linux replies on every interface that receives a request, and some bonded
+        // interfaces reply with the address of one of their ports.
         let mut hardware: Vec<HardwareAddress> = Vec::new();
         for (segment, own) in self.held_segments(candidacy) {
             hardware.push(own.summary.hardware);
@@ -302,19 +305,19 @@ impl AddressHealth {
                 segment.own_replies(own).map(|it| it.asked).chain(segment.last_answer).max();
             self.has_given_up |= segment.has_stopped_answering(own, group);
             self.segments.push(segment);
-            // Detect other hosts with the address only from replies to the leader's own requests, because the other
-            // candidates may be connected to the wrong network.
+            // Look for other hosts that claim the floating address. Trust only replies to the leader's own ARP
+            // requests, because the other candidates may be connected to the wrong network.
             let settled = own.summary.answers.iter().filter(|it| it.asked >= held_since + TAKEOVER_MARGIN);
             foreign.extend(settled.map(|it| it.claim).filter(|it| !own.own_hardware.contains(&it.hardware)));
         }
         let mut testable =
             candidacy.observations.iter().filter(|own| own.ability == ArpAbility::Possible).peekable();
         let is_answered = testable.peek().is_some() && testable.all(|own| own.is_answered);
-        // Clear the flag once the addresses answer this member. Also clear it if there are no ARP results, which is the
-        // case after a reload has changed the addresses.
+        // Let this member lead again once its ARP requests for the floating addresses are answered. Do the same if
+        // there are no ARP results, which happens after a config reload has changed the addresses.
         self.has_given_up &= !(is_answered || candidacy.observations.is_empty());
-        // Keep an address in the list until it answers, even if this member has not sent an ARP request for it yet. A
-        // takeover can happen before that first request.
+        // Keep treating an address as unreachable from this host until an ARP reply arrives. This holds even before the
+        // first ARP request has been sent, because a takeover can happen that early.
         self.answer_only_others.retain(|address| {
             let mut own = candidacy.observations.iter().filter(|own| own.addresses.contains(address));
             self.leader_digest == candidacy.address_digest && own.all(|own| own.lacks_answer())
@@ -353,8 +356,8 @@ impl AddressHealth {
             observations
                 .any(|own| own.addresses.contains(address) && own.summary.unanswered_since().is_some())
         };
-        // Skip this warning on the leader, which has its own warnings, and on a member that has given up the addresses,
-        // whose role `failed` already shows the problem.
+        // Warn only on a standby. The leader has separate warnings, and a former leader that stepped down over missing
+        // ARP replies already shows the role `failed`.
         if let Some(address) = self.answer_only_others.iter().find(is_lasting)
             && self.segments.is_empty()
             && !self.has_given_up
@@ -373,8 +376,8 @@ impl AddressHealth {
 
 /// Converts the times of a summary to ages.
 fn convert_times_to_ages(summary: &ArpSummary<Moment>, now: Moment) -> ArpSummary<u32> {
-    // Always report the age of the last ARP request as 0. A leader that runs release 1.3.0 ignores a candidate whose
-    // last request is a few seconds old.
+    // Send 0 as the age of the last ARP request, for compatibility with release 1.3.0. A leader of that release
+    // discards the summary if this age is more than a few seconds.
     ArpSummary { last_asked: 0, ..summary.convert_times(|at| to_millis(now.since(at))) }
 }
 

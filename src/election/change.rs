@@ -15,8 +15,8 @@ pub enum ChangeKind {
     /// The first leader that this member knows.
     First(NodeName),
     Takeover(NodeName, Departure),
-    /// A takeover that this member noticed after it had known no leader for some time. The takeover itself may have
-    /// happened earlier than recorded.
+    /// A new leader that this member discovered after a period without a known leader. The actual takeover may be
+    /// earlier than the recorded time.
     LateTakeover(NodeName, Departure),
     /// A term has ended, and no successor is known.
     Vacancy(Departure),

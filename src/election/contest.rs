@@ -21,27 +21,26 @@ use crate::wire::ballot::{Offer, Precedence};
 use fastrand::Rng;
 use std::time::Duration;
 
-/// Delay between the turns of two candidates. Candidates start one after the other so that they do not split the votes.
+/// Interval by which the candidates stagger their vote requests, so that they do not split the vote.
 const TURN_DELAY: Duration = Duration::from_millis(100);
 
-/// Extra delay before a candidacy, because the votes of other voters may expire slightly later than this member's vote.
+/// Extra delay before this member requests votes. The previous leader's votes may expire slightly later on other voters
+/// than on this member.
 const TURN_MARGIN: Duration = Duration::from_millis(5);
 
 /// Minimum time for which a candidate waits for a majority.
 const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
 
-/// Time for which this member ignores priorities after yielding to a member with a higher priority. The period ends
-/// early if a leader is elected. This keeps all members from yielding forever to a high-priority member that cannot
-/// win.
+/// Minimum time before this member yields again to a member with a higher priority. Without this limit, all members
+/// would keep yielding to a high-priority member that cannot win. The limit is reset when another member is elected.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Time for which a member with a failing health check does not yield again after it has yielded to a healthy
-/// candidate. The time is shorter than [`HANDOVER_INTERVAL`], because clients get errors while an unhealthy member
-/// leads.
+/// Minimum time before a member with a failing health check yields again to a healthy candidate. It is shorter than
+/// [`HANDOVER_INTERVAL`], because clients get errors while an unhealthy member leads.
 const LAST_RESORT_HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns whether a peer is waiting for a chance to become a candidate. This includes the role `starting`, because the
-/// tag of a peer that has just begun to vote may not have been updated yet.
+/// Returns whether a peer is a standby that may become a candidate. The role `starting` also counts, because the peer
+/// may have finished starting before its new tag has arrived.
 fn is_waiting(peer: &Peer) -> bool {
     matches!(peer.role, Role::Standby | Role::Starting)
 }
@@ -89,7 +88,7 @@ pub(super) struct Election {
     pub(super) last_requests: Moment,
     /// Whether the last requests have told the voters that this member is the leader.
     pub(super) has_claimed: bool,
-    /// Release of the votes of the last round, while it is being repeated.
+    /// Message that releases this member's votes from its last round. `Some` while it is being retransmitted.
     pub(super) release: Option<Release>,
     /// Time at which this member last sent its settings to the voters.
     pub(super) settings_sent: Option<Moment>,
@@ -97,13 +96,12 @@ pub(super) struct Election {
     pub(super) warnings: Vec<String>,
     /// Whether this member may vote. It is false during the voting delay after the agent starts.
     can_vote: bool,
-    /// Whether this member has reserved its vote for the leader but cannot grant it yet, because the leader asks for a
-    /// longer hold time than this member's own.
+    /// Whether this member has only reserved its vote for the leader, without granting it. This happens shortly after a
+    /// restart, if the leader asks for a longer hold time than this member uses itself.
     withholds_vote: bool,
     /// Earliest time of the next candidacy.
     next_try: Moment,
-    /// Whether the member that last held this member's vote named this member as its successor when it released the
-    /// vote.
+    /// Whether the previous leader or candidate named this member as its successor when it released its votes.
     is_successor: bool,
     /// Whether too few voters have responded in the last round.
     lacks_contact: bool,
@@ -114,9 +112,9 @@ pub(super) struct Election {
     ready_since: Option<Moment>,
     /// Time since which a majority has responded to this member without an interruption.
     contact_since: Option<Moment>,
-    /// Time at which this member became eligible as a candidate and began to wait for its turn.
+    /// Time since which this member has been eligible and waiting to start a candidacy.
     vacant_since: Option<Moment>,
-    /// Time at which this leader noticed a second leader for which it may have to step down.
+    /// Time at which this member, as the leader, noticed a second leader that takes precedence.
     rival_since: Option<Moment>,
     /// See [`ElectionResult::former_rivals`].
     former_rivals: u32,
@@ -217,8 +215,8 @@ impl Election {
                 let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);
                 self.lease_until.max(Moment::from_start(removal))
             }
-            // Without an address to keep, the term ends with the lease. The same applies if the group has older agents:
-            // they only ack pings and hold no vote, so the next leader may take over as soon as the lease ends.
+            // End the term with the lease if there is no floating address, or if the group includes older agents. Older
+            // agents hold no votes, so another member may take over as soon as the lease ends.
             TermLimit::Address | TermLimit::Lease => self.lease_until,
         }
     }
@@ -233,8 +231,9 @@ impl Election {
         configured_hold_time(&self.candidacy.rules, lease)
     }
 
-    /// Returns the offer with which this member tells other candidates that it could lead. Returns `None` if this
-    /// member is not ready, or if the floating addresses answer other candidates but not this member.
+    /// Returns this member's offer to become the leader, which is sent to other candidates. Returns `None` if this
+    /// member is not ready. Also returns `None` if its ARP requests for the floating addresses go unanswered while
+    /// other candidates get replies.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
         let since = self.ready_since.filter(|_| self.can_vote && !self.address_health.is_passed_over())?;
         let is_steady =
@@ -251,8 +250,8 @@ impl Election {
     /// Returns the time at which a member that is not a candidate next tests whether it reaches a majority.
     pub(super) fn next_connectivity_test(&self, lease: Duration) -> Moment {
         let interval = self.reach.interval(self.candidacy.retest_from, lease, self.group_size(|_| true));
-        // A member that may replace the leader tests more often. The leader yields only to a member with steady
-        // connectivity, which means that a majority has responded to that member in every lease period.
+        // Test more often if this member may replace the leader. The leader hands over only to a member that has
+        // reached a majority in every recent lease period.
         self.last_requests + if self.may_replace_leader() { interval.min(lease / 3) } else { interval }
     }
 
@@ -307,8 +306,9 @@ impl Election {
         1 + self.group.voters().filter(responds).count()
     }
 
-    /// Returns whether this member is only testing that it can reach a majority, without asking for votes. Without
-    /// this test, a member that can send but not receive would keep tying up votes that other candidates need.
+    /// Returns whether this member's requests only test connectivity, instead of asking for votes. A candidate falls
+    /// back to testing if no majority responded in its last round. It may be able to send but not receive, and would
+    /// then keep tying up votes that other candidates need.
     pub(super) fn is_testing_connectivity(&self, ctx: &StepContext<'_>) -> bool {
         self.stage == ContestStage::Standby
             || self.stage == ContestStage::Candidate
@@ -319,9 +319,11 @@ impl Election {
 
     /// Returns the send time of the latest vote requests that a quorum has granted.
     ///
-    /// A leader needs only half of the votes, because no other candidate can then get a majority. A member that joins
-    /// during the term cannot vote right away. Until it can, it is left out of the group size, provided that it
-    /// responds to requests. In a two-host election (`pair`), this member's own vote is a quorum.
+    /// A candidate needs a majority. A leader needs only half of the votes, which is enough to deny everyone else a
+    /// majority. In a two-host election (`pair`), this member's own vote is enough.
+    ///
+    /// A member that joins during the term cannot vote at first. As long as it responds, it does not count towards the
+    /// group size until its startup delay is over.
     pub(super) fn latest_quorum_time(&self, ctx: &StepContext<'_>) -> Option<Moment> {
         if self.is_pair() {
             return self.group.own_vote;
@@ -342,8 +344,8 @@ impl Election {
     /// Returns whether this member has a majority of real votes, which rules out another leader. Acks to pings do not
     /// count.
     fn has_majority_of_votes(&self, ctx: &StepContext<'_>) -> bool {
-        // An isolated voter may be supporting a leader that this member's table does not list. The vote of an isolated
-        // voter therefore counts only if the setting `voters` fixes the size of the group.
+        // Count the vote of an `isolated` peer only if the setting `voters` fixes the group size. Otherwise the peer
+        // may belong to a larger group, with a leader that this member's table does not list.
         let is_sized = self.candidacy.rules.voters != Voters::Unset;
         let counts = |peer: &Peer| peer.can_vote && (is_sized || peer.role != Role::Isolated);
         !older_agents::has_candidate(&self.group)
@@ -412,8 +414,8 @@ impl Election {
 
     /// Returns the reason why this member must not be a candidate, if there is one.
     fn ineligibility_reason(&self, ctx: &StepContext<'_>, voter: &Voter) -> Option<Reason> {
-        // If the previous leader was killed and has restarted, it no longer has its votes. Wait for it anyway until it
-        // has run its `stop` script, or until the script timeout has passed.
+        // A leader that was killed and restarted has lost its votes, but may have left its service running. Wait until
+        // it has run its `stop` script, or until the script timeout has passed.
         let last_vote = voter.latest_vote(&self.candidacy.name).filter(|vote| vote.released.is_none());
         let is_restarted = |peer: &Peer| {
             last_vote.is_some_and(|vote| vote.holder == peer.name)
@@ -425,8 +427,8 @@ impl Election {
         } else if self.is_removed || ctx.members.local_row().status() != Status::Alive {
             Some(Reason::Excluded)
         } else if self.candidacy.finished_term < self.term {
-            // This member gave up its votes while the script thread was blocked, and that thread has not finished the
-            // term yet.
+            // This member's last term ended while the script thread was blocked, and that thread has not cleaned up
+            // yet.
             Some(Reason::Stalled)
         } else if self.candidacy.rules.voters == Voters::Unset && ctx.members.has_witnessed_nobody() {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
@@ -500,7 +502,8 @@ impl Election {
         } else {
             (Reason::HigherPriority, must_be_steady, HANDOVER_INTERVAL)
         };
-        // The response of a distant member can arrive after the next request has been sent.
+        // Also consider offers in response to slightly older requests, because a distant member's response can arrive
+        // after the next request has been sent.
         let since = self.last_requests.min(ctx.now.minus(successor_head_start(ctx.lease)));
         let (_, priority) = self.group.highest_priority_offer(since, must_be_steady)?;
         if !self.is_outranked_by(priority) || self.yielded.is_some_and(|at| ctx.now < at + interval) {
@@ -514,7 +517,7 @@ impl Election {
         if self.ineligibility_reason(ctx, voter).is_some() {
             return ContestStage::Standby;
         }
-        // Wait briefly for the remaining standby members, because one of them may make a better offer.
+        // Wait briefly for standbys that have not responded yet, because one of them may have a higher priority.
         let may_respond = |peer: &Peer| {
             let is_candidate = peer.can_vote && is_waiting(peer) && !ctx.is_suspected(peer);
             is_candidate && peer.record.responded < Some(self.round_since)
@@ -524,9 +527,8 @@ impl Election {
         {
             return self.stage;
         }
-        // Yield if a better candidate exists. If the previous leader named this member as its successor, consider only
-        // candidates that have been healthy and connected for a while, because that leader has already skipped the
-        // others.
+        // Yield if a better candidate has offered to lead. A named successor yields only to a candidate that has been
+        // healthy and connected for a while, because the previous leader deliberately skipped all others.
         if self.yield_to_better_offer(ctx, self.is_successor).is_some() {
             return ContestStage::Standby;
         }
@@ -555,9 +557,9 @@ impl Election {
 
     /// Returns how long a candidate waits for votes before it gives up.
     ///
-    /// The normal timeout allows two round trips to distant voters, which are needed if a competing candidate has to
-    /// withdraw first. The timeout is shorter if no majority responds, because this member may be unable to receive and
-    /// would tie up votes for nothing. If the responses were merely late, the next candidacy gets the normal timeout.
+    /// Normally, the timeout allows two round trips to distant voters, in case a competing candidate has to withdraw
+    /// first. If no majority responds at all, the timeout is shorter: this member may be unable to receive, and should
+    /// free the votes quickly. If the responses were only late, the next attempt uses the normal timeout again.
     fn candidacy_time(&self, lease: Duration) -> Duration {
         MIN_CANDIDACY_TIME.max(if self.contact_since.is_some() { lease / 2 } else { lease / 4 })
     }

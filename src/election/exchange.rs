@@ -56,9 +56,9 @@ pub struct VotingRules {
     pub priority: u32,
     /// Time that an unreachable leader is given to run its `stop` script before another member takes over.
     pub stop_time: Duration,
-    /// Extra time after the lease for which the votes are held if `stop_time` is not set, so that the leader keeps its
-    /// address through a short pause. Unlike `stop_time`, it is capped at a value that is safe whatever settings the
-    /// other members have.
+    /// Extra time for which voters hold their votes after the lease, so that a short pause does not cost the leader its
+    /// floating address. It applies only if `stop_time` is not set. The resulting hold time is capped, so members can
+    /// safely use different values.
     pub spare_time: Duration,
     /// Maximum run time of each script.
     pub timeout: Duration,
@@ -67,7 +67,8 @@ pub struct VotingRules {
 /// Rule for when a leader's term ends if its votes are not renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TermLimit {
-    /// The term ends with the lease, which leaves the whole `stop_time` to the `stop` script.
+    /// The term ends when the lease expires. The voters hold their votes for another `stop_time`, during which the
+    /// `stop` script runs.
     Lease,
     /// The leader has a floating address and no `stop` script, so the term lasts until the address has to be removed.
     Address,
@@ -121,8 +122,8 @@ impl Observation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArpEvidence {
     pub holder: Holder,
-    /// Lower bound for the arrival time of the latest ARP request or reply from the other host. `None` if none has
-    /// arrived recently.
+    /// Time at which the other host's latest ARP packet arrived. The true time may be later, but never earlier. `None`
+    /// if no packet has arrived recently.
     pub other_seen: Option<Moment>,
     /// Whether ARP requests arrive from a candidate with a lower hardware address than that of this host.
     pub other_goes_first: bool,
@@ -140,13 +141,14 @@ pub enum Holder {
     Other(HardwareAddress),
 }
 
-/// Floating address that the setting `interface` puts on one interface, although its network is only on another one.
+/// Floating address that is configured on the wrong interface: the setting `interface` names one interface, but only a
+/// different one is in the address's subnet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MisplacedAddress {
     pub address: IpAddr,
     /// Name of the interface that the setting `interface` specifies.
     pub named: String,
-    /// Name of the interface that is in the network of the address.
+    /// Name of the interface that is in the subnet of the floating address.
     pub home: String,
 }
 
@@ -157,8 +159,8 @@ pub enum ArpAbility {
     /// The interface has no IP address to use as the sender. RFC 5227 forbids periodic ARP requests without a sender
     /// address.
     NoSource,
-    /// The interface has no IP address to use as the sender, as with `NoSource`. No warning is needed, because the
-    /// floating address is explicitly configured for this interface.
+    /// Same as `NoSource`, but causes no warning, because the operator has explicitly chosen this interface for the
+    /// floating address.
     Waived,
     /// The interface does not use ARP, like a tunnel.
     NoArp,
@@ -212,23 +214,23 @@ pub struct Candidacy {
     pub is_ending: bool,
     /// Checksum of the floating addresses, or 0 if there are none.
     pub address_digest: u32,
-    /// End of the lifetime of the floating address on this host, or zero if the host does not have it. `None` in an
-    /// election without an address.
+    /// Time at which the floating address expires on this host. It is zero if the host does not hold the address, and
+    /// `None` if the election has no floating address.
     pub address_expires: Option<Moment>,
     pub term_limit: TermLimit,
     pub if_stalled: IfStalled,
     pub readiness: Readiness,
     /// Role of this member based on the state of the election's scripts, without regard to the votes.
     pub role: Role,
-    /// Latest term that has completely ended, including its `stop` script. The member keeps renewing its votes until
-    /// this field reaches the current term.
+    /// Number of this member's latest term as leader whose `stop` script has finished. A leader that steps down keeps
+    /// renewing its votes until this number equals its current term.
     pub finished_term: u32,
     /// Results of the ARP requests for the current floating addresses, one for each interface that this member has
     /// tested.
     pub observations: Vec<Arc<Observation>>,
     pub arp_evidence: ArpEvidence,
-    /// Time at which a script of a rollout last ended on this host. The script may have cut the host off from the
-    /// voters, so connectivity has to be tested again.
+    /// Time at which a `serf run` rollout script last finished on this host. The script may have broken the network
+    /// connection to the voters, so earlier connectivity tests no longer count.
     pub retest_from: Moment,
     pub details: CandidacyDetails,
 }
@@ -250,7 +252,7 @@ pub struct CandidacyDetails {
 /// Result of the test whether this member reaches a majority of the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TestedReach {
-    /// Value of [`Candidacy::retest_from`] that has triggered this test.
+    /// Time from which the result is valid: the [`Candidacy::retest_from`] value for which the test was run.
     pub since: Moment,
     pub is_isolated: bool,
 }
@@ -263,9 +265,8 @@ pub struct ElectionResult {
     pub term: u32,
     /// Time for which a vote is valid after its request was sent.
     pub lease: Duration,
-    /// End of the current term according to its [`TermLimit`]. The `stop` script has to start at this time. In an
-    /// election without an address, a renewal of the lease sends no notification, so fetch the current value before
-    /// acting on it.
+    /// Time at which the current term ends (see [`TermLimit`]) and the `stop` script must start. Read the latest value
+    /// before acting on it: in an election without a floating address, `Scripts` is not notified of lease renewals.
     pub lease_until: Moment,
     /// Reason why this member is stepping down as the leader. It is set from the end of the term until the `stop`
     /// script has ended.
@@ -277,16 +278,16 @@ pub struct ElectionResult {
     /// Number of times that the other host of a two-host election (`pair`) was also a leader, and stepped down in
     /// favour of this member.
     pub former_rivals: u32,
-    /// Whether another member is known to be the leader. A change of this field triggers a notification only in an
-    /// election with a floating address.
+    /// Whether another member is known to be the leader. `Scripts` is notified of a change only if the election has a
+    /// floating address.
     pub has_other_leader: bool,
     /// Whether this member leads a two-host election (`pair`) or is stepping down from it, and the other host has
     /// offered to lead.
     pub has_ready_partner: bool,
     /// Role to publish in the tag of the election.
     pub role: Role,
-    /// Whether this member grants votes. It is false during the voting delay after the agent starts. `role` does not
-    /// always reveal the delay, for example while the role is `failed` or `maintenance`.
+    /// Whether this member grants votes. For a short time after its start, an agent does not vote. `role` alone cannot
+    /// show this, because `failed` and `maintenance` take precedence over `starting`.
     pub grants_votes: bool,
     /// Result of the connectivity test. `None` while a requested test is still in progress.
     pub reach: Option<TestedReach>,

@@ -10,12 +10,11 @@ use std::time::Duration;
 /// lower priority.
 pub(super) const STEADY_TIME: Duration = Duration::from_secs(5);
 
-/// Returns how long the other candidates wait for a successor that the previous leader has named, before they request
-/// votes themselves.
+/// Returns how long the other candidates hold back after the previous leader has named a successor. The time covers one
+/// round trip: the leader's release message to the successor, and the successor's vote requests to the voters.
 ///
-/// The wait covers one round trip: the release travels to the successor, and the successor's vote requests travel back.
-/// For the same reason, a member's offer to lead is ignored if the response took longer than this time. Such a member
-/// would lose to a nearer candidate, which would then yield to the same offer again.
+/// An offer to lead is ignored if its round trip took longer than this time. Such a distant member would always lose
+/// the race to a nearer candidate, which would then hand over to it again, in an endless loop.
 pub(super) fn successor_head_start(lease: Duration) -> Duration {
     lease / 4
 }
@@ -90,9 +89,8 @@ impl Electorate {
             let published = ResultTag::parse_role(&voter_tag(row, election)?);
             let role = published.unwrap_or(Role::Witness);
             let has_failed = row.status() == Status::Failed;
-            // If `voters` is set, treat a member that is already failed when first seen as replaced. This process
-            // cannot tell whether another member has joined in its place, and `voters` fixes the size of the group
-            // anyway.
+            // This process cannot tell whether a member that was already failed when first seen has been replaced.
+            // Assume that it has if the setting `voters` is set, because that setting fixes the group size anyway.
             let is_replaced = has_failed && candidacy.rules.voters != Voters::Unset;
             let new = PeerRecord { since: now, role_since: now, is_replaced, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| {
@@ -116,14 +114,14 @@ impl Electorate {
             })
         });
         self.peers = peers.collect();
-        // In a two-host election (`pair`), a failed host may be acting as a second leader. So keep it as a voter, which
-        // is still sent requests, until another host has taken its place.
+        // In a two-host election (`pair`), a host that is listed as failed may be running as a second leader. Keep
+        // sending it vote requests until a new host has replaced it.
         if candidacy.rules.voters == Voters::Pair {
             let has_partner = self.peers.iter().any(|peer| !peer.has_failed);
             self.peers.iter_mut().for_each(|peer| peer.record.is_replaced = peer.has_failed && has_partner);
         }
-        // A replacement can also have a different address. If the configured number of voters is alive, a voter that
-        // joined after another one failed is considered its replacement.
+        // Detect failed voters that were replaced by a host with a different address. If as many voters are alive as
+        // configured, a failed voter counts as replaced once a new voter has joined after its failure.
         if candidacy.rules.voters.count().is_some_and(|voters| self.num_alive() >= voters) {
             let newest = self.voters().filter(|peer| !peer.has_failed).map(|peer| peer.record.since).max();
             for peer in self.peers.iter_mut().filter(|peer| peer.has_failed) {

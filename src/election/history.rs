@@ -39,7 +39,7 @@ pub(super) struct Sighting {
     pub(super) leader: Option<NodeName>,
     /// Whether this member has won the votes, and waits for its address or its `start` script.
     pub(super) is_taking_over: bool,
-    /// Time and cause to record if this member's own term has just ended. Ignored in all other cases.
+    /// Time at which this member's own term as leader ended, and the cause. Used only if that term has just ended.
     pub(super) own_end: (Moment, Cause),
     /// Whether this member cannot reach a majority of the voters. Always false in a two-host election (`pair`), which
     /// needs no majority.
@@ -62,8 +62,8 @@ struct Term {
     has_ended: bool,
 }
 
-/// Deadlines until which the latest leader change is not logged yet. The delay gives the former leader's tags time to
-/// reveal the cause, and a successor time to appear.
+/// Deadlines for logging the latest leader change. Logging is delayed to wait for two details: the successor, and the
+/// former leader's updated tags, which show why it stepped down.
 #[derive(Debug)]
 struct Unsettled {
     tags_until: Moment,
@@ -74,8 +74,8 @@ struct Unsettled {
 pub(super) struct History {
     /// `None` before the first step.
     since: Option<Moment>,
-    /// Leader changes, oldest first. One more entry is kept than is shown, because the last entry is removed again if
-    /// it records a vacancy that turns out to be brief.
+    /// Leader changes, oldest first. The list holds one more entry than is displayed. The spare entry is needed because
+    /// the newest entry, "no leader", is removed again if a new leader appears quickly.
     changes: Vec<Change>,
     term: Option<Term>,
     /// Sender of the latest request that claims the leadership.

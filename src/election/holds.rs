@@ -71,11 +71,12 @@ pub(super) struct Holds {
 }
 
 impl Holds {
-    /// Returns how long the next requests ask the voters to hold their votes, for a member whose floating address
-    /// expires at `expires`. `usual` is the hold time of an election without an address.
+    /// Returns how long voters are asked to hold their votes in an election with a floating address. `expires` is the
+    /// time at which the address expires, and `usual` is the normal hold time.
     ///
-    /// The minimum lifetime of an address can exceed a short lease, so renewing the address needs a longer hold time.
-    /// The leader asks for it only when a renewal is due, which keeps the average failover time low.
+    /// The address must never outlive the votes, but Linux enforces a minimum address lifetime. With a short lease, the
+    /// leader therefore needs a longer hold time to renew the address. It asks for one only when a renewal is due,
+    /// because longer holds slow down failover.
     pub(super) fn hold_time_for_address(
         &self,
         usual: Duration,
@@ -86,17 +87,18 @@ impl Holds {
         if now + lease * 5 / 8 <= expires {
             return usual;
         }
-        // The hold time counts from the request, but the address is renewed only after the responses have arrived.
+        // Add time for the responses to arrive. The hold time starts when the request is sent, but the address can be
+        // renewed only after the votes are in.
         let round_trip = self.last_quorum.map_or(lease / 8, |(_, round_trip)| round_trip);
         let time_to_renew = address_vote_interval(lease) / 2 + round_trip * 2;
-        // Cap the extended hold time at the startup voting delay. A voter that restarts forgets its vote and waits only
-        // for that delay, so a longer hold time would be unsafe.
+        // Never extend the hold time beyond `MIN_STARTUP_VOTING_DELAY`. A restarted voter has forgotten its vote, and
+        // may vote for another candidate after that delay.
         usual.max(MIN_STARTUP_VOTING_DELAY.min(ADDRESS_HOLD + time_to_renew))
     }
 
     pub(super) fn record_request(&mut self, hold: Duration, lease: Duration, now: Moment) {
-        // Shorten the recorded expiry if `stop_time` has been lowered. A voter that restarts then waits only for the
-        // new, shorter hold time before it votes again.
+        // If `stop_time` has been lowered, stop relying on votes that were granted for the old, longer hold time. A
+        // voter that restarts now waits only for the new hold time before it votes again.
         self.until = self.until.min(now + hold.max(MIN_STARTUP_VOTING_DELAY));
         self.requests.retain(|(sent, _)| now.since(*sent) <= lease);
         self.requests.extend((!hold.is_zero()).then_some((now, now + hold)));
@@ -108,8 +110,9 @@ impl Holds {
         self.record_quorum(quorum_at, now);
     }
 
-    /// Records that a quorum has granted requests that were sent at or after `quorum_at`. Votes that arrive after the
-    /// earlier ones have expired do not count, because another term may have begun in between.
+    /// Extends the time for which the votes are held, because a quorum has granted requests sent at or after
+    /// `quorum_at`. Does nothing if the previous votes have already expired, because another member may have led in the
+    /// meantime.
     pub(super) fn record_quorum(&mut self, quorum_at: Option<Moment>, now: Moment) {
         let is_recorded = |at: &Moment| self.requests.first().is_some_and(|(sent, _)| sent <= at);
         let Some(at) = quorum_at.filter(is_recorded).filter(|_| now <= self.until) else { return };

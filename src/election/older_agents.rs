@@ -34,14 +34,14 @@ pub(super) fn may_lead_without_votes(peer: &Peer) -> bool {
     !peer.can_vote && peer.role.claims_leadership()
 }
 
-/// Returns whether a peer's vote or ack counts towards the majority that a candidate needs before it claims the
-/// leadership through its tag.
+/// Returns whether a peer counts towards the majority in a group with older agents, whose ping acks stand in for votes.
+/// With such a majority, a candidate may announce in its tag that it is taking over.
 pub(super) fn counts_for_claim(peer: &Peer) -> bool {
     !peer.has_failed && peer.role != Role::Isolated
 }
 
-/// Returns the next stage of a candidacy that votes alone cannot decide. The member remains a candidate while another
-/// member may still be the leader.
+/// Returns the next stage of a candidate whose group includes older agents that cannot vote. Votes cannot rule out a
+/// second leader there, so the candidate waits as long as another member may still be leading.
 pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepContext<'_>) -> ContestStage {
     let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
     // When a partition heals, members are marked alive one by one. A member that responds but is still listed as failed
@@ -69,12 +69,12 @@ pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepC
     }
 }
 
-/// Returns the minimum time between publishing the role `changing` and running the `start` script. The delay gives
-/// an existing leader time to ping all members, including those whose tables are outdated after a disconnect.
+/// Returns how long a new leader waits between announcing the role `changing` and running the `start` script. In this
+/// time, an existing leader can ping all members and make itself known, even to members with outdated tables.
 ///
-/// If a voter has failed, the delay is longer, so that it covers the rest of that voter's lease. A leader that refuses
-/// all connections is declared failed after only `crash_patience`, but may keep leading until its lease ends. In
-/// earlier releases, the lease is three probe intervals.
+/// If a voter has failed, the wait also covers the rest of its lease, because it may be the old leader. A host that
+/// refuses all connections is declared failed after only `crash_patience`, but may keep leading until its lease ends.
+/// In earlier releases, the lease is three probe intervals.
 fn claim_delay(group: &Electorate, ctx: &StepContext<'_>) -> Duration {
     let config = ctx.members.config();
     let delay = CLAIM_DELAY + config.probe_interval / 4;
@@ -112,9 +112,9 @@ impl Pings {
         members: &Members,
     ) -> Option<(NodeName, Moment, bool)> {
         let (_, node, sent) = self.0.swap_remove(self.0.iter().position(|(known, ..)| *known == ack.seq_no)?);
-        // Do not count an ack with a digest if the table lists its sender with HashiCorp's dialect. Only native agents
-        // send digests, and they are listed with HashiCorp's dialect only after they have stopped. So the sender has
-        // restarted, and may now be voting for another candidate.
+        // Do not count the ack as a vote if its sender has restarted, because it may now be voting for another
+        // candidate. A digest reveals the restart: only native agents send digests, and the table lists a native agent
+        // with HashiCorp's dialect only after that agent has stopped.
         let is_outdated = |row: &Row| ack.digest.is_some() && !row.versions.supports_native_dialect();
         let counts = members.is_plausible_sender(&node, from) && !members.row(&node).is_some_and(is_outdated);
         Some((node, sent, counts))

@@ -22,17 +22,17 @@ use crate::model::{Moment, NodeName};
 use crate::wire::ballot::Precedence;
 use std::time::Duration;
 
-/// Maximum age of the evidence that the floating address is free, when a host takes the address without the other
-/// host's vote. The evidence is an unanswered ARP request, or the leader's release of its votes. If it is older, the
-/// other host may have taken the address since.
+/// Maximum time for which a host assumes that the floating address is still free, after an ARP request went unanswered
+/// or the leader released its votes. Within this time, the host may take the address without the other host's vote.
+/// Later, the other host may already have taken it.
 const MAX_EVIDENCE_AGE: Duration = Duration::from_millis(500);
 
 /// Minimum time for which a candidate waits for the other host, which may have become a candidate at the same time.
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
 
-/// Time for which a candidate defers to the host with the lower hardware address, if only ARP packets get through
-/// between the hosts. It is longer than an agent needs from its first ARP request to a takeover, so that two hosts that
-/// boot together do not both take over.
+/// Head start for the host with the lower hardware address, when the two hosts see each other only through ARP. It
+/// keeps two hosts that boot together from both taking over. It must exceed the time that an agent needs from its first
+/// ARP request to a takeover.
 const HEAD_START: Duration = Duration::from_secs(4);
 
 /// Time for which the other host must send ARP packets without responding to election messages before a firewall
@@ -55,7 +55,8 @@ struct Request {
 pub(super) enum Rival {
     /// The other host has claimed to be the leader.
     Named(NodeName),
-    /// The other host has answered ARP requests, or may have been in the middle of its `start` script.
+    /// The other host was probably a second leader: it has answered ARP requests for the floating address, or may have
+    /// been running its `start` script.
     Suspected,
 }
 
@@ -138,19 +139,20 @@ impl Pair {
             && !ctx.check_due_or_schedule(round_since + HEAD_START);
         let is_vacant = match candidacy.arp_evidence.holder {
             Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
-            // Without an ARP test, assume that the address is free only if the other host is silent. If that host
-            // responds but withholds its vote, another program may have put the address on it.
+            // This host cannot probe the address with ARP, so assume that it is free only if the other host is silent.
+            // A host that responds but refuses to vote may have been given the address by another program.
             Holder::Untestable => !has_recent_response(group, ctx),
             Holder::Untested | Holder::Other(_) => false,
         };
         has_listened && is_vacant && !must_wait && ctx.check_due_or_schedule(round_since + RESPONSE_TIME)
     }
 
-    /// Checks whether a second leader exists that takes precedence. If so, returns how long this leader waits before it
-    /// steps down.
+    /// Returns how long this leader waits before it steps down in favour of a second leader. Returns `None` if there is
+    /// no second leader, or if this one takes precedence.
     ///
-    /// If this leader stays, it announces the address again, because clients may have switched to the other leader.
-    /// That happens when the other leader releases its votes, or in this function if the other leader does not respond.
+    /// The leader that stays has to announce the floating address again, because clients may have switched to the other
+    /// host. If the other host does not respond, this function requests the announcement. Otherwise `handle_release`
+    /// does.
     pub(super) fn time_until_yielding_to_second_leader(
         &self,
         candidacy: &Candidacy,
@@ -165,9 +167,9 @@ impl Pair {
         if answers && candidacy.arp_evidence.other_goes_first {
             return Some(ctx.lease / 2);
         }
-        // Stay the leader and announce the address again. This includes a second leader that sends requests, but
-        // responds neither to election messages nor to ARP: it may be unable to receive anything, and so could not
-        // serve the clients.
+        // Remain the leader, and announce the address again if there is any sign of a second leader. Never yield to a
+        // host that sends vote requests but answers neither election messages nor ARP. That host probably cannot
+        // receive anything, so it could not serve clients.
         if answers || self.other_leader().is_some() {
             group.request_address_announcement();
         }
@@ -228,9 +230,9 @@ impl Pair {
     }
 }
 
-/// Returns whether this host of a two-host election must withhold its vote. It does so if another program has put the
-/// floating address on this host, or if that has not been checked yet. Without the vote, the other host tests the
-/// address with ARP before it takes over.
+/// Returns whether this host must refuse to vote in a two-host election. It refuses if another program has put the
+/// floating address on this host, or if the agent has just started and not checked yet. The refusal forces the other
+/// host to probe the address with ARP before it takes over.
 pub(super) fn must_withhold_vote(candidacy: &Candidacy) -> bool {
     let reasons = [Reason::AgentStarted, Reason::Address(AddressObstacle::TakenByProgram)];
     candidacy.rules.voters == Voters::Pair && reasons.map(Readiness::Excluded).contains(&candidacy.readiness)

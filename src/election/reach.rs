@@ -22,7 +22,8 @@ pub(super) enum Reach {
 #[derive(Debug, Default)]
 pub(super) struct ReachTest {
     pub(super) result: Reach,
-    /// Send time of the first request after a majority last responded. `None` if no request has been sent since.
+    /// Time at which the current connectivity test sent its first request. `None` if no test is in progress. A test
+    /// ends when a majority has responded.
     open_since: Option<Moment>,
     /// Send time of the earliest request on which `result` is based.
     pub(super) valid_from: Moment,

@@ -40,7 +40,8 @@ pub enum Reason {
     StopNotLaunched,
     /// The thread that runs scripts and manages floating addresses is blocked.
     Stalled,
-    /// The votes left too little time to run the `start` script or to add the address.
+    /// The votes arrived so late that they would expire before the `start` script could run or the address could be
+    /// added.
     LateVotes,
     /// The kernel refused to add the floating address, for a reason that the checks before the candidacy
     /// (`AddressObstacle`) do not detect.

@@ -24,19 +24,19 @@ pub(super) fn begin_release(election: &mut Election, now: Moment) {
     election.release = Some(Release { successor, ends_term, since: now, next: now });
 }
 
-/// Returns the voter with the highest priority among those that have offered to lead. `asked` is the send time of this
-/// member's last vote requests, and only offers from shortly before that time or later are considered.
+/// Picks the successor: the voter with the highest priority among those that have recently offered to lead. `asked` is
+/// the time at which this member last requested votes.
 fn choose_successor(
     election: &mut Election,
     asked: Moment,
     ends_term: bool,
     must_be_steady: bool,
 ) -> Option<NodeName> {
-    // Also accept offers from slightly earlier responses, because the responses to the latest requests may still be in
+    // Include offers from the responses to slightly earlier vote requests, because the latest responses may still be in
     // flight.
     let since = asked.minus(election.result.lease / 3);
-    // A candidate that has not won proposes a successor only if the successor outranks it. Otherwise two
-    // candidates that cannot win would keep proposing each other.
+    // A leader may name any successor, but a losing candidate names only one that outranks it. Otherwise two candidates
+    // that cannot win would name each other forever.
     let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);
     let best = election.group.highest_priority_offer(since, must_be_steady).filter(is_better);
     // In a two-host election, name no successor if another program may have put the address on this host. A named
@@ -54,8 +54,8 @@ fn choose_successor(
 fn replace_withdrawn_successor(election: &mut Election, now: Moment) {
     let Some(Release { successor: Some(name), ends_term, since, .. }) = &election.release else { return };
     let has_withdrawn = election.group.peer(name).is_none_or(|peer| peer.record.offer.is_none());
-    // Replace the successor only during its head start. After that, the other candidates begin to request votes, and a
-    // new successor would only compete with them.
+    // Name a new successor only while the other candidates are still waiting for the old one. Afterwards, they request
+    // votes themselves, and a new successor would only compete with them.
     if has_withdrawn && now < *since + successor_head_start(election.result.lease) {
         let successor = choose_successor(election, election.last_requests.min(*since), *ends_term, false);
         if let Some(release) = &mut election.release {

@@ -16,20 +16,20 @@ use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use crate::model::{Moment, Role};
 
-/// Marks this member as ineligible if the script thread has been blocked for too long, and gives up the leadership
-/// where that is safe. `unanswered_since` is the time of the oldest election result that the thread has not
-/// acknowledged.
+/// Stops this member from being a candidate if the thread that runs the scripts has been blocked for too long. A leader
+/// also gives up its votes if that is safe. `unanswered_since` is the time since which the thread has not acknowledged
+/// an election result.
 pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ctx: &StepContext<'_>) {
-    // Also check for another leader. In a two-host election, the other host can take over on its own while this
-    // member's vote for itself is still valid.
+    // This member's term is also over if another leader is known. In a two-host election, the other host can take over
+    // alone before this member's lease has expired.
     let has_term = election.stage == ContestStage::Leader
         && ctx.now < election.term_end()
         && election.pair.other_leader().is_none();
     let candidacy = &mut election.candidacy;
     let is_needless = match (election.stage, candidacy.if_stalled) {
         (ContestStage::Standby, _) => matches!(candidacy.readiness, Readiness::Excluded(_)),
-        // Without a floating address, a blocked script thread does no harm, because whatever the `start` script has set
-        // up stays in effect.
+        // A leader without a floating address can ignore the blocked thread. It has no address to renew, and the
+        // service that its `start` script has started keeps running.
         (_, IfStalled::KeepVotes) => candidacy.address_expires.is_none(),
         (_, IfStalled::GiveUpVotes) => false,
     };
@@ -37,7 +37,8 @@ pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ct
     if is_needless || !ctx.check_due_or_schedule(since + ctx.lease) {
         return;
     }
-    // These values are temporary. The script thread overwrites them with its next `Candidacy` message when it recovers.
+    // Override the state that the blocked script thread last reported. When the thread recovers, its next `Candidacy`
+    // message replaces these values.
     candidacy.readiness = Readiness::Excluded(Reason::Stalled);
     match candidacy.if_stalled {
         IfStalled::GiveUpVotes if has_term => {}
@@ -55,8 +56,8 @@ pub(super) fn lets_votes_expire(election: &Election) -> bool {
         && election.candidacy.if_stalled == IfStalled::GiveUpVotes
 }
 
-/// Returns whether this member must now release the votes of a term that ended because the script thread was blocked.
-/// The release is due once that thread has finished the term.
+/// Returns whether this member still has to release the votes of its last term. If a term ends while the script thread
+/// is blocked, the release is postponed until that thread has recovered and cleaned up.
 pub(super) fn owes_release(election: &Election, ctx: &StepContext<'_>) -> bool {
     let is_unreleased = election.stage == ContestStage::Standby && election.release.is_none();
     let may_be_held = ctx.now < election.lease_until + election.vote_hold_time(ctx.lease);

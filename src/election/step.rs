@@ -38,9 +38,8 @@ impl StepContext<'_> {
         self.check_due_or_await_step(time, Duration::ZERO)
     }
 
-    /// Returns whether `time` has passed. If not, schedules a step for `time + patience` at the latest. This slack lets
-    /// routine messages go out together with the next vote renewal, which saves a wake-up on both the sender and the
-    /// receiver.
+    /// Returns whether `time` has passed. If not, schedules a wake-up no later than `time + patience`. The slack lets
+    /// routine messages be sent together with the next vote renewal, so that sender and receiver wake up less often.
     pub(super) fn check_due_or_await_step(&self, time: Moment, patience: Duration) -> bool {
         if self.now < time {
             self.next.set(self.next.get().min(time + patience));

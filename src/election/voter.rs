@@ -6,9 +6,9 @@ use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Minimum delay between the start of the agent and its first vote. It equals the default lease plus the default
-/// `stop_time`. Even if this agent is configured with shorter times, it may have voted for a candidate with the default
-/// settings before it restarted, and that vote has to expire first.
+/// Minimum time after startup during which the agent does not vote, so that any vote from before the restart can
+/// expire. The value is the default lease plus the default `stop_time`. It applies even if this agent's settings are
+/// shorter, because the vote may have gone to a candidate with the default settings.
 pub(super) const MIN_STARTUP_VOTING_DELAY: Duration = Duration::from_secs(3);
 
 /// The most recent vote that this member has cast in an election.
@@ -22,8 +22,8 @@ pub(super) struct Vote {
     is_granted: bool,
     /// Set once the candidate has released the vote. The value determines how soon this member may become a candidate.
     pub(super) released: Option<Precedence>,
-    /// Value that `until` had when a reload removed the election from the configuration. `None` if the election has not
-    /// been removed.
+    /// Expiry time of this vote at the moment when a config reload removed its election. `None` while the election is
+    /// configured.
     retired: Option<Moment>,
 }
 
@@ -60,9 +60,9 @@ impl Voter {
         self.started + startup_voting_delay(hold)
     }
 
-    /// Returns when the vote expires that this member has reserved for the leader but cannot grant yet. This happens
-    /// after a restart: the member must first wait out the leader's hold time, which can be longer than its own, for
-    /// example on a witness.
+    /// Returns the expiry time of a vote that is reserved for the leader but not yet granted. A restarted member only
+    /// reserves its vote until it has been running for the hold time that the leader requests. That time can exceed the
+    /// member's own startup delay, for example on a witness.
     pub(super) fn reserved_until(&self, election: &Text) -> Option<Moment> {
         self.latest_vote(election).filter(|vote| !vote.is_granted).map(|vote| vote.until)
     }
@@ -79,11 +79,13 @@ impl Voter {
         }
     }
 
-    /// Returns when this member's last vote in `election` expires. If it has not voted in this election yet, returns
-    /// the latest expiry of its votes in removed elections, because a reload may have merely renamed one of them.
+    /// Returns when this member's last vote in `election` expires.
+    ///
+    /// If there is no such vote, the election may be an old one that a config reload has renamed. To avoid voting
+    /// twice, the votes in all removed elections are then used instead.
     fn last_vote_end(&self, election: &Text) -> Moment {
-        // Cap the wait for removed elections. This member keeps voting in a removed election as long as it has the
-        // election's tag, so that vote might never expire.
+        // Wait at most `MAX_STOP_TIME` longer for a vote in a removed election. This member keeps renewing such a vote
+        // while it still has that election's tag, so the wait could otherwise be endless.
         let retired = || {
             self.votes.values().filter_map(|vote| Some(vote.until.min(vote.retired? + MAX_STOP_TIME))).max()
         };
@@ -109,8 +111,8 @@ impl Voter {
         let is_bound = renewed.is_none() && now < self.last_vote_end(&request.election);
         let is_granted =
             renewed.is_some_and(|vote| vote.is_granted) || now >= self.startup_delay_end(hold.max(own_hold));
-        // During its startup delay, an agent cannot grant its vote, but reserves it for the current leader. Otherwise
-        // many new members could together elect a second leader once their delays end.
+        // An agent that has just started cannot vote yet, but it reserves its vote for the current leader. Without the
+        // reservation, a group of new members could elect a second leader as soon as they may vote.
         let is_from_leader = matches!(request.kind, BallotKind::Request { confirmed_ms: Some(_), .. });
         if hold.is_zero() || is_outdated || is_bound || !is_granted && !is_from_leader {
             return false;

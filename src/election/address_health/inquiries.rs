@@ -19,7 +19,7 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
     let confirmed = election.confirmed.unwrap_or(Moment::ZERO);
     election.address_health.is_vacant =
         ctx.now >= confirmed + election.vote_hold_time(ctx.lease) + VACANCY_TIME;
-    // If this member gave up its addresses in an earlier term, clear that flag when it becomes the leader again.
+    // When this member wins a new term, forget that it once stepped down because its addresses were unreachable.
     election.address_health.has_given_up &=
         election.stage != ContestStage::Leader || election.round_since <= confirmed;
     let is_pair = election.is_pair();
@@ -32,8 +32,8 @@ pub(in crate::election) fn update_address_health(election: &mut Election, ctx: &
         address_health.leader_hardware = LeaderHardware::Unreported;
     }
     let others = || group.voters().filter(|peer| peer.role != Role::Witness);
-    // In a pair (a two-host election), treat the leader as absent as soon as its vote requests stop. This starts the
-    // ARP test for a takeover early, so that the result is ready when the leader's votes expire.
+    // In a two-host election, start to probe the floating address with ARP as soon as the leader's vote requests stop.
+    // The result is then ready for a takeover when the leader's votes expire.
     let is_heard =
         |name: &NodeName| name == ctx.members.local_name() || !is_pair || pair.other_leader().is_some();
     let leader = leader.filter(is_heard);
@@ -107,8 +107,8 @@ pub(in crate::election) fn handle_ballot(
             election.address_health.handle_summary(&ballot.from, sent, &summary);
             Vec::new()
         }
-        // The leader has forwarded another candidate's summary. Releases before 1.5.0 ignore this message, because it
-        // carries the leader's process id instead of the receiver's.
+        // The leader has forwarded another candidate's ARP results. This is safe to send to releases before 1.5.0: they
+        // accept a summary only if it carries their own process id, and this one carries the leader's.
         BallotKind::ArpSummary { summary, .. } if election.leader(now) == Some(&ballot.from) => {
             election.address_health.handle_forwarded_summary(&summary);
             Vec::new()

@@ -85,8 +85,8 @@ impl Election {
         };
         let cause = match (reason, exclusion) {
             (Reason::Excluded | Reason::CheckNotPassing, Some(cause)) => cause.clone(),
-            // The exact cause is unknown here. An election without an address or a script is removed immediately,
-            // before a `Candidacy` message could report the cause.
+            // Either a shutdown or a reload has removed the election. The exact cause is unknown, because an election
+            // without an address or a script is removed before the script thread can report it.
             (Reason::Excluded, None) if self.is_removed => Cause::Withdrawn,
             _ => Cause::Other(reason),
         };
