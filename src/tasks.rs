@@ -89,13 +89,14 @@ pub struct ScriptConfig {
     /// Whether the agent is leaving or stopping. A stopping agent withdraws from its elections and starts no new jobs,
     /// even after a reload.
     pub is_stopping: bool,
-    /// Whether only cluster hosts can send events to the agent, which scripts require in order to use `serf as-root`.
-    /// Once the agent has been unprotected, it is treated as unprotected until it restarts.
+    /// Whether the agent is protected against events from hosts outside the cluster. Scripts may use `serf as-root`
+    /// only if it is. Once the protection has been off, it stays off until the agent restarts.
     pub protection: Protection,
 }
 
 impl ScriptConfig {
-    /// Returns whether the configuration may need any process. An election can need one even without scripts.
+    /// Returns whether the agent may have to spawn processes with this configuration. Any election may require that,
+    /// even one that has no scripts.
     pub fn needs_processes(&self) -> bool {
         !self.handlers.is_empty()
             || self.checks.iter().any(|check| matches!(check.method, CheckMethod::Script(_)))
@@ -108,7 +109,8 @@ impl ScriptConfig {
 pub enum ScriptInput {
     Event(Arc<Event>),
     Job(JobEvent),
-    /// Result of the attempt to store [`Scripts::drains`]. It is sent after the tags have been announced.
+    /// Result of writing [`Scripts::drains`] to disk. This input arrives after the resulting tags have been announced
+    /// to the cluster.
     DrainsWritten(DrainWrite),
     /// An operator has deleted the tag of this check, which ends a drain of the check.
     EndDrain(Text),
@@ -123,17 +125,17 @@ pub struct Scripts {
     jobs: ScriptJobs,
     checks: BTreeMap<Text, CheckSchedule>,
     elections: BTreeMap<Text, ElectionSchedule>,
-    /// Elections whose `stop` script has failed, and that have no entry in `elections`. Either the election has been
-    /// removed, or it was inherited from the previous agent process and is not configured yet. See
+    /// Elections whose `stop` script has failed, but which have no entry in `elections` to record that. Either a reload
+    /// has removed the election, or the failure dates from before a restart and the election is not configured yet. See
     /// [`Scripts::stuck_elections`].
     stuck_without_schedule: BTreeSet<Text>,
     arp_budget: ArpBudget,
     maintenance: BTreeSet<Text>,
     /// See [`ScriptConfig::is_stopping`].
     is_stopping: bool,
-    /// State of the checks that was last reported to the member.
+    /// State of the health checks in the last `Action::Report`, kept to detect changes.
     reported_checks: BTreeMap<Text, CheckFacts>,
-    /// State of the elections that was last reported to the member. `None` before the first report.
+    /// State of the elections in the last `Action::Report`, kept to detect changes. `None` before the first report.
     reported_voter_states: Option<Vec<VoterState>>,
     /// Actions for the next call of [`Scripts::tick`].
     actions: Vec<Action>,
@@ -207,9 +209,8 @@ impl Scripts {
         self.handlers.turns.begin_exit(now);
     }
 
-    /// Returns whether a handler is waiting for another handler, with a timeout after which it starts anyway. A
-    /// stopping agent must not exit during such a wait. That includes a wait for a job of `serf run`, even though the
-    /// job itself can continue without the agent.
+    /// Returns whether an event handler is waiting for another handler or for a job of `serf run`. Every such wait has
+    /// a timeout. A stopping agent must not exit before the wait ends, because the waiting handler would never run.
     pub fn has_handler_waiting_for_turn(&self) -> bool {
         self.handlers.turns.next_release() < Moment::NEVER
     }
@@ -292,8 +293,7 @@ impl Scripts {
         std::mem::take(&mut self.handlers.dropped)
     }
 
-    /// Records events that were dropped before they got here because the channel was full, so that their names are
-    /// logged.
+    /// Logs the names of events that were dropped because the channel to the handler thread was full.
     pub fn record_refused_events(&mut self, events: EventSummary) {
         self.handlers.drop_log.add_all(DropReason::ChannelFull, events);
     }
@@ -350,8 +350,8 @@ impl Scripts {
             ScriptId::Job(job, part) => {
                 if self.jobs.belongs_to_rollout(*job) {
                     self.elections.values_mut().for_each(|election| election.retest_from = now);
-                    // Report the state of the elections before the outcome, because the caller asks for that state as
-                    // soon as it receives the outcome.
+                    // Report the election state before the script's outcome. The rollout's coordinator queries the
+                    // election state as soon as it receives the outcome, and must not get a stale answer.
                     let report = self.report_voter_states();
                     self.actions.extend(report);
                 }
@@ -370,8 +370,8 @@ impl Scripts {
         }
     }
 
-    /// Records the exit of a program that a `stop` script started and left running. If this member has become the
-    /// leader in the meantime, that program may have undone the `start` script, so `start` runs again.
+    /// Records that a process left behind by a `stop` script has exited. If this member has become the leader in the
+    /// meantime, that process may have undone the work of `start`, so `start` runs again.
     pub fn finish_late_stop(&mut self, election: &Text, now: Moment) {
         if let Some(election) = self.elections.get_mut(election) {
             election.repeat_start(now);
@@ -396,9 +396,8 @@ impl Scripts {
     /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
     pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
         let mut actions = std::mem::take(&mut self.actions);
-        // The handlers are ticked twice. This first tick removes expired queries that would block a job. The second
-        // tick, at the end of this function, starts the events that were queued behind a job that has just been
-        // abandoned.
+        // Tick the handlers before the jobs, to remove expired queries that would block a job. The handlers are ticked
+        // again at the end of this function, because a job that is abandoned in between unblocks the events behind it.
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
         self.jobs.tick(&self.handlers, now, &mut actions);
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
@@ -494,8 +493,9 @@ impl Scripts {
         checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value)).collect_map()
     }
 
-    /// Returns the drains that have to survive a restart of the agent. The caller stores them when [`DrainFile`]
-    /// requests it, announces the tags, and then reports the write with [`ScriptInput::DrainsWritten`].
+    /// Returns the checks that `serf run -drain` has taken out of service, which must survive a restart. When
+    /// [`DrainFile`] asks for a write, the caller must store them, announce the tags, and then send
+    /// [`ScriptInput::DrainsWritten`].
     pub fn drains(&self) -> &DrainMap {
         self.jobs.drains()
     }

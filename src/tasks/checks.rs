@@ -43,7 +43,7 @@ pub struct Check {
 /// Result of a check, counting only the executions that began after a given time.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RecentResult {
-    /// No such execution has produced a result yet.
+    /// No execution that began after the given time has produced a result yet.
     Pending,
     /// The check has passed as many times in a row as the setting `successes` requires.
     Passing,
@@ -80,7 +80,7 @@ pub(super) struct CheckSchedule {
     streak: u32,
     /// Start times of the latest consecutive executions that have passed. At most `successes` times are kept.
     good_starts: VecDeque<Moment>,
-    /// Time until which a rollout watches the check.
+    /// Time until which the check runs at a shorter interval, because a rollout is monitoring it.
     watched_until: Moment,
 }
 
@@ -91,8 +91,8 @@ impl CheckSchedule {
 
     /// Applies a new configuration. A changed check runs at once, and keeps its state until enough new results agree.
     pub(super) fn configure(&mut self, config: Option<&Check>) {
-        // Discard the old output when the method changes. Who may read a check's output depends on the method, so the
-        // output of a script must not be shown as that of a network check.
+        // Discard the old output when the check's method changes. Read-only clients may see the output of HTTP and TCP
+        // checks but not that of scripts, so a leftover script output could leak.
         if self.config.as_ref().map(|it| &it.method) != config.map(|it| &it.method) {
             self.output.clear();
         }
@@ -160,8 +160,8 @@ impl CheckSchedule {
         }
     }
 
-    /// Returns the result of the executions that began at or after `since`. While the check is not passing, also
-    /// schedules its next execution early.
+    /// Returns the result of the executions that began at or after `since`. If the check has not passed yet, also moves
+    /// its next execution forward, so that the result is available sooner.
     pub(super) fn poll_result_since(&mut self, since: Moment) -> RecentResult {
         let ended = self.last_result.filter(|(started, _)| *started >= since).map(|(_, ended)| ended);
         let passed = self.good_starts.len() - self.good_starts.partition_point(|started| *started < since);

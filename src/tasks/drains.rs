@@ -16,8 +16,8 @@ pub struct Drain {
     /// Job whose success ends the drain.
     job: JobId,
     awaits: Awaits,
-    /// Timeout for the check to pass, as requested by the job's caller. After a restart of the agent, this timeout
-    /// starts again from zero, unless the caller repeats its request.
+    /// Time within which the health check must pass, as requested by the member that started the job. If the agent
+    /// restarts, the timer starts over, unless that member sends its request again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     check_time: Option<Duration>,
 }
@@ -93,11 +93,11 @@ pub(super) struct Drains {
     /// Current drains. The agent announces them as tags, and stores them for the next agent process.
     current: DrainMap,
     preparations: Vec<Preparation>,
-    /// Latest successful job for each drained check, keyed by the name of the check. The entry outlives the drain,
-    /// because the caller's request to wait for the check may arrive after the drain has ended.
+    /// Latest successful job for each drained check, keyed by check name. An entry is kept after the check is back in
+    /// service, because the job's request to wait for the check can arrive later than that.
     successes: BTreeMap<Text, Success>,
-    /// Jobs whose drains were restored from an earlier agent process, and whose callers have not asked the current
-    /// process to wait for the check.
+    /// Jobs that drained this host before the agent restarted. A job is removed from the list when the member that
+    /// started it asks the restarted agent to wait for the health check.
     inherited: Vec<JobId>,
     /// Time of the first call of `fail_inherited_checks`. The check timeouts of the `inherited` jobs count from this
     /// time.
@@ -192,9 +192,9 @@ impl Drains {
         }
     }
 
-    /// Records that the script of a job starts. The job takes over the drains that earlier runs have left for the same
-    /// handler or the same check, so that a successful rollback returns the host to service. Returns the replaced
-    /// drains.
+    /// Records that a job's script starts. A failed run may have left the host out of service (drained) for the same
+    /// handler or check. This job takes over such drains, so that a successful rollback returns the host to service.
+    /// Returns the previous state of those drains.
     pub(super) fn record_script_start(
         &mut self,
         job: JobId,
@@ -248,8 +248,8 @@ impl Drains {
         }
     }
 
-    /// Marks the drains of an earlier agent process as failed once their check timeout has expired. The callers of
-    /// those jobs have already reported a failure while no agent was running.
+    /// Applies the health check timeout to drains that were restored after a restart. After the timeout, the host stays
+    /// out of service even if the check passes, because the job has already been reported as failed.
     pub(super) fn fail_inherited_checks(&mut self, now: Moment) {
         let waited = now.since(*self.resumed_at.get_or_insert(now));
         for drain in self.current.values_mut().filter(|drain| self.inherited.contains(&drain.job)) {

@@ -101,12 +101,14 @@ pub(super) struct ElectionSchedule {
     questions: Option<Segments>,
     /// Time at which the `start` script runs next.
     due: Moment,
-    /// Next time to check whether the lease is fresh enough for a postponed `start` script to run.
+    /// Next time to check whether the lease has been renewed. The `start` script is postponed while too little of the
+    /// lease remains.
     poll_at: Moment,
     /// Time since which the `start` script or the floating address has been waiting for a renewal of the lease.
     postponed_since: Option<Moment>,
-    /// Whether the `start` script may run although the lease has not been renewed recently. This is set if this member
-    /// stepped down because of late votes, and was then elected again because no other member took over.
+    /// Whether the `start` script may run even if little of the lease remains. Set when this member is re-elected soon
+    /// after it stepped down because its lease renewals were too slow: no other member has taken over, so stepping down
+    /// again would not help.
     accepts_late_votes: bool,
     /// Time of the first failed attempt to launch the periodic `start` script. `None` once a launch has succeeded.
     start_blocked_since: Option<Moment>,
@@ -115,8 +117,8 @@ pub(super) struct ElectionSchedule {
     overdue: Option<(Moment, ElectionScript)>,
     /// Whether a warning about a slow `start` script has been logged in this term.
     has_warned_of_start: bool,
-    /// `stop` script and timeouts from before a reload. That script still has to undo the effects of the old `start`
-    /// script.
+    /// Previous `stop` script and its timeouts, after a reload has replaced the scripts during a term. The previous
+    /// `stop` must still run, to undo the previous `start`.
     old_stop: Option<(Text, VotingRules)>,
     /// Time and reason of this member's last failure as the leader. Cleared after [`FAILURE_PENALTY_TIME`].
     failure: Option<(Moment, Reason)>,
@@ -130,8 +132,8 @@ pub(super) struct ElectionSchedule {
     election_result: ElectionResult,
     /// Latest term that is completely over, which includes running the `stop` script.
     finished_term: u32,
-    /// Time at which a rollout's script last ended on this host, after which connectivity to the voters is tested
-    /// again. See [`crate::election::Candidacy::retest_from`].
+    /// Time at which a script of `serf run` last ended on this host during a rollout. The script may have cut the host
+    /// off from the voters, so connectivity is tested again. See [`crate::election::Candidacy::retest_from`].
     pub(super) retest_from: Moment,
     condition: Condition,
     /// Reason why an operator or the health check keeps this member from leading. See
@@ -186,7 +188,8 @@ impl ElectionSchedule {
         if old.address != new.address {
             self.tenure.close_loss();
         }
-        // If a reload changes both scripts, the new `stop` is unlikely to undo the old `start`, so keep the old `stop`.
+        // If a reload replaces both `start` and `stop`, the new `stop` probably cannot undo what the old `start` did.
+        // Remember the old `stop`, so that it can still run.
         let is_other_task = new.is_witness || new.start != old.start && new.stop != old.stop;
         if !matches!(self.phase, TermPhase::Idle | TermPhase::Clearing(_)) && is_other_task && !old.is_witness
         {
@@ -225,14 +228,14 @@ impl ElectionSchedule {
             || self.effect == StartEffect::Present && self.phase == TermPhase::LateStop
     }
 
-    /// Records that the `stop` script failed before this schedule was created, for example in the previous agent
-    /// process. If the next `stop` fails too, the failure is reported instead of being ignored as harmless.
+    /// Records an earlier failure of the `stop` script, for example from before the agent restarted. The next failure
+    /// of `stop` is then reported. Normally it would be ignored if no `start` had run, as there is nothing to undo.
     pub(super) fn mark_stuck(&mut self) {
         self.effect = StartEffect::Stuck;
     }
 
-    /// Returns the voting rules that currently apply. While a `stop` script from before a reload is pending, its old
-    /// `timeout` applies, and the longer of the old and the new `stop_time`.
+    /// Returns the voting rules that currently apply. After a reload, the previous `stop` script may still have to run.
+    /// Until it has, the previous `timeout` applies, and `stop_time` is the larger of the old and new values.
     fn rules(&self) -> VotingRules {
         let new = self.config.rules;
         let old = self.old_stop.as_ref().map(|(_, rules)| rules);
@@ -261,9 +264,9 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns how long the `start` script or the floating address may wait for a renewal of the lease before the
-    /// leader steps down. The limit is at least one lease, so that it does not end a term that the lease would have
-    /// kept alive.
+    /// Returns how long the leader waits for a lease renewal before it steps down, when it needs that renewal to run
+    /// `start` or to add the floating address. The wait is at least one lease period, so that the leader does not give
+    /// up a lease that is still valid.
     fn max_postponement(&self) -> Duration {
         match self.term_limit() {
             TermLimit::Lease => self.election_result.lease,
@@ -285,8 +288,8 @@ impl ElectionSchedule {
         now: Moment,
     ) -> Option<Action> {
         if let Some(result) = election_result {
-            // A second leader has just given way to this member. Run `start` again, because the scripts of that leader
-            // may have changed something that both hosts share, such as a route.
+            // There were two leaders, and the other one has just stepped down. Run `start` again, because the other
+            // leader's scripts may have changed a shared resource, such as a route.
             if result.former_rivals != self.election_result.former_rivals {
                 self.due = now;
             }
@@ -334,8 +337,8 @@ impl ElectionSchedule {
                 );
                 self.phase = TermPhase::Clearing(reason);
             }
-            // The other program no longer has the address, and another member leads. Run the `stop` script that was
-            // postponed.
+            // The initial `stop` script was postponed because another program, such as keepalived, held the floating
+            // address on this host. That program has released the address and another member leads, so run `stop` now.
             (TermPhase::Idle, _)
                 if self.effect == StartEffect::Foreign && votes.has_other_leader && !is_taken =>
             {
@@ -366,9 +369,9 @@ impl ElectionSchedule {
                 self.phase = TermPhase::Stopping(Reason::LateVotes);
                 self.failure = Some((now, Reason::LateVotes));
             }
-            // Another program on this host also manages the address, and may briefly drop it when this member removes
-            // it. Keep the votes until that program has reacted. Otherwise the other host of a pair could find the
-            // address unused and take it.
+            // Another program on this host, such as keepalived, manages the same address. When this member removes the
+            // address, that program takes a moment to add it back. Keep the lease until then. Otherwise the peer in a
+            // two-host election could see the address as free and take it too.
             (TermPhase::Clearing(Reason::Address(_)), _) if self.address.awaits_other_program(now) => {}
             (TermPhase::Clearing(_), _) if self.address.has_no_addresses() => {
                 let owes_stop = self.unlaunched_stop.is_some() || self.execution != ExecutionState::None;

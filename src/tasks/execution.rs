@@ -91,7 +91,7 @@ impl Launch {
     }
 }
 
-/// Request to test the server of a check once. It is interrupted and finished like the execution of a script.
+/// Request to run an HTTP or TCP health check once. Its result and any interruption are handled as for a check script.
 #[derive(Debug)]
 pub struct NetworkAttempt {
     pub id: ScriptId,
@@ -108,7 +108,7 @@ pub enum Action {
     Interrupt(ScriptId),
     /// Sends a handler's response to a query, or reports that no handler responds.
     Respond(QueryKey, Option<Vec<u8>>),
-    /// Passes an update about jobs, checks or elections to the member, which responds to the callers of `serf run`.
+    /// Reports a change in the state of jobs, checks or elections to the code that responds to `serf run` requests.
     Report(JobUpdate),
     /// Writes the final outcome of a job to its files, and marks the result as logged.
     Archive(EndedJob),

@@ -39,17 +39,16 @@ pub(super) struct HandlerQueues {
     pub(super) turns: Turns,
     responses: Responses,
     unreported: UnreportedEvents,
-    /// Progress reports that `postpone_user_events` has collected before it removed the user events from the queues.
-    /// `take_progress` returns them first.
+    /// Reports for the snapshot that were still pending when the agent began to stop. `postpone_user_events` saves them
+    /// here before it removes the user events from the queues, and `take_progress` returns them first.
     early_reports: Vec<EventProgress>,
     pub(super) drop_log: DropLog,
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
     last_position: u64,
-    /// Sequence number of the last event that arrived while the agent was [`Protection::Unprotected`], which means that
-    /// hosts outside the cluster could send events. Handlers for events up to this number must not use `serf as-root`.
-    /// The value is `u64::MAX` once the current process has been unprotected, because such events may still be in
-    /// transit.
+    /// Sequence number of the last event that may have come from outside the cluster, because the agent was
+    /// [`Protection::Unprotected`]. Handlers must not use `serf as-root` for events up to this number. If the current
+    /// process has ever been unprotected, the value is `u64::MAX`, because such events may still be in transit.
     pub(super) last_unprotected: u64,
     timeout: Option<Duration>,
     /// Number of events that handlers have missed. An event counts once for each script that has missed it.
@@ -203,8 +202,8 @@ impl HandlerQueues {
         }
     }
 
-    /// Returns whether the script that is about to start may use `serf as-root`. It may if only cluster hosts could
-    /// send events to the agent when the script's event arrived.
+    /// Returns whether the script that is about to start may use `serf as-root`. This is forbidden if the script's
+    /// event may have come from a host outside the cluster.
     pub(super) fn protection(&self, id: &ScriptId) -> Protection {
         let queue = self.queues.iter().find(|queue| ScriptId::Handler(queue.id) == *id);
         match queue.map(|queue| &queue.activity) {
@@ -279,9 +278,9 @@ impl HandlerQueues {
         queues.map(|queue| queue.script.script.clone()).collect()
     }
 
-    /// Returns whether the job at `position` can start: all handlers for `name` are idle, and none has an earlier event
-    /// or job queued. Handlers that a reload has replaced count too. `first_job` returns the position of a handler's
-    /// first job.
+    /// Returns whether the job with the sequence number `position` can start. Every handler for `name` must be idle and
+    /// have no earlier event or job queued. This includes handlers that a reload has replaced. `first_job` returns the
+    /// sequence number of a handler's oldest job.
     pub(super) fn is_free_for_job(
         &self,
         name: &Text,
@@ -293,8 +292,8 @@ impl HandlerQueues {
         })
     }
 
-    /// Starts each idle handler that has a queued event and does not have to wait for another handler. `first_job`
-    /// returns the sequence number of a handler's first job. Events that arrived after that job wait for it.
+    /// Starts each idle handler that has a queued event and is not blocked by another handler. `first_job` returns the
+    /// sequence number of a handler's oldest `serf run` job, which blocks all events that arrived after it.
     pub(super) fn tick(
         &mut self,
         first_job: impl Fn(&EventScript) -> u64,

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum delay between the end of the drain time and the start of the script. A longer delay means that the agent was
-/// frozen, and the caller may have given up on the job meanwhile.
+/// Maximum time by which a script may start late after the wait for `-drain` has ended. A longer delay means that the
+/// agent was frozen, and the member that requested the job may have given up on it.
 const MAX_START_DELAY: Duration = Duration::from_secs(3);
 
 /// Job whose handlers have not started.
@@ -78,12 +78,12 @@ pub(super) struct ScriptJobs {
     is_stopping: bool,
     waiting: Vec<WaitingJob>,
     running: Vec<RunningJob>,
-    /// Ended jobs whose results the member has not logged yet. If the agent stops first, the next agent process logs
-    /// them.
+    /// Finished jobs whose results have not been logged yet. If the agent stops before logging them, it logs them after
+    /// the restart.
     unlogged: Vec<EndedJob>,
     check_jobs: Vec<CheckJob>,
     drains: Drains,
-    /// Jobs for which the host is drained, as last reported to the member.
+    /// Jobs that keep this host out of service (drained), as of the last `Action::Report`. Kept to detect changes.
     reported_drains: Vec<JobId>,
 }
 
@@ -143,13 +143,13 @@ impl ScriptJobs {
     }
 
     pub(super) fn await_check(&mut self, id: JobId, check: Text, deadline: Moment, now: Moment) {
-        // Mark the job as successful, because the caller asks for the check only after the script and the reboot have
-        // succeeded. This member may not have recorded the success itself: it may have no record of the job, or its
-        // verdict was `AwaitsBoot` because only the agent restarted.
+        // This request implies that the script and any reboot have succeeded, so record the success. This member may
+        // not have done so yet: it may have lost its record of the job, or may still be waiting for a reboot
+        // (`AwaitsBoot`) although the requester has accepted a restart of the agent.
         self.drains.record_success(id.run_id(), now);
         self.drains.set_check_timeout(id.run_id(), deadline.since(now));
-        // Count executions of the check from the same time as the drain does, so that the execution that ends the drain
-        // also ends this job. Otherwise the host could return to service although this job fails.
+        // Both this job and the drain (the `drained` tag) end when the check passes. Use the same start time for both,
+        // so that they see the same check results. Otherwise the host could return to service although the job fails.
         let since = self.drains.time_of_success(&check, id.run_id()).unwrap_or(now);
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }

@@ -15,9 +15,10 @@ pub(super) const SLOW_LAUNCH: &str = "its launch takes too long; the disk may be
 enum TimeLimit {
     /// The time limit is the deadline of a query, so a slow launch leaves less time for the script.
     Shared,
-    /// The time limit applies to the launch, and then starts again for the script.
+    /// The time limit applies twice: once to creating the process, and once to running the script.
     Separate,
-    /// The time limit applies only to the script. The launch never times out, because the script would not be retried.
+    /// The time limit applies only to running the script. Creating the process may take any time, because giving up
+    /// would mean that the script never runs.
     OnlyForScript,
 }
 

@@ -40,9 +40,9 @@ impl UnreportedEvents {
         matches!(change, Change::Queued(_)).then_some(*position)
     }
 
-    /// Removes the oldest change, and returns its report. Both callbacks take an event's sequence number. `handlers_at`
-    /// returns the handlers whose queues contain the event. `protection_at` returns whether only cluster hosts could
-    /// send events when the event arrived.
+    /// Removes the oldest unreported change, and returns its report for the snapshot. Given an event's sequence number,
+    /// `handlers_at` returns the handlers that still have the event queued, and `protection_at` returns whether the
+    /// event is known to come from within the cluster.
     pub(super) fn pop_report(
         &mut self,
         handlers_at: impl Fn(u64) -> Vec<HandlerKey>,

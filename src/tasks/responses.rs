@@ -13,8 +13,8 @@ pub(crate) const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 struct PendingQuery {
     key: QueryKey,
-    /// Time at which responses stop waiting for the handlers that precede them in the configuration. `None` once that
-    /// time has passed.
+    /// Time at which the available responses are sent, even if handlers listed earlier in the configuration are still
+    /// running. `None` once that time has passed.
     respond_by: Option<Moment>,
     /// Queue id of each handler that may still respond, in the order of the configuration, with the handler's response
     /// if it has finished.

@@ -91,8 +91,8 @@ impl DrainFile {
         self.retry.record(&write.result, now);
     }
 
-    /// Sets the tag of each stored drain to `drained`. This is needed because `Scripts::tags` does not include a new
-    /// drain until the script executor has been told that the write succeeded.
+    /// Sets the tag of each check in the drain file to `drained`. `Scripts::tags` lags behind the file, because it
+    /// includes a new drain only after `Scripts` has received the result of the write.
     pub fn add_stored_drains(&self, tags: &mut BTreeMap<Text, ResultTag>) {
         if !self.retry.is_pending() {
             for check in self.drains.iter().flat_map(DrainMap::keys) {

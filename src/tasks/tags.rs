@@ -29,8 +29,8 @@ pub struct OwnTags {
     ending: BTreeMap<Text, ResultTag>,
 }
 
-/// Returns whether an operator requests maintenance with this tag value. The abbreviated form of `maintenance` is not
-/// accepted, because it is meant only for the agent's own announcements.
+/// Returns whether an operator requests maintenance with this tag value. Only `maintenance` is accepted. Its short form
+/// `excluded` is reserved for the agent, which uses it when the tags would exceed the size limit.
 fn requests_maintenance(value: &Text) -> bool {
     *value == ResultTag::Maintenance.as_str()
 }
@@ -52,8 +52,9 @@ impl OwnTags {
         if tags.encode().is_err() {
             tags = self.tags_with_results(|name| self.announced_result(name).map(ResultTag::as_short_str));
         }
-        // The tag of an election that is no longer configured is omitted if it exceeds the size limit. This is safe,
-        // because a second leader would still need the votes of the other members.
+        // Keep announcing this member's role in a removed election until the `stop` script has ended, but only if the
+        // tags still fit the size limit. Omitting the role cannot cause a second leader, because leadership is decided
+        // by votes and not by tags.
         let ending = self.ending.iter().map(|(name, role)| (name.clone(), role.as_str().into()));
         let all = Tags(tags.0.clone().into_iter().chain(ending).collect_map());
         if all.encode().is_ok() { all } else { tags }
@@ -120,7 +121,8 @@ impl OwnTags {
         let mut new = self.clone();
         for key in delete {
             new.set.remove(&key);
-            // Record the deletion even if the tag is not configured now, because a reload may add the tag.
+            // Remember the deletion even if there is no such tag yet, so that the tag stays deleted if a reload adds
+            // it.
             if !new.results.contains_key(&key) {
                 new.deleted.insert(key);
             }
@@ -143,10 +145,11 @@ impl OwnTags {
         Ok(self.effective_tags())
     }
 
-    /// Returns a copy that uses a new configuration and keeps the run-time changes. Returns an error if the tags exceed
-    /// the size limit. `names` contains the names of all checks and elections. `warn` is called for each run-time tag
-    /// that has one of these names, and for each check or election that is added while the whole host is in
-    /// maintenance.
+    /// Returns a copy with the tags of a new configuration, keeping the changes made at run time. Fails if the tags
+    /// exceed the size limit.
+    ///
+    /// `names` lists all checks and elections. `warn` is called if a tag that was set at run time has one of these
+    /// names, and if a check or election is added while the whole host is in maintenance.
     pub fn with_config<'a>(
         &self,
         configured: Tags,

@@ -10,9 +10,8 @@ use crate::tasks::floating::{
 use crate::telemetry::metrics::ADDRESS_LAPSES;
 
 impl ElectionSchedule {
-    /// Returns a task that closes local connections to the removed floating addresses, once it is clear that the
-    /// addresses will not return to this host. After a brief loss or a restart they may return, so the connections are
-    /// left open.
+    /// Returns a task that closes local connections to floating addresses that this host has given up for good. The
+    /// connections stay open as long as the addresses may come back, for example after a brief loss or a restart.
     pub(super) fn next_disconnection(&mut self) -> Option<AddressTask> {
         let has_withdrawn = matches!(
             self.condition.readiness,
@@ -20,7 +19,8 @@ impl ElectionSchedule {
         );
         let is_final = match self.phase {
             TermPhase::Idle | TermPhase::LateStop => has_withdrawn || self.election_result.has_other_leader,
-            // An active leader has removed addresses if a reload took them out of the configuration.
+            // A reload has removed addresses from the leader's configuration. The removal is final once the leader
+            // holds exactly the new set.
             TermPhase::Active => self.address.holds_addresses(self.config.address.as_ref()),
             TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
         };
@@ -30,14 +30,14 @@ impl ElectionSchedule {
 
     pub(super) fn next_address_task(&mut self, budget: &ArpBudget, now: Moment) -> Option<AddressTask> {
         let (config, is_wanted) = match self.phase {
-            // The addresses stay while `stop` runs, even if a reload has removed them.
+            // Keep the current addresses until the `stop` script has ended, even if they are no longer configured.
             TermPhase::Starting | TermPhase::Active | TermPhase::Stopping(_)
                 if self.must_stop() && self.address.expires.is_some() =>
             {
                 (self.address.present.clone(), true)
             }
-            // Add no address until the `stop` script from before the reload has run. The old `start` script may have
-            // added the same address that the reload has configured, and the old `stop` would remove it.
+            // After a reload, add addresses only once the previous `stop` script has run. The previous scripts may have
+            // managed the same address themselves, in which case `stop` would remove it again.
             _ if self.old_stop.is_some() => (None, false),
             phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
         };
@@ -80,8 +80,8 @@ impl ElectionSchedule {
     /// Returns the time and the cause to record if the addresses are lost now, because their lifetime or the term has
     /// ended.
     fn explain_expiry(&self, now: Moment) -> Loss {
-        // In a pair, a loss is always attributed to a stall of the agent. The leader needs only its own vote, and that
-        // vote is late only if the election thread has stalled.
+        // In a two-host election (`pair`), the leader needs only its own vote, so the network cannot delay its lease
+        // renewal. The only possible cause of the loss is that the agent stalled.
         let is_stall = self.address.has_just_stalled(now) || self.config.rules.voters == Voters::Pair;
         let cause = if is_stall { LapseCause::Stall } else { LapseCause::LateVotes };
         Loss { at: self.address.expires.map_or(now, |at| at.min(now)), cause }
@@ -125,7 +125,8 @@ impl ElectionSchedule {
             if was_missing {
                 let loss = self.address.explain_missing_address(now);
                 self.tenure.record_loss(&task.election, Some(&task.config), loss);
-                // The kernel removes routes together with their source address, so `start` has to set them up again.
+                // When the address disappeared, the kernel also removed the routes that used it as their source. Run
+                // `start` again to restore them.
                 self.due = now;
             }
             self.tenure.record_hold(&task.election, &task.config, now);

@@ -31,7 +31,8 @@ impl From<&ExecutionEnd> for StopOutcome {
 /// therefore retried once the health check passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FirstStop {
-    /// The initial `stop` has not finished yet, and the election's check had not passed when it was launched.
+    /// The `stop` script that runs at agent startup has not finished yet. It was launched before the health check
+    /// passed, so the managed service may still be starting.
     Early,
     /// The initial `stop` failed before the check passed. It is retried once, when the check passes.
     Owed,
@@ -54,8 +55,8 @@ pub(super) enum StartEffect {
     /// No `start` has succeeded since the last `stop`.
     #[default]
     Absent,
-    /// The initial `stop` has been postponed, because another program, such as keepalived, had the floating address.
-    /// That program may have started the leader's service, and does not stop the service when it exits.
+    /// The `stop` script that runs at agent startup was postponed, because another program, such as keepalived, held
+    /// the floating address. That program may have started the service and left it running, so `stop` must still run.
     Foreign,
     Present,
     /// The `stop` script has failed after a successful `start`, so this host may still act as the leader while another

@@ -53,9 +53,9 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns this member's state in the election as reported to a rollout, or `None` if the election was removed. The
-    /// role is `starting` or `isolated` until this member is known to exchange votes with the others. This differs from
-    /// the election's tag, which would show maintenance or a failure instead.
+    /// Returns this member's state in the election for a rollout's status query, or `None` if the election was removed.
+    /// A rollout needs to know whether this member can vote. The role is therefore `starting` or `isolated` until the
+    /// member has reached the other voters, even if its tag shows `maintenance` or `failed`.
     pub(in crate::tasks) fn voter_state(&self) -> Option<VoterState> {
         let result = &self.election_result;
         let role = match result.reach.filter(|reach| reach.since == self.retest_from && result.grants_votes) {

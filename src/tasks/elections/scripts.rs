@@ -46,15 +46,15 @@ impl ElectionSchedule {
         Some(Action::Start(Launch { held_until: Some(self.election_result.held_until), ..launch }))
     }
 
-    /// Retries the initial `stop` script once the health check passes, if the script failed while the service was
-    /// starting.
+    /// Retries the `stop` script that runs at agent startup, once the health check passes. The first attempt may have
+    /// failed only because the managed service was still starting.
     pub(super) fn settle_first_stop(&mut self, host: HostState) {
         if host.check != RequiredCheck::Passing || self.execution != ExecutionState::None {
             return;
         }
         if self.first_stop == FirstStop::Owed {
-            // Do not retry if this member has already won the election, which `last_resort` allows before the check
-            // passes. The `start` script then sets the role of the service.
+            // With `last_resort`, this member can win the election before its check passes. Do not retry `stop` in that
+            // case, because `start` will put the service into the leader's role anyway.
             let has_won = self.election_result.term > self.finished_term;
             if self.phase != TermPhase::Idle || has_won || self.is_removed || host.is_stopping {
                 return;
@@ -71,8 +71,8 @@ impl ElectionSchedule {
         let votes = &self.election_result;
         let leads = matches!(self.phase, TermPhase::Starting | TermPhase::Active);
         let is_due = leads && self.execution == ExecutionState::None && now >= self.due;
-        // Run `start` only if the votes stay valid for long enough. If the agent is killed, the effects of the script
-        // need this time to expire before another member can become the leader.
+        // Run `start` only if enough of the lease remains. If the agent is killed, whatever the script has set up must
+        // have time to expire before another member can become the leader.
         let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
         let has_time = has_time || self.accepts_late_votes || self.config.start.is_empty();
         let has_address = self.address.holds_addresses(self.config.address.as_ref());

@@ -25,16 +25,17 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 /// Remaining lifetime below which the leader renews the addresses at every check, so that they survive a short stall of
 /// the agent.
 const LIFETIME_RESERVE: Duration = Duration::from_secs(2);
-/// Maximum lifetime of an address. A Linux timer can fire late by an eighth of its duration. With a longer lifetime,
-/// the kernel could remove the address later than [`ADDRESS_EXPIRY_DELAY`] allows for.
+/// Maximum lifetime of an address. A Linux timer can fire late by an eighth of its duration, so a longer lifetime could
+/// make the kernel overshoot the expiry by more than [`ADDRESS_EXPIRY_DELAY`].
 pub(crate) const MAX_ADDRESS_LIFETIME: Duration = Duration::from_secs(10);
-/// Time allowed for a renewal to reach the kernel. The last renewal before the votes expire is scheduled this much
-/// earlier.
+/// Safety margin for a renewal of the addresses to reach the kernel. The last renewal within a lease is scheduled this
+/// long before the latest possible moment.
 const LAST_RENEWAL_MARGIN: Duration = Duration::from_millis(25);
 /// Interval at which a member that is not the leader checks whether it could hold the addresses.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before the next inspection after the agent has removed an address that another program had also added.
-/// keepalived reacts as if its own address had been removed, and gives the address up for almost a second.
+/// Delay before the agent looks again whether another program holds an address, after the agent has removed that
+/// address itself. keepalived reacts to the removal by giving up the address for almost a second, so an earlier look
+/// would wrongly find it free.
 const OTHER_PROGRAM_DELAY: Duration = Duration::from_secs(2);
 /// Maximum interval between two announcements (gratuitous ARP). After a takeover, the interval doubles until it reaches
 /// this value.
@@ -53,14 +54,15 @@ const EARLY_EXPIRY: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Safeguard {
     Votes,
-    /// The votes protect the addresses, and the other host of a pair also waits as long as its ARP requests for them
-    /// get replies. If the votes would allow a lifetime of only one second, the addresses therefore get two seconds, so
-    /// that they survive a longer stall of the agent.
+    /// In a two-host election (`pair`), ARP protects the addresses in addition to the lease: the peer does not take
+    /// over while this host answers its ARP requests. The addresses may therefore outlive the lease. A lifetime of one
+    /// second is extended to two, so that they survive a longer stall of the agent.
     VotesAndArp,
 }
 
 impl Safeguard {
-    /// Returns the time by which addresses that are renewed now have to be gone.
+    /// Returns the time by which the addresses must expire if they are renewed now. `held_until` is the end of the
+    /// lease.
     fn gone_by(self, held_until: Moment, now: Moment) -> Moment {
         match self {
             Safeguard::VotesAndArp if address_lifetime(held_until, now) == MIN_ADDRESS_LIFETIME => {
@@ -125,8 +127,8 @@ impl AddressConfig {
 pub enum AddressStep {
     /// Check whether this host could hold the addresses.
     Inspect,
-    /// Check that this host still holds the addresses. If `renews` is set, set their lifetime to the
-    /// [`address_lifetime`] for `gone_by`. If `announces` is set, announce them. Do both if an address was missing.
+    /// Verify that this host still has the addresses. With `renews`, also renew them so that they expire by `gone_by`
+    /// (see [`address_lifetime`]). With `announces`, also send gratuitous ARP. A missing address triggers both.
     Hold {
         gone_by: Moment,
         renews: bool,
@@ -151,8 +153,8 @@ pub struct AddressTask {
 /// Result of an [`AddressTask`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressResult {
-    /// The step has succeeded, and has not renewed the addresses. For [`AddressStep::Hold`], this means that no renewal
-    /// was needed, or that the votes expire too soon for a renewal.
+    /// The step has succeeded without renewing the addresses. For [`AddressStep::Hold`], either no renewal was needed,
+    /// or too little of the lease remained.
     Done,
     Held {
         lifetime: Duration,
@@ -170,8 +172,8 @@ pub fn address_lifetime(gone_by: Moment, now: Moment) -> Duration {
     MAX_ADDRESS_LIFETIME.min(Duration::from_secs(gone_by.since(now + ADDRESS_EXPIRY_DELAY).as_secs()))
 }
 
-/// Returns the latest time at which the addresses can be renewed, if the votes are held until `held_until`. Lifetimes
-/// are whole seconds, so without a renewal at this time, the addresses would expire earlier than necessary.
+/// Returns the latest time at which the addresses can be renewed, for a lease that ends at `held_until`. The kernel
+/// accepts lifetimes only in whole seconds, so an earlier renewal is rounded down and wastes part of the lease.
 fn last_renewal_time(held_until: Moment) -> Moment {
     let needed = MIN_ADDRESS_LIFETIME + ADDRESS_EXPIRY_DELAY + LAST_RENEWAL_MARGIN;
     Moment::from_start(held_until.since_start().saturating_sub(needed))
@@ -200,7 +202,7 @@ pub(crate) struct AddressSchedule {
     /// Time of the last announcement.
     announced: Option<Moment>,
     reunions: u32,
-    /// Time of the next call of [`AddressSchedule::tick`]. A renewal of the votes causes a call as well.
+    /// Time at which [`AddressSchedule::tick`] must be called next. It is also called whenever the lease is renewed.
     pub(crate) deadline: Moment,
     /// Time of the last call of [`AddressSchedule::record_run`].
     last_run: Moment,
@@ -231,7 +233,8 @@ impl AddressSchedule {
         self.obstacle == Some(AddressObstacle::TakenByProgram)
     }
 
-    /// Returns whether another program may still be reacting to the removal of the addresses.
+    /// Returns whether another program that manages the same addresses, such as keepalived, may still be about to add
+    /// them back after the agent has removed them.
     pub(crate) fn awaits_other_program(&self, now: Moment) -> bool {
         self.is_taken_by_other_program() && !self.due.is_open(now)
     }
@@ -254,9 +257,9 @@ impl AddressSchedule {
         self.stalled_until.is_some_and(|at| now < at + STALL_AFTERMATH)
     }
 
-    /// Returns the time and the cause of the loss when an [`AddressStep::Hold`] finds an address missing. The cause is
-    /// another program or a stall of the agent. It cannot be late votes, because in that case a tick would already have
-    /// removed the addresses.
+    /// Returns when and why an address was lost, after an [`AddressStep::Hold`] has found it missing. Either another
+    /// program removed the address, or it expired while the agent was stalled. A late lease renewal cannot be the
+    /// cause, because the agent would then have removed the address itself.
     pub(crate) fn explain_missing_address(&self, now: Moment) -> Loss {
         let expires = self.expires.unwrap_or(now);
         if now + EARLY_EXPIRY < expires {
@@ -280,7 +283,8 @@ impl AddressSchedule {
         is_regular || is_urgent
     }
 
-    /// Returns the next step, if one is due. `safeguard` is set if this host should have the addresses.
+    /// Returns the next operation on the addresses, if one is due. `safeguard` is `None` if this host should not have
+    /// the addresses.
     pub(crate) fn tick(
         &mut self,
         config: Option<&Arc<AddressConfig>>,
@@ -326,8 +330,8 @@ impl AddressSchedule {
         let held_until = votes.held_until;
         let is_new = self.present.as_ref() != Some(config);
         let gone_by = safeguard.map_or(held_until, |it| it.gone_by(held_until, now));
-        // Shorten the lifetime if the addresses would outlive the votes. This happens after a reload has lowered
-        // `stop_time` or turned `pair` off.
+        // Shorten the lifetime of the addresses if they would outlive the lease. This can happen after a reload has
+        // lowered `stop_time` or disabled `pair`.
         let is_too_long = gone_by < self.gone_at;
         if may_renew && (is_new || is_too_long || self.next_check_time(held_until).is_open(now)) {
             let renews = is_new || is_too_long || self.needs_renewal(gone_by, now);

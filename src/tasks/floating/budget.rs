@@ -9,8 +9,8 @@ use crate::model::Moment;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Maximum number of ARP packets per second, for up to eight addresses. Switches allow 15, and one of those is left for
-/// the kernel's own requests.
+/// Maximum number of ARP packets per second, for up to eight floating addresses. Switches with ARP inspection allow 15,
+/// which leaves one for the kernel's own requests.
 const MAX_PACKETS: u32 = 14;
 
 /// Priority of an ARP request within the rate limit.
@@ -18,7 +18,7 @@ const MAX_PACKETS: u32 = 14;
 pub(super) enum Urgency {
     /// A periodic request, to which the leader is expected to reply.
     Regular,
-    /// A fast retry. It is sent when the leader has just stopped replying, and before a takeover in a pair.
+    /// A fast retry, sent when the leader has just stopped replying, or before a takeover in a two-host election.
     Repetition,
 }
 
@@ -31,9 +31,8 @@ pub(crate) struct ArpBudget {
 }
 
 impl ArpBudget {
-    /// Returns the minimum interval between two announcements of the same address. The interval limits all addresses
-    /// together to six announcements per second. With more than six addresses, each is announced at most once per
-    /// second.
+    /// Returns the minimum interval between two gratuitous ARP announcements of the same address. Up to six addresses
+    /// together send at most six announcements per second. With more addresses, the limit is one per second for each.
     pub(crate) fn announcement_interval(&self) -> Duration {
         SECOND.min(SECOND * self.addresses / 4)
     }

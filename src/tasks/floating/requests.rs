@@ -17,9 +17,9 @@ use std::time::Duration;
 
 /// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for the leader's reply to a regular ARP request. It is generous, because the network can span distant sites.
-/// A candidate that misses the replies is not chosen as the next leader or, in a pair, takes the address while the
-/// leader still has it.
+/// Timeout for the leader's reply to a regular ARP request. It is generous, because the network can span distant sites
+/// and false timeouts are harmful: the candidate would be passed over as the next leader or, in a two-host election,
+/// would take the address while the leader still has it.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for the reply to an ARP request that is not a regular test of the leader. It is shorter than
 /// `LEADER_REPLY_TIMEOUT`, because a takeover has to wait for several of these timeouts in a row.
@@ -92,8 +92,8 @@ pub(super) enum Purpose {
     /// Find out whether the leader answers.
     #[default]
     TestLeader,
-    /// Before a takeover in a pair, find out whether the other host still has the addresses although no leader is
-    /// known.
+    /// In a two-host election (`pair`) without a known leader, verify that the peer does not have the addresses before
+    /// taking them over.
     Takeover,
     /// Detect another host that also has the addresses. The field is the time since which this host has held them.
     DetectConflict(Moment),
@@ -174,9 +174,9 @@ impl ArpSchedule {
         self.summarize(last_asked);
     }
 
-    /// Returns the urgency of the next ARP request, or `None` if the next step only collects replies. Fast retries are
-    /// used only before a takeover, or if the leader has stopped replying. They are not used for a leader that has
-    /// never replied, because the network may be filtering its replies.
+    /// Returns the urgency of the next ARP request, or `None` if the next step only collects replies. Requests are
+    /// urgent before a takeover, and when the leader stops replying. A leader that has never replied is not urgent,
+    /// because the network may simply filter its replies.
     pub(super) fn urgency(&self) -> Option<Urgency> {
         let urgency = if self.is_in_doubt() { Urgency::Repetition } else { Urgency::Regular };
         self.open_since.is_none().then_some(urgency)
@@ -189,8 +189,8 @@ impl ArpSchedule {
         }
     }
 
-    /// Returns the reply timeout for the current round. A short timeout is enough during fast retries, because a late
-    /// reply is picked up by the next round.
+    /// Returns how long to wait for the reply to the current ARP request. Fast retries use a short timeout, because a
+    /// late reply is still counted for the next retry.
     fn reply_timeout(&self) -> Duration {
         match self.purpose {
             Purpose::TestLeader if !self.is_in_doubt() => LEADER_REPLY_TIMEOUT,
@@ -202,9 +202,9 @@ impl ArpSchedule {
     /// Returns the next step and its address.
     pub(super) fn begin_step(&mut self, now: Moment) -> Option<(Network, ArpStep)> {
         self.due = now + REQUEST_INTERVAL;
-        // Rejoin the multicast groups occasionally, because an interface that was briefly removed loses them without
-        // any error on the socket. The switches see each rejoin, so rejoin rarely, and only while the leader does not
-        // reply. The groups deliver the other candidates' requests, which matter only in that situation.
+        // An interface that is briefly removed silently loses its multicast groups, so rejoin them now and then. Do so
+        // rarely, because switches have to process each rejoin, and only while the leader is not replying. Only then
+        // does this host need the groups, through which it receives the other candidates' requests.
         let rejoins = self.misses % RECENT_REQUESTS == 2;
         let step = if self.open_since.is_some() { ArpStep::Collect } else { ArpStep::Request { rejoins } };
         Some((*self.addresses.get(self.position)?, step))
@@ -229,8 +229,8 @@ impl ArpSchedule {
                     self.rounds.clear();
                     self.answers.clear();
                 }
-                // Publish an observation even though this host cannot send requests. If it is the leader, it needs its
-                // own observation to evaluate the reports of the other candidates.
+                // Publish a summary even though this host cannot send ARP requests. A leader needs its own summary in
+                // order to evaluate those of the other candidates.
                 self.summarize(now);
             }
             (ArpResult::Collected(arrivals), Some(asked)) => {
@@ -297,8 +297,8 @@ impl ArpSchedule {
                 let is_unknown = self.candidates.is_empty() && *leader == LeaderHardware::default();
                 is_unknown || self.candidates.contains(&hardware) || leader.accepts(hardware)
             }
-            // Report a conflict only with a host that has also sent ARP requests recently. A switch may reply on behalf
-            // of a failed host, but it does not send requests for that host.
+            // An ARP reply alone does not prove a conflict, because a switch may reply on behalf of a failed host. So
+            // require that the host has recently sent ARP requests too, which a switch would not do for it.
             Purpose::DetectConflict(_) => self.recent_requesters().any(|it| it == hardware),
         }
     }
@@ -321,8 +321,8 @@ impl ArpSchedule {
     pub(super) fn arp_evidence(&self) -> ArpEvidence {
         let recent = || self.rounds.iter().rev().take(STEADY_ROUNDS);
         let replier = recent().find_map(|round| round.replier);
-        // Date the result by the request's timeout, not by the end of the round. A round can end much later, for
-        // example after a stall of the agent, and its result is then stale.
+        // Timestamp the result with the time at which the request timed out, not the time at which the replies were
+        // collected. If the agent stalled in between, a stale result would look fresh.
         let tested = recent().next().map_or(Moment::ZERO, |round| round.asked + REPLY_TIMEOUT);
         let holder = match (self.purpose, replier) {
             _ if self.unsent >= self.addresses.len() || self.failures >= STEADY_ROUNDS => Holder::Untestable,
@@ -337,8 +337,8 @@ impl ArpSchedule {
             }
             _ => Holder::Untested,
         };
-        // Use the start of the previous round as the time at which the other host was last seen. A request that one
-        // round collects can have arrived at any time since then.
+        // The exact arrival time of the other host's packets is unknown: they may have arrived at any time since this
+        // host sent its previous ARP request. Use that earliest possible time as `other_seen`.
         let previous = self.rounds.iter().rev().skip(1);
         let sign =
             recent().zip(previous).find(|(round, _)| round.replier.is_some() || !round.requesters.is_empty());
@@ -374,9 +374,9 @@ impl ArpSchedule {
         }));
     }
 
-    /// Returns the other candidates whose ARP requests have arrived. If there are too many, keeps those with the lowest
-    /// hardware addresses. All candidates of a large group then list the same hosts, which ensures that some hosts list
-    /// each other.
+    /// Returns the other candidates from which ARP requests have arrived. A list that is too long is cut down to the
+    /// lowest hardware addresses. All candidates cut their lists in the same way, so even in a large group, some hosts
+    /// appear in each other's lists.
     fn neighbours(&self) -> Vec<Neighbour> {
         let mut neighbours: Vec<Neighbour> = Vec::new();
         for &hardware in self.rounds.iter().flat_map(|round| &round.requesters) {

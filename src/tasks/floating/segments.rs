@@ -60,14 +60,15 @@ fn next_step_window(schedule: &ArpSchedule, budget: &ArpBudget) -> Window {
     let allowed = |urgency: Option<Urgency>| urgency.map_or(Moment::ZERO, |it| budget.next_request_time(it));
     let due = schedule.due.max(allowed(schedule.urgency()));
     let leeway = if schedule.purpose.held_since().is_some() { HOLDER_LEEWAY } else { Duration::ZERO };
-    // The leeway must not let a request go out before the rate limit allows it, or the switch may disable the port.
+    // A step may run early by `leeway`, but never earlier than the ARP rate limit allows. A switch may disable a port
+    // that exceeds the limit.
     let limit = allowed(schedule.urgency().map(|_| Urgency::Repetition));
     Window { start: due.minus(leeway).max(limit), end: due + leeway }
 }
 
 impl Segments {
-    /// Creates the state with all addresses in one segment. The result of the first request shows on which interfaces
-    /// the addresses belong.
+    /// Starts with all addresses in one group. They are regrouped by network interface once the first ARP request has
+    /// shown which interface each address belongs on.
     pub(crate) fn new(election: Text, config: Arc<AddressConfig>) -> Segments {
         let schedules = vec![ArpSchedule::new(config.addresses.clone())];
         Segments { election, config, arp_plan: None, purpose: Purpose::TestLeader, schedules }
@@ -108,8 +109,8 @@ impl Segments {
                 _ => Holder::Untested,
             },
             other_seen: first.other_seen.max(next.other_seen),
-            // Take `other_goes_first` from the first segment only. It compares the hardware addresses of the two hosts,
-            // and that comparison can differ between segments.
+            // `other_goes_first` is a tie-breaker that compares the hardware addresses of the two hosts. The result can
+            // differ between interfaces, so always use that of the first interface.
             ..first
         };
         let testable = evidence.filter(|arp_evidence| arp_evidence.holder != Holder::Untestable);

@@ -43,9 +43,9 @@ impl Tenure {
         }
     }
 
-    /// Records that this host no longer has the addresses. The loss is counted as unintended only if `wanted` equals
-    /// the addresses that the host had. If they differ, a reload has changed them, and a missing address may simply be
-    /// new.
+    /// Records that this host has lost the floating addresses. The loss is ignored if the configured addresses
+    /// (`wanted`) differ from those that the host had, because a missing address may then just have been added by a
+    /// reload.
     pub(crate) fn record_loss(&mut self, election: &Text, wanted: Option<&Arc<AddressConfig>>, loss: Loss) {
         if self.held.take().is_some_and(|(held, _)| Some(&held) == wanted) {
             ADDRESS_LAPSES.inc(&election.to_lossy());

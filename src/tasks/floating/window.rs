@@ -4,8 +4,8 @@
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Time added to the end of a window, so that the step can still share a wake-up with other work that has the same
-/// interval. Timer and network latency make that work slightly late in each round.
+/// Slack at the end of a window. Other periodic work with the same interval always runs slightly late, because of timer
+/// and network latency. The slack lets the step wait for that wake-up instead of needing its own.
 const GRACE: Duration = Duration::from_millis(5);
 
 /// Time span in which a step has to run. The step runs as soon as its thread wakes up within the span. A timer is set
@@ -21,9 +21,9 @@ impl Window {
         Window { start: time, end: time }
     }
 
-    /// Returns the window for the next run of a step that last ran at `last`. The window opens after more than half of
-    /// the interval. Otherwise, other work that wakes the thread twice per interval would make the step run twice as
-    /// often.
+    /// Returns the time span for the next run of a periodic step that last ran at `last`. The span starts later than
+    /// half an interval after `last`. If it started earlier, a thread that wakes up twice per interval would run the
+    /// step each time.
     pub(super) fn around(last: Moment, interval: Duration) -> Window {
         Window { start: last + interval * 5 / 8, end: last + interval + GRACE }
     }

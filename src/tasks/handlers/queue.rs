@@ -16,8 +16,8 @@ pub const MAX_QUEUED_EVENTS: usize = 1024;
 /// queue is empty.
 pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
 
-/// Maximum time for which a new user event is withheld from the snapshot while its handlers are being launched. Without
-/// this delay, every event would be written to the snapshot, only to be marked as started a millisecond later.
+/// Maximum delay before a new user event is written to the snapshot as pending. Handlers usually start within a
+/// millisecond, so the delay avoids recording each event as pending and then immediately as started.
 const MAX_REPORT_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
@@ -83,11 +83,12 @@ pub(super) struct Queue {
     /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
     bytes: usize,
     pub(super) activity: Activity,
-    /// Time at which the handler became busy. Each member event restarts this time, but back-to-back user events,
-    /// queries and jobs do not. `None` if the handler is idle, is waiting for another handler, or cannot be launched.
+    /// Time at which the handler became busy, used to limit how long it blocks other handlers. It is reset for each
+    /// member event, but not between back-to-back user events, queries and jobs. `None` if the handler is idle, is
+    /// blocked by another handler, or cannot be launched.
     pub(super) busy_since: Option<Moment>,
-    /// Sequence number of the latest event for which the script could not start. It prevents retries for that event
-    /// from being counted as further failures.
+    /// Sequence number of the latest event for which the script could not start. It is kept so that the failure is
+    /// counted only once, however often the launch is retried.
     pub(super) last_failed: Option<u64>,
     /// Whether the script was removed from the configuration. The queue is kept until the current run has ended.
     pub(super) is_removed: bool,
@@ -231,8 +232,9 @@ impl Queue {
         self.busy_since = is_busy.then(|| self.busy_since.unwrap_or(now));
     }
 
-    /// Returns the time until which the event at `position` is withheld from the snapshot, because this handler's
-    /// script is being launched for it. Returns `Moment::ZERO` if there is no such launch.
+    /// Returns the earliest time at which the event at `position` should be written to the snapshot as pending. The
+    /// write is delayed while this handler's script is being launched for the event. In all other cases, returns
+    /// `Moment::ZERO`.
     pub(super) fn report_time(&self, position: u64) -> Moment {
         match &self.activity {
             Activity::Launching { queued, since } if queued.position == position => *since + MAX_REPORT_DELAY,

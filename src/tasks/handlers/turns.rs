@@ -14,27 +14,28 @@ use crate::model::Moment;
 use std::fmt;
 use std::time::Duration;
 
-/// Maximum time for which a script may block other handlers. Back-to-back user events, queries and jobs share one such
-/// limit, so that a handler with a long backlog of them does not delay alerts about failed members.
+/// Maximum time for which a handler may block other handlers. A back-to-back series of user events, queries and jobs is
+/// timed as a whole, so that a long backlog in one handler cannot delay alerts about failed members.
 const MAX_HOLD: Duration = Duration::from_secs(30);
 
-/// Maximum time for which a script may block other handlers while an event about a drained member is queued. It is long
-/// enough for quick scripts, such as those that edit a load balancer's pool, to run in order.
+/// Shorter replacement for `MAX_HOLD` while a queued event reports that a rollout is taking a member out of service
+/// (draining it). Quick scripts, such as those that edit a load balancer's pool, still run in order.
 const MAX_HOLD_BEFORE_DRAIN: Duration = Duration::from_millis(500);
 
-/// Maximum total time for which an event about a drained member, and the events before it, wait for other handlers.
+/// Maximum total time for which other handlers may delay an event that reports a member as drained (taken out of
+/// service by a rollout). The limit also applies to the events that are queued ahead of that event.
 const MAX_DRAIN_DELAY: Duration = Duration::from_secs(1);
 
-/// Maximum time for which handlers wait for each other once the agent begins to exit. This is half of the daemon's
-/// grace period for handlers. The other half is left for the handlers of this member's own leave event.
+/// Maximum time for which handlers wait for each other once the agent begins to exit. This is half of the time that
+/// handlers get at shutdown, which leaves the other half for handling this member's own leave event.
 const MAX_HOLD_AT_EXIT: Duration = Duration::from_millis(2500);
 
 /// Decision about the first event in the queue of an idle handler.
 #[derive(Debug)]
 pub(super) enum Turn<'a> {
     Now,
-    /// The event starts now, out of order: the handler of the given queue has not finished an event that should come
-    /// first, but the wait for it has timed out.
+    /// The event starts out of order, because the wait for another handler has timed out. The fields are the queue of
+    /// that handler and the reason for the timeout.
     Overtakes(&'a Queue, Release),
     NotYet,
 }
@@ -97,10 +98,11 @@ impl Turns {
 
     /// Returns the time at which a wait for another handler times out, and the reason.
     ///
-    /// The timeout is shorter while an event about a drained member is queued, because the rollout stops that host
-    /// after a fixed delay. The shorter timeout also applies to all earlier events of all handlers, so that they stay
-    /// in order. For example, the previous host of the rollout has to be back in a load balancer's pool before the
-    /// drained host is removed, and the previous host's leave has to be handled before its return.
+    /// A rollout announces that it is draining a host, and stops that host after a fixed delay. Handlers must see the
+    /// announcement before then, so the timeout is shorter while such an event is queued.
+    ///
+    /// All earlier events get the shorter timeout too, which preserves their order. For example, a handler must put the
+    /// rollout's previous host back into a load balancer's pool before it removes the next one.
     fn first_release(&self, queues: &[Queue], hold: &Hold<'_>) -> (Moment, Release) {
         let later = queues.iter().flat_map(Queue::waiting).filter(|queued| queued.position >= hold.position);
         let release = match later.filter_map(|queued| queued.drained_at).min() {
@@ -119,12 +121,13 @@ struct Hold<'a> {
     /// Position of the event that waits.
     position: u64,
     holder: &'a Queue,
-    /// Start of the timeout for this wait. [`Moment::NEVER`] if the blocking handler is itself waiting.
+    /// Time from which the timeout for this wait is measured. [`Moment::NEVER`] if the blocking handler is itself
+    /// blocked, in which case the wait has no timeout.
     since: Moment,
 }
 
-/// Returns the wait that blocks the first event of the queue at `index` the longest, or `None` if no other handler
-/// blocks that event. The returned wait may already have timed out.
+/// Returns what blocks the first event in the queue at `index`, or `None` if nothing does. If several handlers block
+/// the event, returns the wait that times out last. That timeout may already have passed.
 fn longest_hold(queues: &[Queue], index: usize) -> Option<Hold<'_>> {
     let next = queues[index].waiting().front().filter(|next| !next.is_query())?;
     let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
@@ -135,8 +138,8 @@ fn longest_hold(queues: &[Queue], index: usize) -> Option<Hold<'_>> {
     holds.max_by_key(|hold| hold.since)
 }
 
-/// Returns the start time of the running script of `other`, if that script blocks the event `next` of another handler.
-/// The result becomes [`Hold::since`].
+/// Checks whether the event `next` must wait for the script that the handler `other` is running. If so, returns the
+/// start time of that script, from which the timeout is measured ([`Hold::since`]).
 fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
     let (Activity::Launching { queued, since } | Activity::Running { queued, since }) = &other.activity
     else {
@@ -147,8 +150,9 @@ fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
     must_not_overlap.then_some(*since)
 }
 
-/// Returns the start of the timeout ([`Hold::since`]) if an event in the queue of `other` blocks the event `next` of
-/// another handler. `is_listed_first` is true if `other` precedes that handler in the configuration.
+/// Checks whether the event `next` must wait for an event that is still queued for the handler `other`. If so, returns
+/// the time from which the timeout is measured ([`Hold::since`]). `is_listed_first` is true if `other` comes before the
+/// handler of `next` in the configuration.
 fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Moment> {
     let comes_first = |queued: &QueuedEvent| {
         if queued.position == next.position {
@@ -161,8 +165,8 @@ fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Op
     let num_ahead = earlier.position(comes_first)?;
     match (other.busy_since, &other.activity) {
         (Some(since), _) => Some(since),
-        // `other` is idle because an earlier, unrelated event in its queue is blocked. Do not let a user event wait for
-        // `other`, because it would be delayed by a script that has nothing to do with it.
+        // The handler `other` has this user event queued too, but is stuck on an earlier event that waits for a third
+        // handler. Do not wait, because that unrelated handler would then delay the user event.
         (None, Activity::Idle) if num_ahead > 0 && next.is_user_event() => None,
         // Wait without a timeout. Either `other` is waiting for a third handler, and that wait has its own timeout, or
         // the host lacks the resources to start any handler.
