@@ -14,8 +14,8 @@ const MAX_CLAIMS: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct Needs {
     pub(super) handler: Text,
-    /// Health check that the run drains, which takes the target out of that check's service. The check is reserved too,
-    /// because two rollouts that drain the same check would take two batches out of service at once.
+    /// Health check whose tag the run sets to `drained`, in order to move traffic away from the target. Only one
+    /// rollout at a time may drain a check, because two rollouts would take two batches out of service at once.
     pub(super) drained: Option<Text>,
 }
 
@@ -42,8 +42,8 @@ struct Claim {
 pub(super) struct Claims(VecDeque<Claim>);
 
 impl Claims {
-    /// Returns the caller of a conflicting run: either a rollout that currently reserves the same resources, or a run
-    /// that has reserved or used them since the reservation for `run` began.
+    /// Returns the name of the member that started a run that conflicts with `run`. Another run conflicts if it
+    /// currently reserves the same handler or check, or has reserved or used either since `run` made its reservation.
     pub(super) fn find_conflicting_caller(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
         self.0.iter().filter(|claim| claim.needs.overlaps(needs)).find_map(|claim| {
             if claim.run == run {
@@ -93,11 +93,11 @@ impl Claims {
         self.0.back_mut()
     }
 
-    /// Marks the reservations of other rollouts as overtaken, because `run` has reserved or started the same handler.
-    /// This happens if `run` has no batches and so ignores reservations, or if the earlier reservation has expired.
+    /// Records that `run` has reserved or started a handler that other rollouts had reserved. This can happen because a
+    /// run without batches ignores reservations, and because reservations expire.
     ///
-    /// An overtaken rollout must stop: `run` may have taken hosts out of service, and the hosts would end up with a mix
-    /// of the changes from both runs.
+    /// Those rollouts must stop. `run` may have taken hosts out of service, and continuing would leave the hosts with a
+    /// mix of the changes from both runs.
     pub(super) fn mark_others_as_overtaken(&mut self, run: JobId, needs: &Needs, caller: &Text) {
         for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.needs.overlaps(needs)) {
             claim.overtaken_by = Some(caller.clone());

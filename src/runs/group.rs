@@ -127,8 +127,8 @@ impl Targets {
         self.num_spared
     }
 
-    /// Returns the elections in which a candidate has failed during this rollout, with a failure that `-max-failures`
-    /// allows.
+    /// Returns the elections that have a candidate on which this rollout has failed. Only failures that `-max-failures`
+    /// tolerates are considered.
     pub(super) fn elections_of_failed_candidates(&self) -> BTreeSet<&Text> {
         let failed = self.targets.values().filter(|it| it.turn_end() == Some(TurnEnd::ToleratedFailure));
         let states = failed.flat_map(|target| target.voter_states_before.iter().flatten());
@@ -172,8 +172,8 @@ impl Targets {
             if let Some(election) =
                 find_missing_successor(&name, voter_states.unwrap_or_default(), batch, members)
             {
-                // The removed leader stays in service, so it counts as a possible successor for the other leaders in
-                // this batch.
+                // Once removed from the batch, this member stays in service. Later iterations can therefore pick it as
+                // the successor in another election.
                 batch.retain(|other| *other != name);
                 first.get_or_insert(HeldLeader { name, election: election.clone() });
             }
@@ -206,8 +206,8 @@ impl Targets {
         }
     }
 
-    /// Evaluates a target's response to a status query. Returns the reason why the rollout must not continue, if there
-    /// is one. Otherwise the response may confirm the target for the current round.
+    /// Evaluates a target's response to a status query, and records whether the target is ready for the next batch.
+    /// Returns an objection if the response shows that the rollout must stop.
     fn evaluate_status_response(
         &mut self,
         row: &Row,
@@ -234,8 +234,8 @@ impl Targets {
         let check = params.check.clone().unwrap_or_default();
         let facts = answer.check.unwrap_or_default();
         match target.stage {
-            // The target has already released its reservation for this run. This happens if the client lost its
-            // connection, the agent cancelled the run, and the client then resumed it.
+            // The run was cancelled when the client lost its connection, and the client has then resumed it. The target
+            // has already released this run's reservation of the handler, so the run cannot continue.
             TargetStage::Waiting if answer.is_released => {
                 return Some(Objection::Stop("the connection to the local agent was interrupted".into()));
             }
@@ -251,8 +251,8 @@ impl Targets {
                 if params.check.is_some() && answer.check.is_none() {
                     return Some(Objection::Stop(problem!("'{name}' has no check '{check}'")));
                 }
-                // Do not accept the target's votes yet. If its role was read from its tags, the role may date from
-                // before the script ended.
+                // Wait for evidence that the target has voted in its elections after the script ended. Evidence from
+                // gossiped tags lags behind, and may still be older than that.
                 if target.may_be_voter() && target.voted.is_some_and(|voted| voted <= at) {
                     return None;
                 }
@@ -261,8 +261,8 @@ impl Targets {
                 if params.check.is_some() =>
             {
                 let has_lapsed = is_latest && target.record_check_failures(&answer);
-                // Only a failure that the target itself reports stops the rollout. Tags can be outdated, and a check
-                // has no result just after a restart, so in those cases the round waits.
+                // Stop the rollout only if the target itself reports a failing check. Keep waiting if the failure is
+                // known only from gossiped tags, which can be stale, or if the check has no result yet after a restart.
                 let is_failing = source == AnswerSource::Target
                     && (answer.check.is_none() || facts.is_passing == Some(false));
                 if has_lapsed || is_failing {
@@ -274,7 +274,8 @@ impl Targets {
             }
             TargetStage::Waiting | TargetStage::Other | TargetStage::Finished { .. } => {}
         }
-        // A restarted member can respond before the membership table lists it as alive again, so check its status too.
+        // Accept only the latest response, and only from a member that is listed as alive. After a restart, a member's
+        // response can arrive before the gossip that marks it as alive.
         if !is_latest || row.status() != Status::Alive || target.stage == TargetStage::Other {
             return None;
         }
@@ -284,8 +285,8 @@ impl Targets {
             return None;
         }
         target.confirmed = Some(answer.sent);
-        // Keep the previous value while the check has no result, so that a restart of the agent does not change the
-        // order of the targets.
+        // `is_out` determines the order of the targets. Just after a restart of the target's agent, its check has no
+        // result yet. Keep the old value in that case, so that the order stays the same.
         if facts.is_passing.is_some() || target.is_out.is_none() {
             let is_unhealthy = params.check.is_some() && (facts.is_out || facts.is_passing != Some(true));
             target.is_out = Some(is_unhealthy || target.was_isolated());

@@ -80,10 +80,12 @@ impl History {
     /// keys, starting with the primary key.
     pub fn restore(&mut self, stored: MemberHistory, keys: &[u32]) {
         self.own = stored;
-        // Discard the history if the agent no longer has the encryption key that was in use when it was written. The
-        // host has probably moved to another cluster, which must not see the old payloads. The file stays on disk until
-        // the next run, so nothing is lost if the host is moved back. A file that is known to be outdated is not
-        // discarded, because it may simply have missed a key rotation.
+        // Discard the history if it was written under an encryption key that the agent no longer has. The host has
+        // probably moved to another cluster, which must not see the old payloads. The file is not overwritten until the
+        // next run, so moving the host back restores the history.
+        //
+        // Keep the history if the file is known to be outdated, because the key may have been rotated after the last
+        // write.
         let is_current = self.own.storage != HistoryStorage::OutdatedFile;
         if is_current && self.own.key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former)) {
             self.own = MemberHistory { storage: HistoryStorage::OtherKey, ..MemberHistory::default() };
@@ -145,7 +147,8 @@ impl History {
                 self.add(RunLabel { date, ..label }, RunPart::Target(part), now);
             }
             JobNote::CheckAccepted(id) => self.update_target_entry(id, now, |part| {
-                // The caller asks for the check only after it has seen the script and the reboot succeed.
+                // The member that coordinates the run asks for the health check only after the script and any reboot
+                // have succeeded, so the request implies success.
                 count_as_success(&mut part.outcome);
                 part.step = TargetStep::Check;
                 Activity::Running
@@ -216,8 +219,8 @@ impl History {
             return self.schedule_write(Moment::ZERO);
         }
         if params.resume.is_some() {
-            // Do not create an entry for a resumed rollout, because its list of targets may be incomplete. Without the
-            // caller's entry, `serf jobs` treats the record of the run as incomplete.
+            // The history has no entry for this resumed rollout. Do not create one, because `params` may list only some
+            // of the original targets. Without the entry, `serf jobs` correctly treats the run's record as incomplete.
             return;
         }
         if params.batch_size().is_some() {
@@ -348,8 +351,8 @@ impl History {
 
     fn encode_selection(&self, request: &HistoryRequest) -> Vec<u8> {
         let storage = match self.own.storage {
-            // Report a failed write only if the storage state is `File`. The other states already tell the client that
-            // entries have been lost, which is more important.
+            // Only one storage problem can be reported. A failed write has the lowest priority, because the other
+            // problems mean that entries have been lost.
             HistoryStorage::File if self.is_unwritten => HistoryStorage::Unwritten,
             storage => storage,
         };

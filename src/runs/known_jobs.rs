@@ -198,8 +198,8 @@ pub struct Jobs {
     own: OwnState,
     jobs: VecDeque<KnownJob>,
     claims: Claims,
-    /// Issue time of the newest ticket whose job was evicted from `jobs`. Tickets issued up to this time are refused,
-    /// because their jobs may have run already.
+    /// Issue time of the newest ticket (permission to start a job) whose job was evicted from `jobs`. Requests with a
+    /// ticket of this age or older are refused, so that an evicted job cannot run a second time.
     forgotten: Option<Moment>,
 }
 
@@ -224,11 +224,11 @@ impl Jobs {
             // as rebooted.
             Some(RunMessage::TicketRequest) if is_ending => None,
             Some(RunMessage::Question(question)) if is_ending && question.purpose != Purpose::Release => None,
-            // A stopping agent has already ended its checks. The caller repeats the request, and gets the result from
-            // the next agent process.
+            // A stopping agent no longer runs health checks, so do not respond. The caller retries, and gets the result
+            // from the restarted agent.
             Some(RunMessage::Job(JobRequest { kind: JobKind::Check(_), .. })) if self.is_stopping => None,
-            // Do not respond while a shutdown is scheduled. The caller would mistake a restart of the agent for the
-            // reboot that is still to come.
+            // The caller is waiting for this host to reboot, and the shutdown is scheduled but has not happened yet. Do
+            // not respond, because the caller could mistake a mere restart of the agent for the reboot.
             Some(RunMessage::TicketRequest)
                 if self.is_shutdown_scheduled && Subject::from_query_id(query.id) == Subject::Reboot =>
             {
@@ -287,9 +287,8 @@ impl Jobs {
         if purpose == Purpose::Watch && check_facts.is_some() {
             out.events.extend(check.map(JobEvent::WatchCheck));
         }
-        // Do not respond to a caller of release 1.2.0 until this restarted member votes in its elections again. That
-        // release does not wait for the votes by itself, but it does wait for this response before it starts the next
-        // batch.
+        // The next batch must not start until this restarted member votes in its elections again. A caller that runs
+        // release 1.2.0 does not check that, so hold it back by not responding yet.
         if purpose == Purpose::Watch && !wants_facts && self.own.is_starting() {
             return None;
         }
@@ -297,8 +296,8 @@ impl Jobs {
         Some(Answer { sent, has_handler, check: check_facts, rival, is_released, facts })
     }
 
-    /// Handles a request for a job. Returns `Restarted` or `Expired` if that response has to be sent to the caller. If
-    /// the job is known or accepted, any response with its state is added to `out`.
+    /// Handles a request to start a job. If the job is accepted or already known, any response with its state is added
+    /// to `out`. The return value is a further response for the caller: `Restarted`, `Expired` or none.
     fn handle_job(
         &mut self,
         query: &Query,
@@ -310,8 +309,10 @@ impl Jobs {
         let id = JobId(query.id);
         let ticket = request.ticket;
         if let Some(job) = self.jobs.iter_mut().find(|job| job.id == id) {
-            // A caller of release 1.1.0 interprets `Restarted` as a completed reboot. That caller may not be waiting
-            // for a reboot, so send the outcome of a successful script first, and `Restarted` after it.
+            // Compatibility with callers that run release 1.1.0, for a job that started before this agent restarted.
+            // With `-reboot`, such a caller waits for `Restarted`. Without it, the caller waits for the script's
+            // outcome. The request does not say which applies, so after a successful script send both, the outcome
+            // first.
             let mut restarted = None;
             if let JobStage::Ended { outcome, .. } = &job.stage
                 && let JobOrigin::EarlierProcess { boot, .. } = job.origin

@@ -17,8 +17,8 @@ pub(super) struct LastCandidate {
     pub(super) election: Text,
 }
 
-/// For each election with a failed candidate, removes one healthy candidate from `batch` if the batch contains all of
-/// them. Returns the first candidate that was removed.
+/// Keeps one healthy candidate out of `batch` for each election in which the rollout has already failed on another
+/// candidate. Returns the first candidate that was removed from the batch.
 pub(super) fn remove_last_candidates(
     batch: &mut Vec<NodeName>,
     check: &Text,
@@ -54,7 +54,7 @@ fn is_healthy_candidate(row: &Row, election: &Text, check: &Text, group: &Target
     };
     let is_fit = match target.turn_end() {
         None | Some(TurnEnd::Spared) => can_lead(role),
-        // The script may have repaired a candidate whose check had failed.
+        // `role` dates from before the script. If it was `Failed`, the successful script may have repaired the member.
         Some(TurnEnd::Success) => can_lead(role) || role == Role::Failed,
         Some(TurnEnd::ToleratedFailure) => false,
     };

@@ -23,12 +23,12 @@ pub(super) enum Mode {
 /// Position of a target in the order of the batches. All targets in a batch have the same rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// The target is out of service. Such targets go first, so that a faulty script fails before it takes any capacity
-    /// away.
+    /// The target is already out of service. Such targets go first, so that a faulty script is detected before it
+    /// breaks a host that serves traffic.
     OutOfService,
     LocalOutOfService,
-    /// The target is out of service, but still leads an election, which `last_resort` allows. It goes after the other
-    /// out-of-service targets, because the script may first have to repair one of them so that it can take over.
+    /// The target is out of service, but still leads an election (setting `last_resort`). The other out-of-service
+    /// targets go first, because the script may repair one of them, which can then take over as the leader.
     LeaderOutOfService,
     Ordinary,
     /// The target is the member that coordinates the run. It goes last, because the results of other targets would be
@@ -91,8 +91,8 @@ impl Mode {
         {
             return Err(Blocker::LastCandidate(last));
         }
-        // After a tolerated failure, the script may run on a leader only if a successor is ready. The failed script may
-        // have broken the standby member, and could break the leader too.
+        // Once the script has failed on a target (`-max-failures`), run it on a leader only if a successor is ready.
+        // The script may have broken the standby already, and breaking the leader too would leave no working host.
         let needs_successors = params.needs_successors() || group.num_tolerated_failures() > 0;
         if rollout_size.is_some()
             && needs_successors

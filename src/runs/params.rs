@@ -37,8 +37,8 @@ pub struct RunParams {
     pub reboot: bool,
     /// Maximum time for each batch.
     pub timeout: Duration,
-    /// Whether `timeout` is the default. If so, each target extends it by the time that its check needs to pass
-    /// `successes` times.
+    /// Whether `timeout` is the default. If so, a target may extend it when its health check must pass several times in
+    /// a row (setting `successes`).
     pub has_default_timeout: bool,
     /// Pause between two batches. The finished targets have to stay healthy during the pause.
     pub pause: Duration,
@@ -51,8 +51,8 @@ pub struct RunParams {
     pub max_failures: usize,
     /// Whether this is a dry run, which only queries the targets and reports the batches that a real run would start.
     pub is_dry: bool,
-    /// Id of a rollout to resume. The previous agent process was coordinating it, and exited while this member itself
-    /// was the current target. The rollout continues with this member.
+    /// Id of an interrupted rollout to resume. A rollout is interrupted when its script restarts the agent that
+    /// coordinates it. The resumed rollout first gets the result of that script.
     pub resume: Option<JobId>,
     /// Targets that have already succeeded in the rollout that `resume` names.
     pub finished: Vec<NodeName>,

@@ -91,8 +91,9 @@ pub struct JobRequest {
     pub is_legacy: bool,
 }
 
-/// Asks a target whether it can take part in a run. It is encoded as a job request with an invalid ticket, so that
-/// release 1.1.0 responds with [`JobState::Restarted`], and runs nothing.
+/// Status query that asks a target whether it can take part in a run. Release 1.1.0 does not support this message, so
+/// it is encoded as a job request with an invalid ticket. That release then runs nothing, and responds with
+/// [`JobState::Restarted`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub purpose: Purpose,

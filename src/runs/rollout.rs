@@ -25,11 +25,11 @@ const MAX_INTERVAL: Duration = Duration::from_millis(400);
 /// Interval at which a rollout sends a status query to all targets. The query also renews the reservation of each
 /// target's handler.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time added to the retry interval and the renewal interval for each queried target. This limits a run to 5,000
-/// queries per second.
+/// Time per target by which the intervals between repeated queries grow. This limits a run to 5,000 queries per second,
+/// however many targets it has.
 const INTERVAL_PER_TARGET: Duration = Duration::from_micros(200);
-/// Maximum time that [`INTERVAL_PER_TARGET`] adds to an interval, because reservations have to be renewed several times
-/// within [`CLAIM_TIME`].
+/// Upper limit for the total time that [`INTERVAL_PER_TARGET`] adds to an interval. The queries renew the run's
+/// reservation on each target, so several of them must be sent before it expires after [`CLAIM_TIME`].
 const MAX_ADDED_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time to wait at the end of a run for the targets to confirm that they have withdrawn their jobs and released
 /// their reservations.
@@ -56,7 +56,7 @@ pub struct RunContext<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 enum RolloutPhase {
-    /// The run was started by an earlier process of this agent. The first tick resumes the steps on this member.
+    /// The agent has restarted in the middle of the run. The first tick continues the run with this member's own job.
     Resuming,
     /// The run waits until all targets of the current batch have finished. This is also the phase before the first
     /// batch.
@@ -90,8 +90,8 @@ pub struct Rollout {
     /// Error that ended the run. Set only if the results of the targets do not explain the failure.
     error: Option<Problem>,
     is_cancelled: bool,
-    /// Longest time that a target has added to the default timeout, so that its check can pass as often as the setting
-    /// `successes` requires.
+    /// Largest extension of the default timeout that any target has reported. A target extends the timeout if its
+    /// health check must pass several times in a row (setting `successes`).
     check_extension: Duration,
     wait_reports: WaitReports,
     interval: Duration,

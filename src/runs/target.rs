@@ -21,13 +21,14 @@ const SHORT_LIFE: Duration = Duration::from_secs(30);
 pub(super) enum TargetStage {
     #[default]
     Waiting,
-    /// The target is in the current batch, or its result stops the rollout.
+    /// The target is in the current batch, or it has ended with a result that stops the rollout.
     Other,
     /// The rollout has finished with this target, and continues with the others.
     Finished {
         end: TurnEnd,
         at: Moment,
-        /// Time until which the target may be down, because its script may have restarted the agent.
+        /// Time until which the rollout tolerates that the target is down, because the script may have restarted the
+        /// target's agent.
         returns_by: Moment,
     },
 }
@@ -38,8 +39,8 @@ pub(super) enum TurnEnd {
     /// The target has failed, but `-max-failures` allows the failure. The target must still stay alive and vote in its
     /// elections, but its health check does not have to pass.
     ToleratedFailure,
-    /// The target was skipped, because it is the last healthy candidate of an election. The rollout monitors its health
-    /// in the same way as that of a successful target.
+    /// The target was skipped, because it is the last healthy candidate of an election. Like a successful target, it
+    /// must stay healthy for the rest of the rollout.
     Spared,
 }
 
@@ -48,12 +49,13 @@ pub(super) struct Target {
     pub(super) stage: TargetStage,
     /// Send time of the latest status query to which the target has responded.
     pub(super) answered: Moment,
-    /// Send time of the latest status query whose response has allowed the next batch to start.
+    /// Send time of the latest status query in response to which this target reported that it is ready for the next
+    /// batch.
     pub(super) confirmed: Option<Moment>,
     /// Reason why the target blocks the next batch, apart from a missing response.
     pub(super) wait: Option<Wait>,
-    /// Whether the target is out of service: its check does not pass, it is drained or in maintenance, or it is
-    /// isolated in an election. `None` until a response has confirmed the target in its current stage.
+    /// Whether the target is out of service: its health check is not passing, it is drained or in maintenance, or it
+    /// cannot reach the voters of an election. `None` until a response has been accepted in the current `stage`.
     pub(super) is_out: Option<bool>,
     /// Whether the target has reported that its jobs survive a restart of its agent, which requires a snapshot.
     pub(super) keeps_jobs: bool,
@@ -86,8 +88,8 @@ impl Target {
         if let TargetStage::Finished { end, .. } = self.stage { Some(end) } else { None }
     }
 
-    /// Returns the last words of an error message about a finished target. For a skipped target, they say that the
-    /// script has not run there, so that the user does not blame the script.
+    /// Returns the ending for an error message such as "the agent of 'web1' keeps restarting ...". For a skipped
+    /// target, the ending points out that the script never ran there and so cannot be the cause.
     pub(super) fn describe_past(&self) -> &'static str {
         if self.turn_end() == Some(TurnEnd::Spared) {
             "although the script has not run there"

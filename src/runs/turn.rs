@@ -18,10 +18,11 @@ const RESULT_GRACE: Duration = Duration::from_secs(4);
 /// Maximum time to wait for a large output, which arrives over TCP after the script has ended. [`OUTPUT_GRACE`] is
 /// added to this time.
 const MAX_OUTPUT_DELAY: Duration = Duration::from_secs(60);
-/// Maximum number of times that an ordinary query is sent. Members that do not support jobs get such a query instead.
+/// Maximum number of times that the fallback query is sent. A target that does not support the job protocol gets an
+/// ordinary Serf query instead of a job.
 const PLAIN_COPIES: u8 = 4;
-/// Time within which all repetitions of an ordinary query are sent. It is short because a target that restarted in
-/// between would run the script a second time.
+/// Maximum time over which the fallback query is retransmitted. Keep it short: a target that restarts between two
+/// transmissions runs the script twice.
 const PLAIN_COPY_TIME: Duration = Duration::from_secs(1);
 
 pub(super) const NO_STATUS: &str =
@@ -82,8 +83,8 @@ enum Step {
         /// Id of the agent process that has reported the outcome. A response with another id shows that the agent has
         /// restarted.
         reporter: Option<u64>,
-        /// Time at which the caller stops waiting for a reboot and accepts the restart of the agent instead. Set only
-        /// if the agent restarted before the script ended.
+        /// Time at which the caller stops waiting for a full reboot, and accepts a restart of the target's agent
+        /// instead. Set only if that agent restarted while the script was running.
         settled_at: Option<Moment>,
     },
     /// The caller asks the target for a [`Ticket`], which the request to wait for the health check has to contain.
@@ -150,13 +151,13 @@ pub(super) struct Turn {
     /// Whether the target has already reported once that it cannot open a TCP connection to send the output.
     is_tcp_in_doubt: bool,
     is_withdrawn: bool,
-    /// Whether the steps have been started again, because the target's agent stopped before the script started. There
-    /// is at most one such retry.
+    /// Whether the job is being retried, because the target's agent stopped before the script could start. A job is
+    /// retried at most once.
     is_second_attempt: bool,
     /// Latest time at which the membership table listed the target as active.
     seen_up: Moment,
-    /// Time that the target has added to the default timeout, so that its check can pass as often as the setting
-    /// `successes` requires.
+    /// Extra time that the target has added to the default timeout, because its health check must pass several times in
+    /// a row (setting `successes`).
     check_extension: Option<Duration>,
     /// Notes about earlier steps, for example that the script's output was lost. They are added to the final result.
     notes: Vec<Text>,
@@ -297,8 +298,8 @@ impl Turn {
             Step::Reboot { .. } if is_late => Timeout.with_message("the agent has not restarted"),
             Step::CheckTicket if is_late => Timeout.with_message("the check has no result"),
             Step::Check(_) if is_over => Timeout.with_message("the check has no result"),
-            // The script has stopped the target's agent permanently. The rollout detects the missing member before it
-            // starts the next batch.
+            // The script has stopped the target's agent for good, so there is no vote to wait for. The rollout still
+            // notices that the member is down before it starts the next batch.
             Step::Votes { outcome, .. } if !is_up && !may_return => outcome.clone(),
             Step::Votes { outcome, .. } if is_over => {
                 let why = match self.current_wait(ctx) {
@@ -392,7 +393,8 @@ impl Turn {
                 self.running_at = ctx.now;
                 self.extend_deadline(time_left, ctx);
             }
-            // Ignore the response, because it may be a delayed duplicate of the response that ended the first attempt.
+            // The first attempt ended with `Down`. Ignore another `Down` during the retry, because it may be a delayed
+            // duplicate.
             JobState::Ended { outcome, .. }
                 if outcome.result == JobResult::Down && self.is_second_attempt => {}
             JobState::Ended { outcome, .. }
@@ -424,14 +426,14 @@ impl Turn {
         None
     }
 
-    /// Returns whether the rollout waits for the target's agent to restart, after that agent has refused the job
-    /// because it was stopping.
+    /// Returns whether the rollout may wait for the target's agent to restart and then retry the job. This applies when
+    /// a stopping agent has refused the job.
     fn may_await_next_agent(&self, ctx: TurnContext) -> bool {
         ctx.target.is_some() && !ctx.is_local && self.keeps_jobs_across_restart() && !self.is_withdrawn
     }
 
-    /// Retries from the first step if `state` shows that the target's agent has restarted since it refused the job. A
-    /// ticket from the old agent process is ignored.
+    /// Retries the job from the first step once `state` comes from a new agent process on the target. Ignores responses
+    /// from the old process, which refused the job while it was stopping.
     fn handle_next_agent(&mut self, state: JobState, ctx: TurnContext) {
         if matches!(state, JobState::Ready { process, .. } if Some(process) != self.issuer) {
             *self = Turn { step: Step::ScriptTicket, is_second_attempt: true, ..Turn::new(ctx) };
@@ -446,8 +448,8 @@ impl Turn {
         match delivery {
             OutputDelivery::Included => {}
             OutputDelivery::Follows => return None,
-            // Ignore the first report of a blocked connection, because it may stem from a network outage that has just
-            // ended. A second report shows that TCP fails even though datagrams get through.
+            // The target reports that it cannot send the output over TCP. Ignore the first such report, because the
+            // cause may have been a brief network outage. A second report shows that TCP is blocked although UDP works.
             OutputDelivery::Blocked if !std::mem::replace(&mut self.is_tcp_in_doubt, true) => return None,
             OutputDelivery::Blocked => self.notes.extend(
                 ["the output is cut, because the member cannot connect", FIREWALL_HINT].map(Text::from),
@@ -472,8 +474,8 @@ impl Turn {
                 self.deadline += extension;
             }
             JobState::Ended { outcome, .. } => {
-                // Report exit status 0 for the script, except with `-reboot`, where the shutdown may have killed the
-                // script.
+                // This outcome belongs to the health check, which runs only after the script has succeeded. So report
+                // exit status 0, except with `-reboot`, where the shutdown may have killed the script.
                 let exit_status = if ctx.params.reboot { None } else { Some(0) };
                 self.await_votes(JobOutcome { exit_status, output: Vec::new(), ..outcome }, ctx);
             }
@@ -481,8 +483,8 @@ impl Turn {
         }
     }
 
-    /// Records the agent process that has issued a ticket. Returns the ticket, which is valid until the deadline of
-    /// this target.
+    /// Creates a ticket (the permission to start a job) from the target's response, and records which agent process
+    /// issued it. The ticket expires at this target's deadline.
     fn accept_ticket(
         &mut self,
         process: u64,
@@ -543,8 +545,8 @@ impl Turn {
         }
     }
 
-    /// Finishes this target after the run was cancelled. If the script is not known to have started, first waits until
-    /// `deadline` for the target to confirm the withdrawal.
+    /// Stops tracking this target after the run was cancelled. If the script may still be prevented from starting,
+    /// first waits until `deadline` for the target to confirm that the job is withdrawn.
     pub(super) fn abandon(&mut self, deadline: Moment, now: Moment) {
         let is_start_unknown = self.step.awaits_script() && self.has_started != Some(true);
         if is_start_unknown && now < deadline {

@@ -6,9 +6,9 @@ use crate::membership::{Members, Row};
 use crate::model::{NodeName, ResultTag, Role, Status, TagKind, TagTally, Text, Versions, VoterState};
 use std::time::Duration;
 
-/// Uptime after which a witness is assumed to vote, if it is configured only by a `witness` tag. Such an agent has no
-/// election in its configuration, so its responses do not report a role. With the default `stop_time`, it starts voting
-/// after a little more than three seconds.
+/// Uptime after which a witness (a member that votes but never leads) is assumed to be voting. This is needed for a
+/// witness that is configured only by its tag, because such an agent does not report its role. With the default
+/// `stop_time`, a witness starts voting after a little more than three seconds.
 pub(crate) const TAG_WITNESS_DELAY: Duration = Duration::from_secs(4);
 
 /// Names of the tags whose values looked like election roles when the rollout began.
@@ -67,13 +67,14 @@ pub(super) fn find_voter_state<'a>(
     voter_states.iter().find(|voter_state| voter_state.election == *election)
 }
 
-/// Returns an election in which the rollout has to wait for the target to vote. `before` is the target's state in its
-/// elections before its script ran. `before` is empty if the script has not run yet, and `None` if the caller has
-/// restarted and lost that state.
+/// Returns an election in which the target is not voting yet, and for which the rollout must wait.
 ///
-/// The rollout always waits for a target with the role `starting`, because that role is temporary. It waits for an
-/// `isolated` target only if the target may have reached the other voters before the script ran. Otherwise a rollout
-/// could never repair a broken election, or set up a new one host by host.
+/// `before` is the target's state in its elections before the script ran. It is empty if the script has not run yet,
+/// and `None` if the state was lost in a restart of the coordinating agent.
+///
+/// The role `starting` is temporary, so the rollout always waits for it to end. An `isolated` target cannot reach the
+/// other voters. The rollout does not wait for such a target if it had the same problem before the script. Waiting
+/// would make it impossible to repair a broken election, or to set up a new one host by host.
 pub(super) fn find_missing_vote<'a>(
     voter_states: &'a [VoterState],
     before: Option<&[VoterState]>,
@@ -85,8 +86,8 @@ pub(super) fn find_missing_vote<'a>(
         });
         match voter_state.role {
             Role::Starting => true,
-            // Treat `changing` like `isolated`, because a restarted agent of an earlier release shows `changing` before
-            // it shows `starting`.
+            // An agent of an earlier release briefly shows `changing` after a restart, before it shows `starting`. It
+            // is not voting at that point, so treat it like `isolated`.
             Role::Isolated | Role::Changing => has_worked,
             Role::Active | Role::Standby | Role::Witness | Role::Failed | Role::Maintenance => false,
         }
@@ -106,7 +107,8 @@ pub(super) fn find_missing_successor<'a>(
         .map(|voter_state| &voter_state.election)
 }
 
-/// Returns whether a member outside of the batch is `standby`, or the election has no other candidate.
+/// Returns whether the script may run on `leader`. It may if a member outside the batch is ready to take over
+/// (`standby`), or if the election has no other candidate to wait for.
 fn can_leader_be_replaced(
     leader: &NodeName,
     voter_state: &VoterState,
@@ -123,7 +125,7 @@ fn can_leader_be_replaced(
             None => {}
         }
     }
-    // The tags may not show all candidates, because an agent removes its tag when it stops. Use the setting `voters` to
-    // detect such a missing candidate.
+    // A stopped candidate has removed its tag, so the loop above misses it. Such a candidate exists if the setting
+    // `voters` is larger than the number of witnesses plus the leader.
     !has_candidate && voter_state.voters.is_none_or(|voters| voters <= 1 + witnesses)
 }

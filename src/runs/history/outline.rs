@@ -50,8 +50,8 @@ struct Mention {
     has_selected_target: bool,
 }
 
-/// Returns the ids of the newest `count` runs, as [`summarize_runs`](super::summary::summarize_runs) would list them
-/// from the complete histories. The ids are split into chunks that each fit into one request.
+/// Returns the ids of the newest `count` runs, in chunks that each fit into one request. These are the same runs that
+/// [`summarize_runs`](super::summary::summarize_runs) would list first if it had the complete histories.
 pub fn choose_runs(
     outlines: &[ReceivedHistory],
     selected: Option<&BTreeSet<Text>>,

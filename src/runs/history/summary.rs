@@ -32,7 +32,7 @@ pub enum RunState {
     Ended,
     /// The run as a whole has failed, for this reason. The reason is empty for read-only clients.
     Stopped(Text),
-    /// The caller's entry is missing, so the run may have had further targets.
+    /// The member that started the run has sent no history entry for it, so the list of targets may be incomplete.
     Unknown,
 }
 
@@ -78,8 +78,8 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<
     for sender in histories {
         sources.extend(sender.history.entries.iter().map(|entry| Source { sender, entry }));
     }
-    // Sort so that the caller's entry of each run comes first, or else the oldest entry. The first entry provides the
-    // label of the run.
+    // Group the entries by run. The first entry of each group provides the run's label. That is the entry of the member
+    // that started the run or, if it is missing, the oldest entry.
     compact::sort_by_key(&mut sources, |Source { entry, .. }| {
         (entry.label.id, entry.part.role(), entry.label.date)
     });
@@ -128,8 +128,8 @@ fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<Tar
         match mention {
             Mention::Unfinished => {}
             Mention::Reported(outcome) => reported = Some(*outcome),
-            // A cloned host also has the entries of the original host. Prefer the entry that the original has sent,
-            // because it is more recent.
+            // A host that was cloned from a disk image has a copy of the original host's history. Prefer the entry from
+            // the original host, because the copy may be stale.
             Mention::Own(Source { sender, .. }, part) if own.is_some() && sender.member != part.name => {}
             Mention::Own(Source { sender, entry }, part) => {
                 own = Some(OwnView { part, is_running: entry.is_running });
@@ -152,8 +152,8 @@ struct OwnView<'a> {
     is_running: bool,
 }
 
-/// Returns whether the target's own entry reports success only because the host has rebooted. This is unreliable: the
-/// target does not have the time limit of the run, so it attributes any later reboot to the run.
+/// Returns whether the target reports success solely because its host has rebooted. Such a success is unreliable: the
+/// target does not record the run's timeout, so even an unrelated reboot days later looks like a success.
 fn is_success_by_reboot(part: &TargetPart) -> bool {
     part.reboot && !part.has_check && part.outcome.result == JobResult::Ok
 }

@@ -11,7 +11,8 @@ use crate::runs::mode::{Blocker, Mode};
 use crate::runs::target::{TargetStage, TurnEnd};
 use std::time::Duration;
 
-/// Minimum time that the targets get to respond to the status query after a successor for a leader has been found.
+/// Minimum timeout for the round of status queries that follows the wait for a leader's successor. That wait may have
+/// used up most of the original timeout.
 const MIN_ROUND_TIME: Duration = Duration::from_secs(2);
 
 impl Rollout {
@@ -19,8 +20,8 @@ impl Rollout {
     pub(super) fn end_batch(&mut self, ctx: &mut RunContext) {
         // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
         let has_last_round = self.params.check.is_some() && self.mode != Mode::AllAtOnce;
-        // Stop after a failure, or if no target is left. A run without batches can also have a target left here: with
-        // `-reboot`, this member reboots after all others. A failure cancels that reboot.
+        // Stop after a failure, or when no target is left. This also applies to a `-reboot` run without batches, in
+        // which the local host reboots last: if another target has failed, the local host does not reboot.
         if self.has_to_stop() || self.waiting.is_empty() && !has_last_round {
             return self.skip_remaining_targets(ctx);
         }
@@ -43,15 +44,15 @@ impl Rollout {
 
     /// Returns the deadline for a round of status queries that begins now.
     pub(super) fn round_deadline(&self, now: Moment) -> Moment {
-        // Add `check_extension`, because the check of a finished target has to pass `successes` times again if its
-        // agent restarts.
+        // If a target's agent restarts, its health check must again pass several times in a row (setting `successes`).
+        // `check_extension` allows time for that.
         now + self.params.timeout + self.check_extension
     }
 
     /// Starts a round of status queries, in which all targets have to confirm that the next batch may start.
     pub(super) fn begin_round(&mut self, deadline: Moment, now: Moment) {
-        // In a large group, also accept responses to recent queries, so that the round does not exceed the rate limit
-        // for queries.
+        // With many targets, status queries are rate-limited, and querying them all again would be slow. So also accept
+        // responses to queries that were sent shortly before this round.
         let age = extra_poll_interval(self.group.len()).min(now.since_start());
         self.group.begin_round(Moment::from_start(now.since_start() - age));
         self.phase = RolloutPhase::Asking(deadline);
@@ -72,8 +73,8 @@ impl Rollout {
         self.begin_round(self.round_deadline(ctx.now), ctx.now);
     }
 
-    /// Starts a new round of status queries if the next batch is no longer blocked by a leader without a successor. If
-    /// no successor is ready by `deadline`, reports a timeout for the leader `held` and ends the run.
+    /// Checks whether another member can now take over from the leader `held`, which blocks the next batch. If so,
+    /// starts a new round of status queries. If there is no successor by `deadline`, ends the run with a timeout.
     pub(super) fn look_for_successor(&mut self, held: HeldLeader, deadline: Moment, ctx: &mut RunContext) {
         if ctx.now >= deadline {
             let HeldLeader { name, election } = held;
@@ -106,7 +107,8 @@ impl Rollout {
             return self.skip_remaining_targets(ctx);
         }
         if ctx.now.since(self.group.round_start()) > CLAIM_TIME / 2 {
-            // Repeat the round, because the reservations of the targets that responded first may expire soon.
+            // Each status query also reserves the handler on its target for `CLAIM_TIME`. This round has taken so long
+            // that the first reservations may expire soon, so repeat it.
             return self.group.begin_round(ctx.now);
         }
         if self.params.reboot && self.is_own_host_out_of_service(ctx.members) {
@@ -121,8 +123,8 @@ impl Rollout {
         }
     }
 
-    /// Returns whether this member has not run the script yet and is out of service, while another waiting target is in
-    /// service.
+    /// Returns whether the local host is an out-of-service target that is still waiting for its batch, while at least
+    /// one other waiting target is in service.
     fn is_own_host_out_of_service(&self, members: &Members) -> bool {
         self.waiting.contains(members.local_name())
             && self.group.is_out_of_service(members.local_name())

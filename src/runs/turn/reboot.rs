@@ -5,13 +5,13 @@ use crate::model::{JobOutcome, JobResult, RebootEvidence, RebootVerdict, Status,
 use crate::runs::payload::JobState;
 use std::time::Duration;
 
-/// Time for which the caller keeps waiting for a reboot if the target's agent restarted while the script ran. That
-/// restart is not necessarily the reboot, because the script may have requested the reboot afterwards.
+/// Time for which the caller keeps waiting for a reboot after the target's agent has restarted during the script. For
+/// example, a script may first restart the agent and then reboot the host.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 impl Turn {
-    /// Starts waiting for the reboot. If the script's outcome is a failure whether or not the host reboots, finishes
-    /// the target with that outcome instead.
+    /// Starts waiting for the target to reboot. If the script has failed in a way that a reboot cannot explain, reports
+    /// that failure immediately instead.
     pub(super) fn start_reboot(&mut self, script: JobOutcome, successor: Option<u64>, ctx: TurnContext) {
         let evidence = RebootEvidence {
             script_boot: self.boot_id_at_script_start(),
@@ -23,8 +23,8 @@ impl Turn {
             return;
         }
         if matches!(self.step, Step::Resumed) && successor.is_none() {
-            // The run was resumed, but the agent process that started the script is still running. This means that the
-            // client only lost its connection, and that the agent has not restarted.
+            // A run is resumed in order to continue after this host's reboot. But the agent process that started the
+            // script is still running, so the client has merely lost its connection.
             self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
             return;
         }
@@ -57,8 +57,8 @@ impl Turn {
         if judge_reboot(script, evidence) != RebootVerdict::Succeeded || !is_alive {
             return;
         }
-        // In a resumed run, the boot id from before the script is unknown. The restart of the agent that interrupted
-        // the run may then have been the reboot.
+        // A resumed run has no boot id from before the script (`host` is `None`), so it cannot tell a reboot from a
+        // restart of the agent. Assume a reboot in that case.
         let may_have_booted = evidence.has_booted() || is_new_process || self.host.is_none();
         let note = if script.result != JobResult::Ok {
             "the host has rebooted before the script ended"
