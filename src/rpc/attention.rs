@@ -147,8 +147,8 @@ impl Concerns {
         };
         let concern = Concern::new(kind, format!("{tag} {state} on {members}"), advice);
         let mut keys = members.keys(&filter);
-        // Add keys that are the same for `warning` and `critical`. A check that alternates between the two states is
-        // then still recognised as one persistent problem.
+        // The keys identify a problem across reports. Add keys that do not depend on the severity, so that a check that
+        // alternates between `warning` and `critical` is recognised as one persistent problem.
         if matches!(value, ResultTag::Check(_)) {
             keys.extend(members.keys(&format!("{tag} does not pass")));
         }
@@ -197,8 +197,8 @@ impl Concerns {
                     agent,
                 );
             }
-            // Skip this for a two-host election whose second host is missing. That problem was reported above, and it
-            // already explains why a member is `isolated`.
+            // Report `isolated` members, unless this is a two-host election whose second host is missing. The missing
+            // host was reported above, and is the reason for the isolation.
             if pair_hosts != Some(1) {
                 let isolated = cluster.members_with(&name, Role::Isolated.into());
                 self.add_tag(
@@ -217,8 +217,8 @@ impl Concerns {
         }
     }
 
-    /// Adds a concern if losing one more voter could leave the election without a leader. Candidates that are in
-    /// maintenance or unable to lead are still counted here, because they are reported separately.
+    /// Adds a warning if the election could lose its leader when one more member fails. Candidates that are in
+    /// maintenance or unable to lead are treated as available here, because they get warnings of their own.
     fn add_reserve(&mut self, cluster: &ClusterSummary, election: &Text, voters: VoterCounts) {
         let VoterCounts { responding, all } = voters;
         let num_candidates =

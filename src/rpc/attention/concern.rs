@@ -82,8 +82,8 @@ impl ConcernKind {
 pub(crate) enum ConcernKey {
     /// Key of a concern about a single host: one member, or the local agent.
     OneHost(String),
-    /// Key of a concern that any of several members can cause. Such a concern can reappear once per host during a
-    /// rolling restart, so it is exempt from flap detection.
+    /// Key of a problem that is not tied to one host. Such a problem can come and go once per host during a rolling
+    /// restart, so it is never reported as flapping.
     Shared(String),
 }
 

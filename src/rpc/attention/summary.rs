@@ -97,12 +97,11 @@ pub(crate) struct ClusterSummary {
     pub(super) is_selection_empty: bool,
     /// Running members, grouped by the tag name and tag value of each check and election.
     results: BTreeMap<(Text, &'static str), MemberGroup>,
-    /// Running members whose role is `failed`, keyed by election. A member also gets that role when its check is
-    /// drained or in maintenance. Such members are out of service on purpose, so they are omitted.
+    /// Running members that cannot lead an election (role `failed`), keyed by election. Members whose check is drained
+    /// or in maintenance have that role too, but are omitted, because they are out of service on purpose.
     pub(super) unable_to_lead: BTreeMap<Text, MemberGroup>,
-    /// Running members that are entirely in maintenance: each of their check and election tags is `maintenance` or
-    /// `drained`. A member is filed under its first `maintenance` tag, so that the concern can name a tag filter that
-    /// finds the member.
+    /// Running members whose check and election tags are all `maintenance` or `drained`. The key is the name of the
+    /// member's first `maintenance` tag, so that the warning can suggest a tag filter that finds the member.
     pub(super) wholly_in_maintenance: BTreeMap<Text, MemberGroup>,
     /// Running members that have only some of their checks and elections in maintenance, keyed by each such tag.
     pub(super) partly_in_maintenance: BTreeMap<Text, MemberGroup>,

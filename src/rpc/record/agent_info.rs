@@ -49,7 +49,7 @@ pub(crate) struct AgentInfo {
     pub(crate) expects_peers: Option<bool>,
     /// Whether the agent's list has ever contained another member. Reported since 1.2.0.
     pub(crate) has_joined: Option<bool>,
-    /// Whether the agent belongs to a cluster, even if only its snapshot says so. Reported only by releases after
+    /// Whether the agent belongs to a cluster, either now or according to its snapshot. Reported only by releases after
     /// 1.2.0.
     pub(crate) has_cluster: Option<bool>,
     /// Whether failed or left members may be missing from the member list, for example after a recent restart or

@@ -53,9 +53,9 @@ record! {
         "Port" port: u16,
         /// Version of the memberlist protocol in use.
         "ProtocolCur" protocol_cur: u8,
-        /// Highest supported version of the memberlist protocol. Members that use the native dialect signal this by
-        /// gossiping a number above all real versions. A HashiCorp agent reports that number unchanged, whereas this
-        /// agent reports the highest real version.
+        /// Highest supported version of the memberlist protocol. A member that uses the native dialect gossips an
+        /// artificially high version as a marker. HashiCorp's agent shows that marker here, whereas this agent shows
+        /// the highest real version.
         "ProtocolMax" protocol_max: u8,
         /// Lowest supported version of the memberlist protocol.
         "ProtocolMin" protocol_min: u8,

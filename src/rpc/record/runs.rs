@@ -39,8 +39,8 @@ record! {
         "Payload" payload: Vec<u8>,
         /// Whether the agent of each target has to restart after the script.
         "Reboot" reboot: bool,
-        /// `ID` of the rollout to resume after its script has restarted the local agent. The rollout picks up at the
-        /// local agent's result.
+        /// `ID` of a rollout to resume, which was interrupted because its script restarted the local agent. The resumed
+        /// rollout first reports the result of that script.
         "Resume" resume: Option<u32>,
         /// Timeout for each batch, in nanoseconds. 0 selects the default: one minute, plus the time that the check
         /// needs to pass `successes` times.

@@ -34,8 +34,8 @@ impl Selection {
             && (self.tags.selects_all() || self.tags.matches(&member.meta.tags().0))
     }
 
-    /// Returns whether a member passes the pre-filter for [`Selection::select`]. If the request lists members by name,
-    /// only the name is checked here, and `select` applies the tag and status filters later.
+    /// Returns whether a member should be passed on to [`Selection::select`]. If the request lists members by name,
+    /// only the name is checked here, and `select` applies the tag and status filters.
     pub(crate) fn may_select(&self, member: &Member) -> bool {
         if !self.nodes.is_empty() {
             return self.nodes.contains(member.name.as_bytes());

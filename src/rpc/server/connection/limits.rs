@@ -22,10 +22,9 @@ pub(crate) const MAX_PIPELINE: usize = 64 * 1024;
 pub(crate) const MAX_STREAMS: usize = 64;
 /// Maximum number of running queries per client.
 pub(crate) const MAX_QUERIES: usize = 256;
-/// Delay before the final record of a query is sent. HashiCorp's client handles responses and the final record on
-/// separate channels, so the final record could overtake the last responses, which would then be lost. HashiCorp's
-/// agent needs no delay, because it always waits for the query's deadline. The delay is skipped for clients that set
-/// `InOrder` in the handshake.
+/// Delay before the `done` record of a query is sent. HashiCorp's client receives responses and `done` on separate
+/// channels, and loses the last responses if it sees `done` first. HashiCorp's agent avoids this race by always waiting
+/// for the query's deadline. Clients that set `InOrder` in the handshake get no delay.
 pub(crate) const QUERY_END_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of streamed queries that are remembered so that the client can respond. Beyond this limit, the oldest
 /// queries are evicted.

@@ -91,7 +91,7 @@ impl Connection {
     /// Processes one complete MessagePack value of the input: a header or a body.
     fn handle_value(&mut self, value: &[u8], now: Moment) -> Option<(u64, Request)> {
         match std::mem::replace(&mut self.expected, Expected::Header) {
-            // Some clients send an empty body (a map, a list or nil) even with commands that have none.
+            // Some clients send an empty map, an empty list or nil after a command that takes no body. Skip that value.
             Expected::Header if self.handshaken && matches!(value, [0x80 | 0x90 | 0xc0]) => None,
             Expected::Header => match decode::<RequestHeader>(value) {
                 Ok(header) => self.handle_header(&header, now),
