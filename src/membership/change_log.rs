@@ -21,7 +21,7 @@ pub struct MemberChange {
     /// Whether the member is listed as failed, but may be healthy, because this agent was isolated or unhealthy when it
     /// recorded the failure.
     pub is_unconfirmed: bool,
-    /// Whether the member was added after the reader last took the changes.
+    /// Whether the member was added since the changes were last read.
     is_new: bool,
 }
 

@@ -75,10 +75,9 @@ pub struct Config {
     pub gossip_to_failed_time: Duration,
     /// Multiplier of the retransmit limit: each broadcast is sent `retransmit_mult` × ⌈log10(n+1)⌉ times.
     pub retransmit_mult: u32,
-    /// Minimum value of the factor ⌈log10(n+1)⌉ in the retransmit limit. If all members send a broadcast t times to
-    /// random members, a given member misses the broadcast with probability e⁻ᵗ. memberlist sends each broadcast only 4
-    /// times in small clusters. With that limit, some members usually miss a broadcast if 50 agents join at the same
-    /// time.
+    /// Lower bound for the factor ⌈log10(n+1)⌉ in the retransmit limit, which raises the limit in small clusters.
+    /// memberlist sends each broadcast only 4 times there. A member misses a broadcast with probability e⁻ᵗ for t
+    /// transmissions, so with t = 4, some broadcasts are usually lost when 50 agents join at once.
     pub retransmit_min_scale: u32,
     /// Time between push/pulls with a random member. In clusters with HashiCorp agents, it grows with the number of
     /// members, see [`Config::scaled_push_pull_interval`].
@@ -239,8 +238,8 @@ impl Config {
     /// Returns the minimum and maximum suspicion timeout in a cluster where all members support tree broadcast.
     ///
     /// The minimum does not depend on the cluster size, because a refutation reaches all members within milliseconds.
-    /// It is at least 2.5 probe intervals, which follow the one interval of the failed probe. It is also at least
-    /// `crash_patience`, so that a silent host is not declared failed sooner than a host that refuses TCP connections.
+    /// It is at least 2.5 probe intervals. It is also at least `crash_patience`, so that a silent host is not declared
+    /// failed sooner than a host that refuses TCP connections.
     pub fn tree_suspicion_timeouts(&self, members: usize) -> (Duration, Duration) {
         let min = self.probe_interval.mul_f64((f64::from(self.suspicion_mult) - 1.5).max(2.5));
         (min.max(self.crash_patience), self.suspicion_timeouts(members).1)

@@ -18,9 +18,8 @@ use crate::wire::message::{Alive, Message, PeerRow, PeerState, Source};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Number of probe intervals for which a claim to a name that is in use stays pending. Each claim triggers a probe of
-/// the member that holds the name, so a stopped holder becomes a suspect within this time. If the holder is still alive
-/// afterwards, the claim is refused.
+/// Time to wait before a second process is refused the name of an active member, in probe intervals. The member is
+/// probed meanwhile, so if it has stopped, it becomes a suspect within this time.
 const SUSPICION_WINDOW_INTERVALS: u32 = 3;
 
 impl Members {
@@ -43,16 +42,15 @@ impl Members {
                 "Name conflict for '{name}': both {ours} and {theirs} are claiming it; {ours} had it \
                  first, and keeps it for as long as it responds{suppressed_note}"
             );
-            // Notify the holder of the name only if it is a native agent. HashiCorp agents already notify each other,
-            // and an extra notice would make the holder start a second vote on who keeps the name. When votes run
-            // concurrently, only one of them gets responses, so the holder would treat the other votes as lost.
+            // Notify the member that holds the name, unless it is a HashiCorp agent. Those agents already notify each
+            // other, and each notice starts a vote on who keeps the name. Only one of two concurrent votes gets
+            // responses, so the member would conclude that it has lost the other vote.
             if row.versions.supports_native_dialect() {
                 effects.send(row.target(), Message::from(Alive { addr: theirs, ..msg.clone() }));
             }
         }
-        // The conflict may only mean that the member has moved, so probe its old address next to see whether it is
-        // gone. This agent cannot rely on suspect messages from other members for that, because it ignores them if they
-        // carry an older incarnation.
+        // The member may simply have moved, so probe its old address next. Waiting for other members to suspect it is
+        // not enough, because their suspect messages are ignored if they carry an older incarnation.
         self.rows.schedule_next_probe(name);
     }
 
@@ -139,8 +137,8 @@ impl Members {
         }
     }
 
-    /// Handles a member's response to a request for its own state. `from` is the address of the member. `since` is the
-    /// time of the member's last change of state, as stored when the request was sent.
+    /// Handles the response of a member that was asked for its own state. `from` is the member's address. `since` is
+    /// the row's `state_since` at the time of the request, which shows whether the row has changed in the meantime.
     pub(crate) fn handle_verified_state(
         &mut self,
         node: &NodeName,
@@ -160,9 +158,9 @@ impl Members {
         };
         let stored = row.incarnation;
         let reported = alive.incarnation;
-        // Ignore the response if the stored state is newer, because the member may have raised its incarnation or left
-        // after responding. The exception is an implausibly high stored incarnation, which the response is meant to
-        // correct.
+        // Ignore the response if the row is newer: the member may have left or raised its incarnation after responding.
+        // An implausibly high incarnation never makes the row newer, because the request was sent to correct that
+        // value.
         let is_possible = stored <= self.config.ceilings.max_accused_incarnation(now);
         let is_older = is_possible && (row.state_since != since || row.is_active() && stored > reported);
         let is_known = is_older || row.is_active() && stored == reported;
@@ -187,15 +185,15 @@ impl Members {
 
     /// Returns the protocol versions of a process that has recently claimed the name of another member.
     ///
-    /// Only claims that this agent has received directly are considered, because claims are not gossiped. This prevents
-    /// traffic amplification: to direct responses at a victim, an attacker has to forge one claim per response.
+    /// Such claims are not gossiped, so only the members that received one directly respond to the process. An attacker
+    /// therefore cannot use a single forged claim to make the whole cluster send to a victim.
     pub fn claimant_versions(&self, source: &Source) -> Option<Versions> {
         self.name_reclaims.claimant_versions(&source.node, source.addr)
     }
 
-    /// Returns how long this agent waits before it starts a vote to resolve a conflict about its name. The conflict may
-    /// be caused by a previous process of this agent at another address, which other members still consider alive. They
-    /// need up to three times the minimum suspicion timeout to detect that this process has ended.
+    /// Returns how long this agent waits before it starts a vote on a conflict about its name. If the agent has
+    /// restarted at a new address, the conflict is with its own previous process. The wait gives the other members time
+    /// to declare that process failed, which takes up to three minimum suspicion timeouts.
     pub fn conflict_grace_period(&self) -> Duration {
         self.config.suspicion_timeouts(self.num_active()).0.max(self.config.crash_patience) * 3
     }

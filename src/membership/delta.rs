@@ -110,8 +110,8 @@ impl Members {
             };
             let is_present = matches!(row.state, PeerState::Alive | PeerState::Suspect);
             let gone = matches!(mine.state, State::Failed | State::Left);
-            // A row that was just added can already differ from the received row: if the member's tombstone has a newer
-            // intent time, the new row inherits that time.
+            // Compare even a row that was just added from this chunk. It can differ from the received row, because it
+            // inherits a newer Lamport time from the member's tombstone.
             let is_other = PeerRow { state: row.state, ..mine.to_peer_row() } != *row;
             let was_compared = was_known && mine.name != self.me;
             if is_present && (gone || is_other && !was_compared) || mine.name == self.me && is_other {

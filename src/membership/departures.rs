@@ -32,8 +32,8 @@ use std::time::Duration;
 /// Maximum number of departures: the failed and left members, and the removed ones.
 pub const MAX_DEPARTURES: usize = MAX_TOMBSTONES + MAX_REMOVALS;
 
-/// Returns the sort key that decides which of two departures of the same member is later. It uses Lamport times and
-/// incarnations rather than ages, because an age does not include the time for which an agent was stopped.
+/// Returns a sort key for reports of a member's failure, leave or removal. The report with the greater key is the more
+/// recent one. The age of a report is not used, because it omits any time during which an agent was stopped.
 fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
     let (rank, incarnation) = match &departure.fate {
         Fate::Failed(member) => (0, member.incarnation),
@@ -44,8 +44,8 @@ fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
     (departure.ltime, rank, incarnation)
 }
 
-/// Returns the keyed hash of a departure. The Lamport time is left out, because HashiCorp agents keep raising the time
-/// of a leave, so it differs between members.
+/// Returns the keyed hash of a member's failure, leave or removal. The hash omits the Lamport time, which differs
+/// between members because HashiCorp agents raise the time of a leave with each push/pull.
 fn keyed_hash(departure: &Departure, salt: &Salt) -> u64 {
     let (_, rank, incarnation) = precedence(departure);
     let mut hasher = SipHasher13::new_with_key(salt);
@@ -81,8 +81,8 @@ impl Members {
         Some((Departure { node, ltime: row.status_ltime, fate }, row.state_since))
     }
 
-    /// Returns the names of the failed, left and pruned members that sort after `after`, in no particular order. Reaped
-    /// members are omitted, because reaps are not sent to other members.
+    /// Returns the names of the failed, left and pruned members, unsorted. If `after` is given, only greater names are
+    /// included. Reaped members are omitted, because reaps are not sent to other members.
     fn departed_names(&self, after: Option<&NodeName>) -> Vec<&NodeName> {
         let removals = &self.removed.removals;
         let removed = removals.iter().filter(|(_, removal)| removal.cause == RemovalCause::Pruned);
@@ -100,14 +100,15 @@ impl Members {
         sums
     }
 
-    /// Returns the checksums of the departures whose names follow `after`.
+    /// Returns checksums of the failed, left and pruned members, one for each hash bucket. If `after` is given, only
+    /// members with a greater name are included.
     pub(crate) fn departure_sums(&self, after: Option<&NodeName>, salt: &Salt) -> Vec<u32> {
         let names = self.departed_names(after);
         self.sum_departures(&names, salt, num_buckets(names.len()))
     }
 
-    /// Compares this agent's departures with the checksums in `request`. The number of checksums has to be a power of
-    /// two.
+    /// Compares this agent's list of failed, left and pruned members with another member's checksums in `request`.
+    /// Returns the entries of the hash buckets that differ. The number of checksums must be a power of two.
     pub(crate) fn compare_departures(&self, request: &DepartureRequest, now: Moment) -> Comparison {
         let theirs = &request.sums;
         let mut names = self.departed_names(request.after.as_ref());
@@ -179,7 +180,8 @@ impl Members {
                 }
                 let cause = if fate == Fate::Pruned { RemovalCause::Pruned } else { RemovalCause::Reaped };
                 self.record_removal(&node, Removal { ltime, cause }, since, now, effects);
-                // If the list of removals is full and this removal is the oldest, it has been evicted immediately.
+                // Report a change only if the removal is still stored. A full list evicts its oldest entry, which may
+                // be the one just added.
                 return self.removed.removals.get(&node).is_some();
             }
         };
@@ -204,8 +206,8 @@ impl Members {
             let LastKnown { addr, versions, incarnation, .. } = *member;
             let meta = member.meta.as_bytes().to_vec();
             let alive = Alive { incarnation, node: node.clone(), addr, meta, versions };
-            // Reject an incarnation above `max_incarnation` instead of clamping it. That limit rises with time, so the
-            // clamped value would keep growing, and the same departure would look new in every sync.
+            // Reject an excessive incarnation instead of clamping it. The limit rises every second, so the same record
+            // would be clamped to a higher value in each sync, and would always look new.
             let is_plausible = incarnation <= self.config.ceilings.max_incarnation(now);
             if !is_plausible || !self.is_valid_alive(&alive, addr, now) {
                 return false;

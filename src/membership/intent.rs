@@ -14,10 +14,10 @@ use crate::telemetry::counters;
 use crate::wire::message::{Dead, JoinIntent, LeaveIntent, Message};
 use std::net::SocketAddr;
 
-/// Margin added to the Lamport time when a member that has left is pruned.
+/// Amount by which a prune's Lamport time is set ahead of the stored time of the member's leave.
 ///
-/// HashiCorp agents ignore a prune unless it is newer than their stored time of the leave, and that time keeps growing.
-/// Their push/pulls list left members by name only, so each receiver assigns the leave a new, higher Lamport time.
+/// HashiCorp agents ignore a prune unless it is newer than the leave. Their time for the leave may be higher than this
+/// agent's, because they assign it a new Lamport time in each push/pull.
 const LEAVE_DRIFT: u64 = 64;
 
 impl Members {
@@ -76,8 +76,8 @@ impl Members {
         if !self.witness_intent_time("leave", &msg.node, msg.ltime, now) {
             return false;
         }
-        // Check whether the row may be deleted before applying the intent. The intent changes a failed member to left,
-        // which would restart the prune delay.
+        // Check the prune delay first. Applying the intent changes a failed member to left, which would restart the
+        // delay.
         let may_go = self.protected_until(&msg.node, now).is_none();
         let is_new = self.record_leave_intent(msg, now, effects);
         if is_new && msg.prune && msg.node != self.me {
@@ -169,7 +169,8 @@ impl Members {
         self.give_up_reaped_member(node);
         if prune && let Some(row) = self.rows.get(node).filter(|row| matches!(row.state, State::Left)) {
             let drifted = LamportTime(row.status_ltime.0.saturating_add(LEAVE_DRIFT));
-            // This cannot fail: the clock has already accepted the time of the leave, which is only slightly lower.
+            // Ignore the result. The time is only slightly above one that the clock has already accepted, so it is
+            // within the limit.
             let _ = self.clock.witness(drifted, now);
         }
         let msg = LeaveIntent { ltime: self.clock.time(), node: node.clone(), prune };
@@ -206,8 +207,8 @@ impl Members {
         self.announce_leave(Message::from(msg), effects);
     }
 
-    /// Broadcasts a message that announces this agent's leave, unless another process claims the same name. The message
-    /// contains no address, so the other members would apply it to that process too.
+    /// Broadcasts this agent's leave, unless another process is using the same name. A leave message identifies the
+    /// member only by name, so the cluster would mark the other process as left too.
     fn announce_leave(&self, message: Message, effects: &mut Effects) {
         if !self.is_name_contested() {
             effects.broadcasts.push(message);

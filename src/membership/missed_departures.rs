@@ -22,8 +22,8 @@ pub struct ActiveMember {
     pub ltime: LamportTime,
 }
 
-/// Members that were alive according to the last events of an earlier run of this agent. A member stays in this set
-/// until the current process emits an event about it.
+/// Members that the event handlers last saw as alive, before this agent restarted. A member is removed from the set as
+/// soon as a new event about it is emitted.
 #[derive(Debug, Default)]
 pub struct UnreportedMembers {
     members: BTreeMap<NodeName, ActiveMember>,
@@ -56,8 +56,9 @@ impl UnreportedMembers {
         self.take_event(name, kind)
     }
 
-    /// Records that an event is about to be emitted, and returns the leave events to emit before it. A join implies a
-    /// missed leave if the member has a new address, or if it has taken over the address of another member.
+    /// Records that an event is about to be emitted, and returns the leave events that must precede it. If a known
+    /// member joins at a new address, it first leaves at its old one. If a member joins at the address of another
+    /// member, that other member leaves first.
     pub(super) fn settle(&mut self, MemberEvent { kind, member }: &MemberEvent) -> Vec<MemberEvent> {
         let is_at_old_addr = self.members.get(&member.name).is_some_and(|it| it.member.addr == member.addr);
         if *kind != MemberEventKind::Join || is_at_old_addr {

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 /// Maximum number of stored claims to names. If there are more, the oldest is removed.
 pub(super) const MAX_CLAIMS: usize = 256;
-/// Time for which a claim to a name is stored. The claim must still exist when a process whose claim was refused asks
-/// this agent who holds the name.
+/// Time for which this agent remembers that a second process has claimed a member's name. That process may later ask
+/// who holds the name, and the stored claim is needed to respond to it.
 const RECLAIM_RETENTION: Duration = Duration::from_secs(300);
 /// Time that the previous holder of a name gets to refute its failure or leave, as a multiple of the probe timeout.
 const REFUTE_PROBE_TIMEOUTS: u32 = 3;
@@ -39,8 +39,8 @@ pub(super) struct NameReclaims {
     names: BTreeMap<(NodeName, SocketAddr), NameReclaim>,
     /// Recent state requests, each with its time and the name of the member.
     asked: VecDeque<(Moment, NodeName)>,
-    /// Whether an alive message has listed this agent's name with another address. Cleared when a member pings this
-    /// agent.
+    /// Whether another process may be using this agent's name. Set when an alive message shows the name at another
+    /// address, and cleared when a member pings this agent.
     pub(super) is_own_name_contested: bool,
 }
 
@@ -110,9 +110,11 @@ impl NameReclaims {
         self.names.values().map(|claim| claim.due).min().unwrap_or(Moment::NEVER)
     }
 
-    /// Processes the claims that are due. A claim is refused if the holder of the name is still alive after
-    /// `suspicion_window`. Returns two lists: the failed or left holders that have to be notified so that they can
-    /// refute, and the claims that are granted because the holder has not refuted in time.
+    /// Checks whether processes that claim the name of another member can take it over. A claim is refused if the
+    /// current holder is still alive after `suspicion_window`.
+    ///
+    /// Returns two lists. The first has the holders that are listed as failed or left, and must be given a chance to
+    /// refute. The second has the granted claims, whose holders have not refuted in time.
     pub(super) fn tick(
         &mut self,
         rows: &Rows,

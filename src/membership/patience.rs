@@ -41,8 +41,9 @@ impl Patience {
         }
     }
 
-    /// Returns the minimum suspicion timeout for the member, given the usual bounds `min` and `max`. An extended
-    /// timeout is capped at `max`, but is never less than `min`, which can exceed `max` if `crash_patience` is long.
+    /// Returns the minimum suspicion timeout for the member, given the usual bounds `min` and `max`. After a
+    /// refutation, the timeout is extended up to `max`. If `min` exceeds `max`, as with a long `crash_patience`, `min`
+    /// applies.
     pub(super) fn min_suspicion_timeout(self, min: Duration, max: Duration) -> Duration {
         match self {
             Patience::Usual => min,

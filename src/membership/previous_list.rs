@@ -17,7 +17,7 @@ pub struct DatedDeparture {
 /// Whether the member list is known to contain all failed and left members, apart from those that were removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Completeness {
-    /// It is unknown since when the list has been maintained.
+    /// It is unknown how far back the list of failed and left members reaches.
     #[default]
     Unknown,
     /// The list may lack members that have stopped before this date.
@@ -30,8 +30,8 @@ pub enum Completeness {
 pub struct PreviousMembers {
     pub active: BTreeMap<NodeName, ActiveMember>,
     pub departed: Vec<DatedDeparture>,
-    /// Members whose departure the event handlers have not seen: the active members, and members that an earlier run
-    /// listed as failed only because they did not reappear after a restart.
+    /// Members that the event handlers still consider alive. These are the active members, plus those that were
+    /// presumed failed after an earlier restart without an event being emitted.
     pub unreported: UnreportedMembers,
     /// Latest time at which the previous process is known to have been running.
     pub date: Option<Duration>,

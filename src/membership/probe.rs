@@ -74,8 +74,8 @@ pub struct Prober {
     next_round: Moment,
     /// Probes in progress: at most one regular probe, plus the batch of probes that follows a failure (a roll call).
     rounds: Vec<ProbeRound>,
-    /// Member whose probe has just failed or was refused. If set, a batch of probes of other members (a roll call) is
-    /// waiting to start.
+    /// Member whose failed probe has triggered a batch of probes of other members. `None` if no batch is waiting to
+    /// start.
     roll_call_cause: Option<NodeName>,
     recheck: Option<Recheck>,
     pub(super) relay: Relay,
@@ -110,12 +110,11 @@ impl Prober {
         }
     }
 
-    /// Returns the time at which to call [`Prober::tick`], which is never before `now`. The time is also stored, so
-    /// that `tick` can detect a stall of this process when it is called much later. Call this function immediately
-    /// before each wait, and at no other time.
+    /// Returns the time at which to call [`Prober::tick`], and stores it. If `tick` runs much later than that, it
+    /// concludes that this process was paused. Call this function immediately before each wait, and at no other time.
     ///
-    /// A deadline can be in the past without a stall, for example if a confirmation has just shortened a suspicion
-    /// timeout. In that case, the lateness of the tick is measured from `now`.
+    /// The result is never before `now`. A deadline can move into the past, for example when a confirmation shortens a
+    /// suspicion timeout, and this must not be mistaken for a pause.
     pub fn schedule_tick(&mut self, members: &Members, now: Moment) -> Moment {
         // While a probe is running, tick at least once per probe interval. A probe can last many intervals, and only a
         // late tick reveals that this process has stalled.
@@ -210,9 +209,11 @@ impl Prober {
         }
     }
 
-    /// Probes the next members on the repair ring all at once, and probes `cause`, whose probe has failed, again.
-    /// Suspects are included until their suspicion has enough confirmations, because the members that were asked for
-    /// indirect pings the first time may be down too.
+    /// Probes the next members on the ring all at once, because hosts often fail together. The batch includes `cause`,
+    /// whose failed probe has triggered it.
+    ///
+    /// Suspects are probed again until their suspicion is confirmed. The confirmations may be missing only because the
+    /// members that were asked for indirect pings are down too.
     fn start_roll_call(
         &mut self,
         cause: NodeName,
@@ -263,7 +264,8 @@ impl Prober {
         if neighbour.is_none() {
             self.next_random_probe = now + MIN_RANDOM_PROBE_INTERVAL;
         } else if self.next_round < self.next_random_probe && !members.needs_random_probe() {
-            // Skip the probe of a random member, so that the next probe goes to the neighbour again.
+            // Probes alternate between the ring neighbour and a random member, but random probes are rate-limited. Skip
+            // the random one this time, and probe the neighbour again after two intervals.
             self.next_round += interval;
             self.is_neighbours_turn = false;
         }
@@ -322,7 +324,8 @@ impl Prober {
             tcp_ping_sent: false,
             indirect_pings_at: now + timeout,
             indirect_pings_sent: false,
-            // Postpone the deadline by as much as the TCP ping, which still needs time for two round trips.
+            // `allowance` delays the TCP ping to a distant member. Extend the deadline by the same amount, so that the
+            // TCP ping still has time for its two round trips.
             deadline: now + length + allowance,
             tcp: None,
             indirect_peers: Vec::new(),
@@ -402,9 +405,9 @@ impl Prober {
             members.record_silent_probe(round.sent);
         }
         members.update_probe_record(&round.node, |r| r.tcp_failed = r.tcp_failed.saturating_add(1));
-        // Missing nacks suggest that this agent's own messages are being lost, so each one raises the local health
-        // score by one. Each received nack cancels one missing nack. If no nacks were requested, the score rises by
-        // one. A refused connection shows that the network works.
+        // Missing nacks suggest that this agent's own messages are being lost. The local health score therefore worsens
+        // by the number of missing nacks minus the number of received ones, or by one if none were requested. The score
+        // is unchanged after a refused connection, which shows that the network works.
         let expected = round.indirect_peers.iter().filter(|peer| peer.nacks).count();
         let nacked: Vec<&IndirectPeer> = round.indirect_peers.iter().filter(|peer| peer.has_nacked).collect();
         let missing = if expected > 0 { expected.saturating_sub(2 * nacked.len()) as i32 } else { 1 };
@@ -433,13 +436,13 @@ impl Prober {
         let from = members.local_name().clone();
         let suspect = Suspect { incarnation: round.incarnation, node: round.node.clone(), from };
         members.handle_suspect(&suspect, now, effects);
-        // The crash timeout is measured from the start of the probe, unless the probe took long, as it does when this
-        // agent is unhealthy. The member may then have restarted since it refused the connection, so measure from now
-        // to give it time to refute.
+        // A member that refuses connections is declared failed after `crash_patience`, usually measured from the start
+        // of the probe. After an unusually long probe, measure from now instead. The member may have restarted since
+        // the refusal, and needs time to refute.
         let is_recent = now.since(round.sent) < members.config().probe_interval * 2;
         let refused_since = if is_recent { round.sent } else { now };
-        // HashiCorp agents do not count nacks as confirmations. In clusters with such agents, nacks therefore count
-        // only if the host has refused the connection.
+        // Count each nack as a confirmation of the suspicion. HashiCorp agents do not do this, so in mixed clusters, do
+        // it only if the host has also refused the connection.
         if refused || members.all_support_tree_broadcast() {
             members.change_suspicion(&round.node, |suspicion| {
                 for peer in nacked {
@@ -518,8 +521,8 @@ impl Prober {
             self.recheck.take_if(|it| it.is_passed_by(&msg, from, members, now))
         {
             members.update_probe_record(&node, |r| r.patience_period.end());
-            // Cancel any probe of this member that is still running. It was started before the refutation, possibly
-            // with an extended deadline, and would delay the next probe until that deadline.
+            // The member has responded, so cancel any earlier probe of it. That probe may have an extended deadline,
+            // and would block the next regular probe until then.
             self.rounds.retain(|round| round.node != node);
             return None;
         }
@@ -530,8 +533,8 @@ impl Prober {
         members.awareness.apply_delta(-1);
         self.record_contact(members);
         let has_responded_before = members.row(&round.node).is_some_and(|row| row.probes.has_responded());
-        // Count only a direct ack as proof that the member runs at its address. Members that were asked for an indirect
-        // ping also have the sequence number, and could forge an ack.
+        // Record the ack as proof that the member exists only if no indirect pings were requested. After such a
+        // request, other members know the sequence number too, and could forge the ack.
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
             members.update_probe_record(&round.node, |r| {
                 r.last_ping_acked = true;
@@ -568,8 +571,8 @@ impl Prober {
             && caution == RequiredEvidence::AfterOneStall
             && round.has_all_nacks()
         {
-            // All nacks have arrived, so the other members are not slow and the long retry is unnecessary. Shorten it
-            // to the length of a regular probe, unless that time has already passed.
+            // The retry was given a long timeout in case other members are slow. All their nacks have arrived, so they
+            // are not. Shorten the retry to the length of a regular probe, unless that time has already passed.
             let regular_end = round.sent + ProbeKind::Regular.duration(members, Duration::ZERO);
             if now <= regular_end {
                 round.deadline = round.deadline.min(regular_end);

@@ -25,9 +25,9 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// retries, a large cluster would take hours to notice that TCP works again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Interval between the additional push/pulls that follow the join of a HashiCorp agent. Gossip sometimes fails to
-/// inform a HashiCorp agent about a member. As these agents do not compare digests, the gap would remain until their
-/// next periodic push/pull. The native members therefore sync with each HashiCorp agent, and share this work.
+/// Interval between the extra push/pulls after a HashiCorp agent has joined. If such an agent misses the gossip about a
+/// member, it does not notice until its next periodic push/pull. Agents of this program therefore take turns syncing
+/// with the HashiCorp agents.
 const HASHICORP_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum cluster size for additional push/pulls with HashiCorp agents. Larger clusters need them less, because
 /// broadcasts are retransmitted more often, and frequent joins would trigger too many of them.
@@ -39,8 +39,8 @@ pub const PARTIAL_PUSH_PULL_ROWS: usize = 64;
 /// Number of members with which this agent syncs after its process has stalled for a long time. One is not enough,
 /// because the chosen member may have failed during the stall.
 const STALL_SYNC_PEERS: usize = 2;
-/// Cluster size up to which a failed sync with a member that has never responded is always retried with another member.
-/// In larger clusters, only a fraction of these syncs is retried.
+/// Cluster size above which only a fraction of failed syncs is retried with another member. Such retries are made if
+/// the first member has never responded, and so may be forged.
 const REPLACEMENT_CLUSTER_SIZE: usize = 10_000;
 /// Maximum size of the member rows in a push/pull message to a member without delta sync, in bytes. Together with the
 /// recent events, the message stays within the limits of all receivers.
@@ -58,9 +58,9 @@ pub struct RebroadcastBudget(usize);
 const MAX_REBROADCAST_ROWS: usize = 256;
 
 impl Members {
-    /// Returns how many newly discovered members this agent may announce by broadcast in the next sync. The result is
-    /// zero if this agent has just joined, because all other members already have the information. There is no limit if
-    /// the cluster has HashiCorp agents, because they do not compare digests and would not notice a gap.
+    /// Returns how many newly discovered members this agent may announce by broadcast in the next sync. An agent that
+    /// has just joined announces none, because they are new only to itself. In clusters with HashiCorp agents there is
+    /// no limit, because these agents cannot detect that they have missed a member.
     pub fn rebroadcast_budget(&self, is_newcomer: bool) -> RebroadcastBudget {
         RebroadcastBudget(match () {
             () if is_newcomer || self.num_active() <= 1 => 0,
@@ -75,9 +75,9 @@ impl Members {
     /// If the table is too large for one message, the result contains this agent's own row and as many others as fit,
     /// beginning with a different row each time.
     pub fn build_push_pull(&self, join: bool, event_history: EventHistory) -> PushPull {
-        // In clusters with HashiCorp agents, omit failed or left members that are about to be pruned. A HashiCorp agent
-        // that has already pruned such a member would store the old leave again, and apply it to the member's next
-        // process after a restart.
+        // If the cluster has HashiCorp agents, omit failed or left members that are about to be pruned. A HashiCorp
+        // agent may have pruned the member already. It would then buffer the old leave, and wrongly apply it when the
+        // member rejoins.
         let all_native = self.rings().num_hashicorp_members() == 0;
         let is_sent =
             |row: &&Row| all_native || row.is_active() || self.removed.pending.get(&row.name).is_none();
@@ -200,9 +200,9 @@ impl Members {
         self.merge_intent(row, now, effects);
     }
 
-    /// Returns whether `row` describes a second process that has claimed the name of an active member from another
-    /// address. A leave of that process must not mark the real member as left. If no such claim is known, a row with
-    /// another address probably means that the member itself has moved.
+    /// Returns whether `row` describes a duplicate: a second process that uses the name of an active member at another
+    /// address. When the duplicate leaves, the real member must not be marked as left. A different address alone is not
+    /// enough, because the member may have moved, so a recorded claim to the name is required too.
     fn is_claimant_beside_holder(&self, row: &PeerRow) -> bool {
         let addr = canonical_addr(row.addr);
         self.name_reclaims.claimant_versions(&row.node, addr).is_some()
@@ -230,8 +230,8 @@ impl Members {
         let tied = row.status_ltime == mine.status_ltime;
         match row.state {
             PeerState::Left => {
-                // The sender lists the member as left, but this agent may list it as failed. If the intent times are
-                // equal, the leave is accepted only if the received incarnation is not older than the stored one.
+                // Change a failed member to left if the sender's leave is newer. If both sides have the same Lamport
+                // time, require that the sender's incarnation is at least as high as the stored one.
                 let forced = matches!(mine.state, State::Failed)
                     && (newer || tied && row.incarnation >= mine.incarnation);
                 if (newer || forced) && self.clock.witness(row.status_ltime, now) {
@@ -285,9 +285,9 @@ impl Members {
         }
     }
 
-    /// Requests a sync with a member whose ack has no digest. A native member omits the digest if it does not list this
-    /// agent, for example after a restart without a snapshot and without seeds. Until a sync, the events of that member
-    /// would reach nobody.
+    /// Requests a sync with a member whose ack lacks the membership digest. Agents of this program omit the digest if
+    /// they do not know the sender of the ping, for example after a restart without a snapshot or seeds. Such a member
+    /// is cut off from the cluster until someone syncs with it.
     pub(super) fn sync_after_ack_without_digest(
         &mut self,
         node: &NodeName,
@@ -319,11 +319,12 @@ impl Members {
         row.or_else(|| self.random_rows(1, rng, has_clocks).pop()).map(Row::push_pull_request)
     }
 
-    /// Picks a member that has responded before, to retry a push/pull with the member `failed`. Returns `None` if
-    /// `failed` has itself responded before, and is therefore real. Without this retry, an attacker could fill the
-    /// table with forged members, and this agent would sync with a real member only every few hours.
+    /// Returns a push/pull with a known responsive member, to replace a failed push/pull with a member that has never
+    /// responded. Without this fallback, an attacker could fill the table with forged members, and this agent would
+    /// reach a real member only every few hours.
     ///
-    /// In very large clusters, only some of the failed syncs are retried, because each sync takes longer.
+    /// Returns `None` if the member `failed` has responded before. In very large clusters, the fallback is also skipped
+    /// at random, because each sync takes longer.
     pub fn fallback_push_pull_request(&self, failed: &NodeName, rng: &mut Rng) -> Option<StreamRequest> {
         let has_responded = self.row(failed).is_some_and(|row| row.probes.has_responded());
         if has_responded || rng.usize(..self.len().max(1)) >= REPLACEMENT_CLUSTER_SIZE {
@@ -364,8 +365,8 @@ impl PushPullSchedule {
         members.record_sync_result(node, succeeded);
         let delay = match (had_failed, succeeded) {
             (false, true) => return,
-            // Retry soon after a first failure, and also after a recovery: a network fix often affects several members,
-            // so the next failed sync is likely to succeed too.
+            // Retry soon after a first failure. Also retry soon after a recovery, because the same network fix has
+            // probably made other members reachable again.
             (false, false) | (true, true) => FIRST_RETRY_DELAY,
             (true, false) => RETRY_INTERVAL,
         };

@@ -79,10 +79,10 @@ pub fn handle_ping(msg: &Ping, from: SocketAddr, members: &Members, effects: &mu
         return;
     }
     let ack = |digest, payload| Message::from(Ack { seq_no: msg.seq_no, digest, payload });
-    // Reply to the address in the ping only if it belongs to a known member. Otherwise reply to the source address of
-    // the datagram, without a coordinate or a digest. A coordinate would triple the size of the ack, which an attacker
-    // could exploit by forging the source address to flood another host. The missing digest prompts a sender that still
-    // lists this agent to start a sync.
+    // If the ping names a known member and its address, send that member a full ack. Otherwise send a minimal ack to
+    // the source address of the datagram. That address may be forged, and a coordinate would triple the ack's size,
+    // which would allow an amplification attack. The minimal ack also lacks the membership digest, which prompts a
+    // sender that knows this agent to start a sync.
     match members.row_at(&msg.source.node, msg.source.addr) {
         Some(row) => effects.send(row.target(), ack(Some(members.digest()), members.ack_payload())),
         None => effects

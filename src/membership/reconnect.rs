@@ -22,12 +22,14 @@ use std::time::Duration;
 const LEFT_RETRY_INTERVALS: u32 = 10;
 /// Number of recently failed members from which the target of an extra reconnect attempt is chosen.
 const LATEST_FAILURES: usize = 10;
-/// Delay before a leave is verified by contacting the member. If the leave is genuine, the member has exited by then,
-/// or it confirms the leave by omitting the digest from its TCP acks.
+/// Delay before this agent contacts a member that has left, to check that the leave was not forged. After a real leave,
+/// the process has usually exited by then. If it is still running, it signals the leave by omitting the membership
+/// digest from its ack.
 const LEAVE_CHECK_DELAY: Duration = Duration::from_secs(2);
 /// Approximate number of members that verify each leave by contacting the member that has left.
 const VERIFIERS_PER_LEAVE: usize = 5;
-/// Minimum time between two checks of a leave, for members that have never responded to this agent.
+/// Minimum time between two attempts to verify a leave. Applies only to members that have never responded to this
+/// agent.
 const UNPROVEN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of leaves that are processed in one tick.
 const MAX_PER_TICK: usize = 256;
@@ -37,8 +39,8 @@ const MAX_PER_TICK: usize = 256;
 pub enum ReconnectCause {
     /// The reconnect interval has passed.
     Interval,
-    /// A host in a two-host election group has lost its peer and wants to reconnect at once
-    /// ([`StreamRequest::Search`]).
+    /// An immediate reconnect was requested ([`StreamRequest::Search`]), because this agent has lost its only peer in
+    /// an election with two hosts.
     Search,
 }
 
@@ -101,8 +103,8 @@ impl ReconnectSchedule {
             |row: &Row| members.rows_at(row.addr).any(|at| at.is_active() && at.probes.last_ping_acked);
         let failed: Vec<&Row> = members.failed_rows().rev().filter(|row| !is_replaced(row)).collect();
         let mut requests = Vec::new();
-        // Make an extra attempt for a recently failed member, preferring the most recent ones. After a partition, hosts
-        // that are permanently gone could otherwise use up nearly all attempts.
+        // Make an extra attempt for one of the most recently failed members. If many hosts are gone for good, the
+        // regular attempts would rarely pick the members that were just lost in a partition.
         if failed.len() > LATEST_FAILURES && rng.usize(..members.num_active()) < LATEST_FAILURES {
             let last = rng.usize(..LATEST_FAILURES);
             requests.push(reconnect_request(failed[rng.usize(..=last)], members, rng));
@@ -145,8 +147,9 @@ fn reconnect_request(row: &Row, members: &Members, rng: &mut Rng) -> StreamReque
     if !has_left && !row.supports_tcp_ping() {
         return StreamRequest::JoinAddress { display_name: node.to_string(), to: row.target() };
     }
-    // Only a native agent can report whether this agent is in its table, so a member that has left is contacted in the
-    // native dialect. Its stored versions are ignored, because they can be forged as easily as the leave.
+    // Contact a member that has left in this program's own wire format, because only that format can report whether the
+    // member still knows this agent. Ignore the member's stored protocol versions, because an attacker who has forged
+    // the leave could have forged them too.
     let to = if has_left { Target::for_member(row.addr, &Versions::OURS) } else { row.target() };
     let ping = Ping { seq_no: rng.u32(..), node, source: members.local_source() };
     StreamRequest::Reconnect { to, ping, has_left }
@@ -157,7 +160,7 @@ fn reconnect_request(row: &Row, members: &Members, rng: &mut Rng) -> StreamReque
 pub(super) struct LeaveVerifier {
     /// Last leave that was processed.
     last: Option<(Moment, NodeName)>,
-    /// Earliest time at which the next leave of a member that has never responded may be checked.
+    /// Earliest time for the next check of a leave. This rate limit applies only to members that have never responded.
     next_unproven: Moment,
 }
 
@@ -170,8 +173,10 @@ impl LeaveVerifier {
     }
 
     /// Contacts members that have recently left, to verify that their leave was not forged. Each leave is checked by a
-    /// few random members. If the member has never responded to this agent, the check is rate-limited but not omitted,
-    /// because many real members have not pinged each other yet shortly after a join.
+    /// few random members.
+    ///
+    /// Members that have never responded to this agent are checked too, subject to a rate limit. They may well be real,
+    /// because shortly after a join, many members have not pinged each other yet.
     pub(super) fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
         for _ in 0..MAX_PER_TICK {
             let next = members

@@ -14,12 +14,12 @@ use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
 use crate::wire::message::JoinIntent;
 use std::time::Duration;
 
-/// Minimum time for which a member has to be failed or left before a prune deletes its row. The delay gives the member
-/// time to finish leaving or to refute.
+/// Minimum time between a member's failure or leave and the deletion of its row by a prune. The delay lets the member
+/// finish leaving, or refute the prune. This matters because a prune can be forged, and nobody tries to reconnect to a
+/// deleted member.
 ///
-/// Serf waits equally long (5 s broadcast timeout plus 1 s propagation delay), but keeps the table locked meanwhile,
-/// and removes failed or left members immediately. Here the delay applies to those members too, because a prune can be
-/// forged, and a member that all others have removed is never found again.
+/// Serf has the same delay (5 s broadcast timeout plus 1 s propagation delay). However, it locks the table meanwhile,
+/// and skips the delay for members that have already failed or left.
 const PRUNE_DELAY: Duration = Duration::from_secs(6);
 
 impl Members {
@@ -91,8 +91,8 @@ impl Members {
             self.record_removal(name, removal, since, now, effects);
         }
         self.remove_row(name, now, effects);
-        // Do not keep a record of the reap if this agent is alone. The agent may be cut off while the member is still
-        // running, and the record would later hide a real failure of that member.
+        // If this agent is alone, it may be cut off, and the reaped member may still be running. Forget the reap in
+        // that case. If it were remembered, a later real failure of the member would go unlisted.
         if self.num_active() == 1
             && self.removed.removals.get(name).is_some_and(|it| it.cause == RemovalCause::Reaped)
         {
@@ -117,9 +117,9 @@ impl Members {
         }
     }
 
-    /// Broadcasts a join intent on behalf of a removed member that has acked a probe, which cancels the removal on all
-    /// members. A member that returns after a partition sends no join intent itself. If the removal stayed in effect,
-    /// the member's next failure would delete its row instead of listing it as failed.
+    /// Cancels the removal of a member that has acked a probe, by broadcasting a join intent on its behalf. A member
+    /// that returns after a partition does not send a join intent itself. Without one, the member's next failure would
+    /// delete it from the table instead of listing it as failed.
     pub(super) fn confirm_return(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(removal) = self.removed.removals.get(name)
             && let Some(row) = self.row(name).filter(|row| row.is_active() && !row.leaving)

@@ -17,16 +17,14 @@ use std::time::Duration;
 pub const MAX_REMOVALS: usize = 8_192;
 /// Maximum number of stored intents about unknown members.
 pub const MAX_INTENTS: usize = 8_192;
-/// Time within which a running member is expected to reappear after its row was evicted from the table, at the latest
-/// through a sync.
+/// Time that a running member may need to reappear, through gossip or a sync, after it was evicted from the full table.
 const REDISCOVERY_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct RemovedMembers {
     /// Removed members, ordered by the time of the prune or, for a reaped member, the time at which it failed or left.
     pub(super) removals: TimeIndexedMap<Removal>,
-    /// Members that have been removed but still have a row, ordered by the earliest time at which the row may be
-    /// deleted.
+    /// Pruned or reaped members whose rows are waiting to be deleted, ordered by the earliest time of the deletion.
     pub(super) pending: TimeIndexedMap<()>,
     /// Tombstones, ordered by the time at which they expire.
     pub(super) tombstones: TimeIndexedMap<Tombstone>,
@@ -54,8 +52,8 @@ pub(super) enum RemovalCause {
 pub(super) struct Tombstone {
     row: Box<Row>,
     cause: RemovalCause,
-    /// Last alive message that was ignored because of this tombstone. A restarted HashiCorp agent sends its alive
-    /// message only once, before its join intent, so the message is kept and applied when a newer join intent arrives.
+    /// Last alive message that was ignored because of this tombstone. It is applied if a newer join intent arrives. A
+    /// restarted HashiCorp agent sends its alive message before its join intent, and does not repeat it.
     ignored_alive: Option<Box<Alive>>,
 }
 
@@ -89,8 +87,8 @@ impl RemovedMembers {
         true
     }
 
-    /// Returns whether an alive message about an unknown member is no newer than the member's tombstone. The message is
-    /// then stored, in case a newer join intent follows.
+    /// Returns whether an alive message is outdated, because the member was removed with the same or a higher
+    /// incarnation. Saves the message in the member's tombstone, so that it can be applied if the member rejoins.
     pub(super) fn is_stale_alive(&mut self, msg: &Alive, now: Moment) -> bool {
         let is_valid = self.tombstones.entry_time(&msg.node).is_some_and(|expires| now < expires);
         let Some(tombstone) = self.tombstones.get_mut(&msg.node).filter(|_| is_valid) else { return false };

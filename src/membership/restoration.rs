@@ -69,8 +69,8 @@ impl Members {
         if attachment == ClusterAttachment::Alone {
             return self.forget_previous_cluster(now, effects);
         }
-        // This agent may have taken over the address of another member. Handlers then need the leave of that member
-        // before the join of this agent.
+        // If this agent now has the address of another member from the snapshot, emit a leave event for that member
+        // first. Event handlers must see the old member leave before they see this agent join at the same address.
         let own_join = MemberEvent { kind: MemberEventKind::Join, member: self.local_row().to_member() };
         let later_events = std::mem::take(&mut effects.events);
         unreported.settle(&own_join).into_iter().for_each(|leave| self.emit_event(leave, effects));
@@ -78,15 +78,16 @@ impl Members {
         self.restoration.unreported = unreported;
     }
 
-    /// Ages the failed and left members from the snapshot by `absence`, the time for which the cluster ran without this
-    /// agent. Members that expire as a result are dropped silently. No removal is announced, because they may have
-    /// returned and failed again in the meantime.
+    /// Updates the members from the snapshot for this agent's downtime, `absence`.
     ///
-    /// A member that is active in the snapshot may have failed or left at any time during the absence. If the cluster
-    /// could have reaped such a member by now, this agent drops it too, and relies on the lists of the other members.
+    /// Failed and left members become older by that time, and are dropped if their retention time has passed. The
+    /// removal is not announced, because the member may have returned and failed again during the downtime.
+    ///
+    /// After a long downtime, members that were active in the snapshot are dropped too, because the cluster may have
+    /// reaped them by now. The agent then relies on the lists of the other members.
     pub(crate) fn age_restored_members(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
-        // An incomplete list becomes complete once it has been maintained for long enough. Exclude the absence from
-        // that time, because this agent did not see which members stopped meanwhile.
+        // A member list is considered complete once this agent has observed the cluster for long enough. Move the start
+        // of that period forward, because the agent observed nothing while it was down.
         if let Completeness::KeptSince(date) = self.completeness(now) {
             self.set_completeness(Completeness::KeptSince(date.saturating_add(absence)), effects);
         }
@@ -97,8 +98,8 @@ impl Members {
         }
         for name in self.secondhand_names() {
             let Some(row) = self.row(&name) else { continue };
-            // Do not age a member whose departure was assumed because it did not reappear after the restart. It may
-            // have stopped just before this agent came back.
+            // If the member was listed as gone only because it did not reappear after the restart, the time of its
+            // failure is unknown. Do not add the downtime to its age, because it may have stopped only moments ago.
             let is_assumed = row.is_assumed();
             let since = if is_assumed { row.state_since } else { row.state_since.minus(absence) };
             let timeout = match row.state {
@@ -154,9 +155,9 @@ impl Members {
         }
     }
 
-    /// Returns whether this agent may have missed failures or leaves while its process was paused. A host may have
-    /// joined and stopped during the pause, and syncs transfer only active members. The result stays true until another
-    /// member has sent its list of failed and left members.
+    /// Returns whether this agent may have missed failures or leaves while its process was paused. For example, a host
+    /// may have joined and failed during the pause. A regular sync would not reveal this, because it adds only active
+    /// members. The result stays true until another member has sent its list of failed and left members.
     pub(crate) fn has_missed_departures(&self) -> bool {
         self.last_stall_end.is_some_and(|end| end > self.restoration.departures_known_until)
     }
@@ -173,14 +174,14 @@ impl Members {
 
     pub(crate) fn set_completeness(&mut self, completeness: Completeness, effects: &mut Effects) {
         if std::mem::replace(&mut self.restoration.completeness, completeness) != completeness {
-            // Add this agent to `relisted`. Any entry there triggers an update of the snapshot, which then stores the
-            // new completeness.
+            // Trigger an update of the snapshot, so that the new value is stored. Any name in `relisted` has this
+            // effect.
             effects.relisted.push(self.me.clone());
         }
     }
 
-    /// Returns how long this agent has been maintaining its member list, if the list is still incomplete. Returns
-    /// `None` if the list is complete and the agent is no longer waiting for members from the snapshot to reappear.
+    /// Returns how long this agent has been tracking failures and leaves, or zero if that is unknown. Older ones may be
+    /// missing from its member list. Returns `None` if the list is complete and fully restored from the snapshot.
     pub(super) fn age_of_incomplete_list(&self, now: Moment) -> Option<Duration> {
         match self.completeness(now) {
             Completeness::Complete if self.restoration.awaited.is_empty() => None,
@@ -194,12 +195,11 @@ impl Members {
         self.config.ceilings.unix_time(now)
     }
 
-    /// Returns the current time on the clock that dates snapshot entries. After a restart, this clock resumes from the
-    /// last value that the previous process stored.
+    /// Returns the current time on the clock that is used for the dates in the snapshot.
     ///
-    /// The difference between two dates is therefore independent of the wall clock. Time during which the agent was
-    /// stopped is not counted until [`Members::age_restored_members`] adds it. In a new snapshot, the clock starts at
-    /// the Unix time, because release 1.3.0 reads dates as Unix times.
+    /// The clock is independent of the wall clock: after a restart, it resumes from its last stored value, and
+    /// [`Members::age_restored_members`] adds the downtime later. In a new snapshot, the clock starts at the Unix time,
+    /// because release 1.3.0 reads the dates as Unix times.
     pub fn snapshot_time(&self, now: Moment) -> Duration {
         self.restoration.start_date.saturating_add(now.since(self.restoration.started_at))
     }
@@ -220,9 +220,9 @@ impl Members {
         Some(self.row(name).map_or(SnapshotEntry::Absent, SnapshotEntry::Active))
     }
 
-    /// Records that another member has sent its list of failed and left members, or that no member is able to send one.
-    /// The list is treated as current as of `requested_at`, not as of its arrival, because the reply may have waited in
-    /// the socket while this process was paused.
+    /// Ends the wait for another member's list of failed and left members, because the list has arrived or no member
+    /// can send one. The list is assumed to be up to date only until `requested_at`, because the reply may have sat in
+    /// the socket buffer while this process was paused.
     pub(crate) fn record_departures_received(&mut self, requested_at: Moment) {
         self.restoration.lacks_departures = false;
         // If this agent is alone, there was nobody to ask, so it may still be missing departures.
@@ -232,7 +232,8 @@ impl Members {
         }
     }
 
-    /// Returns whether the previous process saw the member rejoin after the leave intent with the Lamport time `ltime`.
+    /// Returns whether a leave with the Lamport time `ltime` is outdated, because the snapshot shows that the member
+    /// has rejoined since.
     pub(super) fn has_returned_since(&self, name: &NodeName, ltime: LamportTime) -> bool {
         self.restoration.awaited.get(name).is_some_and(|awaited| ltime < awaited.ltime)
     }
@@ -256,9 +257,9 @@ impl Members {
         self.restoration.awaited.remove(name).is_some()
     }
 
-    /// Stops waiting for a member from the snapshot if a sync reports it as failed or left, and lists it in that state.
-    /// Earlier releases and HashiCorp's agents send no departure records, so their member rows are the only source of
-    /// this state.
+    /// Marks a member from the snapshot as failed or left if a sync reports it in that state, instead of waiting for it
+    /// to reappear. This is needed for earlier releases and HashiCorp agents, which send no separate list of failed and
+    /// left members.
     pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
         let (fate, kind): (fn(LastKnown) -> Fate, _) = match row.state {
             PeerState::Alive | PeerState::Suspect => return,
@@ -289,8 +290,8 @@ impl Members {
         }
     }
 
-    /// Lists a member from the snapshot as failed or left. The record has no incarnation number, so that a record from
-    /// a member that observed the departure replaces it.
+    /// Lists a member from the snapshot as failed or left, although this agent has not observed that itself. The row
+    /// has incarnation zero, so any report from a member that did observe the failure or leave replaces it.
     fn assume_departure(
         &mut self,
         node: NodeName,

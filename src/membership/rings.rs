@@ -11,11 +11,11 @@ use siphasher::sip::SipHasher24;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// Index of the ring for tree broadcast. Index 1 is reserved, because some agents of version 1.0.0 send a second copy
-/// of each broadcast on ring 1. That copy is handled like the one on this ring.
+/// Index of the ring for tree broadcast. Index 1 is reserved: some agents of version 1.0.0 send a second copy of each
+/// broadcast with that index, and the copy is handled as if it had index 0.
 pub const TREE_RING: u8 = 0;
-/// Index of the ring on which neighbours repair lost messages. The ring also determines who forwards broadcasts to a
-/// member without tree broadcast support: the members that follow its position.
+/// Index of the ring on which neighbours send each other the messages that they have missed. The ring is also used for
+/// members without tree broadcast: each gets its broadcasts from the members that follow it on this ring.
 pub const REPAIR_RING: u8 = 2;
 
 /// Rings to which a member belongs, depending on its state and protocol version.
@@ -112,13 +112,13 @@ impl Rings {
         self.num_hashicorp
     }
 
-    /// Returns up to `limit` members that do not support tree broadcast and to which this agent (`me`) has to forward
-    /// broadcasts, nearest first. Each such member gets its broadcasts from the next `servers` members after its
-    /// position on the repair ring.
+    /// Returns up to `limit` members to which this agent (`me`) must forward broadcasts, nearest first. These members
+    /// do not support tree broadcast. Each of them is served by the `servers` members that follow it on the repair
+    /// ring.
     pub fn non_tree_forward_targets(&self, me: &NodeName, servers: usize, limit: usize) -> Vec<&NodeName> {
         let at = ring_position(me, REPAIR_RING);
         let before = neighbours(&self.repair_ring, at, Direction::Backward);
-        // Go back `servers` members on the repair ring. This agent serves the range from there to its own position.
+        // This agent serves all positions between its own and that of its `servers`-th predecessor on the ring.
         let farthest = before.map(|(at, _)| *at).nth(servers - 1);
         let num_targets = match farthest {
             None => self.off_ring.len(),

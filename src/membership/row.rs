@@ -35,9 +35,9 @@ pub enum State {
 pub enum AliveCause {
     /// The member is new, returns after a leave, or has other tags or versions than before.
     Change,
-    /// The member is refuting a suspicion or a failure. If another member misses this message, it may report a false
-    /// failure. A quick restart after a crash looks the same to other members, so it gets the same retransmissions and
-    /// extended timeouts.
+    /// The member is refuting a suspicion or a failure. Members that miss the message may report a false failure, so it
+    /// gets extra retransmissions, and the member gets longer timeouts. A quick restart after a crash is treated the
+    /// same way, because it cannot be told apart from a refutation.
     Refutation,
 }
 
@@ -66,11 +66,11 @@ pub struct Row {
     pub leaving: bool,
     /// Lamport time of the last join or leave intent about the member.
     pub status_ltime: LamportTime,
-    /// Whether the member was added shortly after a failed or left member was evicted from the full table. If so, the
-    /// new member may be using a name that really belongs to the evicted one.
+    /// Whether the member may have taken over the name of another member unnoticed. This is possible if it was added
+    /// shortly after the full table had evicted a failed or left member.
     pub may_have_taken_name: bool,
-    /// Whether the row only records a failure or leave that this process has not observed itself, but has read from its
-    /// snapshot or received from another member. The protocol treats such a row as absent, see `departures`.
+    /// Whether this row of a failed or left member comes from the snapshot or from another member, rather than from
+    /// this process's own observation. Users see such a row, but the gossip protocol ignores it (see `departures`).
     pub is_secondhand: bool,
     /// Results of this agent's probes of the member.
     pub probes: ProbeRecord,
@@ -94,9 +94,9 @@ pub struct ProbeRecord {
     pub udp_misses: u8,
     /// Number of suspicions that the member has refuted since its last direct ack.
     pub refutations: u8,
-    /// Period after the member's latest refutation during which it gets longer timeouts. It is not derived from
-    /// `refutations`, because that field counts only suspicions that this agent has seen, and `serf status` reports it
-    /// as a network problem.
+    /// Period after the member's latest refutation during which it gets longer timeouts. The period also starts if this
+    /// agent never saw the suspicion. It is therefore kept separate from the `refutations` counter, which `serf status`
+    /// reports as a network problem.
     pub(super) patience_period: PatiencePeriod,
     /// Number of syncs in a row that have failed.
     pub sync_misses: u8,
@@ -108,7 +108,7 @@ pub struct ProbeRecord {
     pub udp_failed: u32,
     /// Number of probes whose TCP ping was acked before the UDP ping, plus the number of successful syncs.
     pub tcp_ok: u32,
-    /// Number of probes that failed over TCP as well, plus the number of failed syncs.
+    /// Number of probes that failed over both UDP and TCP, plus the number of failed syncs.
     pub tcp_failed: u32,
     /// Whether TCP had failed more often than UDP when the member last acked a probe.
     pub is_tcp_blocked: bool,
@@ -151,10 +151,10 @@ impl ProbeRecord {
 }
 
 impl Row {
-    /// Returns whether the member seems to be running, but this agent cannot reach it directly over UDP or over TCP.
+    /// Returns whether the member seems to be running, although direct UDP or TCP traffic to it fails.
     ///
-    /// A suspect has usually failed or is restarting, so it is included only if it has refuted a suspicion since its
-    /// last ack. This happens to a member behind a very slow link, which is suspected again after each refutation.
+    /// Most suspects are really down or restarting. A suspect is therefore included only if it has refuted a suspicion
+    /// since its last ack, which is typical of a member behind a very slow link.
     pub fn is_unreached(&self) -> bool {
         match self.state {
             State::Alive => self.probes.lacks_udp() || self.probes.lacks_tcp(),
@@ -214,9 +214,9 @@ impl Row {
         matches!(self.state, State::Alive | State::Suspect(_))
     }
 
-    /// Returns whether the member's failure or leave was only inferred after a restart, from a snapshot in which the
-    /// member was still active. A real record of the departure replaces such a row, and `missed_departures` decides
-    /// whether that emits an event.
+    /// Returns whether the member is only presumed to have failed or left: it was active in the snapshot, but did not
+    /// reappear after this agent's restart. A report from a member that observed the failure or leave replaces the row,
+    /// and may emit an event (see `missed_departures`).
     pub(super) fn is_assumed(&self) -> bool {
         self.is_secondhand && self.incarnation == Incarnation::default()
     }

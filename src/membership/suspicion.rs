@@ -77,9 +77,11 @@ impl Suspicion {
         self.confirmations() >= self.attainable_confirmations()
     }
 
-    /// Returns how many confirmations reduce the timeout to its minimum, limited to the number of members that can
-    /// still confirm. If no member can confirm, one confirmation is required anyway, because this agent may be cut off.
-    /// That is unnecessary if the suspect's host has refused a connection, which proves that the network works.
+    /// Returns how many confirmations are needed to reach the minimum timeout. The number is capped at the number of
+    /// members that are able to confirm.
+    ///
+    /// If there are no such members, this agent may be cut off, so one confirmation is still required. A refused
+    /// connection lifts that requirement, because it proves that the network works.
     fn attainable_confirmations(&self) -> u32 {
         let least = if self.refused_since.is_none() { 1 } else { 0 };
         self.required_confirmations.min(self.witnesses.max(least))

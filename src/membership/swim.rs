@@ -59,8 +59,8 @@ impl Members {
             return self.reject_implausible_alive(msg, now, effects);
         }
         if row.addr != addr {
-            // A message with an older incarnation is not a conflict: it may date from a time when the member still had
-            // the address in the message.
+            // Report a conflict only if the message is current. A message with an older incarnation may simply date
+            // from before the member moved to its present address.
             let is_outdated = msg.incarnation < row.incarnation;
             if row.is_active() && !is_outdated {
                 self.report_conflict(msg, addr, now, effects);
@@ -97,9 +97,9 @@ impl Members {
         true
     }
 
-    /// Sends a suspect message with the stored incarnation to a failed or left member, so that the member refutes it if
-    /// it is running. The member may have restarted with a lower incarnation, in which case its alive messages are
-    /// ignored. The notice goes only to the member's own address and is rate-limited.
+    /// Sends a suspect message to a failed or left member, so that the member refutes it if it is in fact running. A
+    /// restarted member may have a lower incarnation than the stored one, so its alive messages are ignored until it
+    /// refutes. The suspect message is rate-limited, and goes only to the member's stored address.
     pub(super) fn notify_inactive_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(row) = self.rows.get(node).filter(|row| !row.is_active()) {
             self.notify_suspect(node, row.incarnation, now, effects);
@@ -224,14 +224,15 @@ impl Members {
         self.rebroadcast(msg, rebroadcast, effects);
     }
 
-    /// Merges an alive message with the same incarnation as the row, but with other tags or versions. This happens if
-    /// two runs of a member have reached the same incarnation.
+    /// Resolves a tie between an alive message and the stored row, which have the same incarnation but different tags
+    /// or versions. This can happen after the member has restarted.
     ///
-    /// Only the member itself can decide which message is current. It raises its incarnation when it receives the
-    /// outdated message. Until then, all members have to store the same message, regardless of the order of arrival.
-    /// The message with the lower protocol version wins, because both runs support that version. Ties are broken by the
-    /// greater encoded tags, and then in favour of an IPv4-mapped address, because only the member itself uses that
-    /// notation.
+    /// The member itself ends the tie by raising its incarnation when it receives the outdated message. Until then, all
+    /// members must pick the same winner, regardless of the order of arrival. They prefer, in this order:
+    ///
+    /// 1. the lower protocol version, which both the old and the new process support,
+    /// 2. the greater encoded tags,
+    /// 3. an IPv4-mapped address, because only the member itself uses that notation.
     fn merge_same_incarnation(&mut self, msg: &Alive, rebroadcast: Rebroadcast, effects: &mut Effects) {
         let rank = |versions: &Versions| Reverse((versions.protocol_max, versions.to_bytes()));
         let Some(row) = self.rows.get(&msg.node) else { return };
@@ -315,8 +316,8 @@ impl Members {
         let required = self.config.suspicion_mult.saturating_sub(2);
         let required = if active.saturating_sub(2) < required as usize { 0 } else { required };
         let to_broadcast = self.change_row(&msg.node, |row| {
-            // Do not treat a clamped incarnation as newer. It was clamped to `max_accused_incarnation`, which rises
-            // with time, so every duplicate of the message would look newer than the last and restart the suspicion.
+            // If the message's incarnation was too high, `incarnation` has been clamped to a limit that rises every
+            // second. Never treat such a value as newer, or each duplicate of the message would restart the suspicion.
             let newer = incarnation > row.incarnation && incarnation == msg.incarnation;
             match &mut row.state {
                 State::Suspect(suspicion) if !newer => {
@@ -349,12 +350,12 @@ impl Members {
         }
     }
 
-    /// Declares a suspect failed if its suspicion timeout has expired. Otherwise sends the suspect message directly to
-    /// the suspect again.
+    /// Declares a suspect failed if its suspicion timeout has expired. Until then, resends the suspect message directly
+    /// to the suspect.
     ///
-    /// Accusers resend the message once per probe interval, and other members start doing so after half the minimum
-    /// timeout. Gossip about a suspicion ends after a few ticks, so without these messages, a suspect that was
-    /// unreachable during those ticks would be declared failed without a chance to refute.
+    /// Gossip about a suspicion ends after a few ticks. Without the resends, a suspect that was unreachable during
+    /// these ticks would never get a chance to refute. Accusers resend once per probe interval. Other members join in
+    /// after half the minimum timeout.
     pub(super) fn handle_suspicion_timer(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         let Some(row) = self.rows.get(node) else { return };
         let State::Suspect(suspicion) = &row.state else { return };
@@ -446,17 +447,15 @@ impl Members {
         }
     }
 
-    /// Validates a suspect or dead message. Refutes the message if it is about this agent. Returns the incarnation to
-    /// store if it is about another member and not outdated, otherwise `None`.
+    /// Validates a suspect or dead message, and refutes it if it accuses this agent. Returns the incarnation to store
+    /// for the accused member, or `None` if the message is outdated or about this agent.
     ///
-    /// A high incarnation is no reason to reject the message. If it were, an attacker could raise a member's
-    /// incarnation so far that the member could never be suspected again. However, the stored value is clamped to
-    /// `max_accused_incarnation`. This limit is lower than `max_incarnation`, so that the refutation is accepted even
-    /// by members whose system clocks are behind.
+    /// An excessive incarnation is clamped to `max_accused_incarnation`. Rejecting the message instead would let an
+    /// attacker raise a member's incarnation until the member could never be suspected again. The limit is below
+    /// `max_incarnation`, so that even members with slow wall clocks accept the refutation.
     ///
-    /// If the incarnation is clamped, this agent also sends the accused member a suspect message with the original
-    /// value. Other members may have stored that higher value, and would ignore a refutation that exceeds only the
-    /// clamped one.
+    /// Other members may have stored the unclamped value. This agent therefore sends that value to the accused member,
+    /// so that the refutation exceeds it.
     fn handle_accusation(
         &mut self,
         what: &'static str,
@@ -497,10 +496,11 @@ impl Members {
         None
     }
 
-    /// Sends this agent's alive message directly to its accuser, which may not receive the broadcast. During a network
-    /// partition, refutations are lost, and each side declares the other side failed. Without this message, the accuser
-    /// would mark this agent as failed after the partition has ended. If this agent lists the accuser as failed, it
-    /// adds a suspect message, so that the accuser can refute too.
+    /// Sends this agent's alive message directly to the member that has accused it. The broadcast refutation may have
+    /// been lost in a partition, and the accuser would then mark this agent as failed after the partition has healed.
+    ///
+    /// In a partition, each side declares the other side failed. If the accuser is listed as failed here, a suspect
+    /// message is therefore added, so that the accuser can refute too.
     fn send_alive_to_accuser(&mut self, accuser: &NodeName, now: Moment, effects: &mut Effects) {
         if self.local_status != LocalStatus::Alive || *accuser == self.me {
             return;
@@ -529,9 +529,9 @@ impl Members {
 
     /// Raises this agent's incarnation above both `than` and the current value, and broadcasts an alive message.
     ///
-    /// The result is capped at `max_incarnation`, because other members ignore higher values. That limit rises by one
-    /// per second, so a capped increase is retried a second later. If `than` itself exceeds the limit,
-    /// `max_accused_incarnation` is used in its place, because other members have clamped the accusation to that value.
+    /// Other members ignore incarnations above `max_incarnation`, which rises by one per second. If the new value would
+    /// exceed this limit, it is capped, and the increase is retried a second later. If `than` is already above the
+    /// limit, other members have clamped it to `max_accused_incarnation`, so exceeding that value is enough.
     pub(super) fn raise_incarnation(&mut self, than: Incarnation, now: Moment, effects: &mut Effects) {
         let ceilings = self.config.ceilings;
         let ceiling = ceilings.max_incarnation(now);

@@ -65,8 +65,8 @@ pub(super) enum LeavePurpose {
 pub struct Members {
     /// Parameters that currently apply.
     pub(super) config: Config,
-    /// Parameters as configured, or `None` if no detection time is configured. `config` differs from them while another
-    /// member has a longer detection time.
+    /// Original parameters from the configuration, or `None` if `detection_time` is not set. They are kept because
+    /// `config` is slowed down while another member has a longer detection time.
     pub(super) configured: Option<Box<Config>>,
     pub(super) me: NodeName,
     pub(super) rows: Rows,
@@ -77,15 +77,15 @@ pub struct Members {
     pub(super) clock: LamportClock,
     pub(super) local_status: LocalStatus,
     pub(super) leave_purpose: LeavePurpose,
-    /// Increase of this agent's incarnation that was deferred because it exceeded `max_incarnation`: the time at which
-    /// to try again, and the incarnation to exceed.
+    /// Postponed increase of this agent's incarnation, as (time of the retry, incarnation to exceed). An increase is
+    /// postponed if it would exceed `max_incarnation`, which rises with time.
     pub(super) deferred_incarnation_raise: Option<(Moment, Incarnation)>,
     /// Time at which this process last resumed after a pause that was long enough for other members to declare it
     /// failed.
     pub(super) last_stall_end: Option<Moment>,
     pub(super) awareness: Awareness,
-    /// Current series of probes to which no host has responded. `None` if a host has responded since the last such
-    /// probe.
+    /// Current series of unanswered probes, which may mean that this agent is cut off. Any response resets it to
+    /// `None`.
     silence: Option<Silence>,
     /// Whether the table has ever contained another active member.
     pub has_joined: bool,

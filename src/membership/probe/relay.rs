@@ -72,9 +72,9 @@ impl Relay {
             return;
         }
         let seq_no = self.random_seq_no(rng);
-        // Send the nack after four fifths of the time that the requester has left, as in Lifeguard (§IV-A). The
-        // requester has already waited for the probe timeout, and accepts nacks only until its probe interval ends.
-        // memberlist waits another full probe timeout, so its nack arrives too late for a healthy requester.
+        // The requester accepts a nack only until its probe interval ends, and has already spent the probe timeout
+        // waiting for a direct ack. Send the nack after 80 % of the remaining time, as in Lifeguard (§IV-A). memberlist
+        // waits a full probe timeout here, so its nacks arrive too late.
         let config = members.config();
         let response_time = config.probe_interval.saturating_sub(config.probe_timeout);
         let nack_at = msg.nack.then(|| now + response_time.min(config.probe_timeout) * 4 / 5);

@@ -31,15 +31,14 @@ impl ProbeKind {
         match self {
             ProbeKind::Regular => members.awareness().scale_timeout(interval),
             ProbeKind::Retry => members.awareness().scale_timeout(interval).max(retry_timeout),
-            // Ignore the local health score here. This batch of probes was triggered by a failed probe, and the score
-            // was good until that failure.
+            // Do not scale the timeout by the local health score. A batch of probes starts only if the score was good
+            // before the failure that triggered the batch.
             ProbeKind::RollCall => interval,
         }
     }
 
-    /// Returns whether this probe uses the local health score (Lifeguard): a bad score delays its TCP ping, and its
-    /// failure worsens the score. The simultaneous probes of a roll call do not, because a single network fault would
-    /// be counted once for each of them.
+    /// Returns whether this kind of probe reads and updates the local health score (Lifeguard). Probes in a
+    /// simultaneous batch do not, because a single network fault would worsen the score once for each of them.
     pub(super) fn uses_local_health(self) -> bool {
         !self.is_roll_call()
     }
@@ -53,8 +52,8 @@ impl ProbeKind {
         }
     }
 
-    /// Returns whether a failure of this probe is ignored unless some other host has responded during the probe. If
-    /// none of the simultaneous probes of a roll call gets a response, this agent is probably cut off itself.
+    /// Returns whether a failure of this probe is valid only if some other host has responded in the meantime. This
+    /// applies to probes in a simultaneous batch: if the whole batch goes unanswered, this agent is probably cut off.
     pub(super) fn needs_contact(self) -> bool {
         self.is_roll_call()
     }

@@ -8,18 +8,17 @@ use crate::membership::config::Config;
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Number of probe intervals after a stall of this process during which a failed probe may have to be repeated before
-/// the member is suspected.
+/// Length of the cautious period after this process was paused or starved of CPU, in probe intervals. During this
+/// period, it can take two failed probes to suspect a member.
 const STALL_COOLDOWN: u32 = 30;
 
-/// Initial and maximum duration of the second probe that is required after a stall of this process, in probe intervals.
-/// The duration doubles if the process stalls again within [`STALL_COOLDOWN`]. The stalls themselves do not count
-/// towards the duration.
+/// Initial and maximum timeout for retrying a failed probe after this process has stalled, in probe intervals. The
+/// timeout doubles with each further stall within [`STALL_COOLDOWN`]. It counts only time in which the process runs.
 const MIN_RETRY_TIMEOUT: u32 = 10;
 const MAX_RETRY_TIMEOUT: u32 = 80;
 
-/// Upper limit for the probe interval when `STALL_COOLDOWN` and the retry timeouts are converted to durations. Longer
-/// probe intervals tolerate stalls anyway.
+/// Cap on the probe interval when `STALL_COOLDOWN` and the retry timeouts are computed from it. With longer intervals,
+/// regular probes already outlast most stalls, so these times need not grow further.
 const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Additional evidence that this agent requires before it suspects a member whose probe has failed. It depends on the
@@ -29,9 +28,8 @@ pub(super) enum RequiredEvidence {
     /// This process has not stalled recently, so the failed probe is sufficient.
     None,
     /// This process has stalled once, so a second, longer probe has to fail too. The second probe is skipped if all
-    /// requested nacks have arrived in time, which shows that other members are not slow. This exception matters
-    /// because a member is probed mostly by one neighbour, so a single pause of that neighbour would delay the
-    /// detection.
+    /// requested nacks have arrived in time, which shows that other members are not slow. Without this shortcut, one
+    /// short pause of this agent would delay the detection of its ring neighbour's failure.
     AfterOneStall,
     /// This process keeps stalling, so its host is probably overloaded. A second, longer probe always has to fail,
     /// because on such a host some members respond in time while others wait for seconds.

@@ -44,7 +44,8 @@ pub(super) struct Addresses {
     pub(super) num_responsive_hosts: usize,
 }
 
-/// Maximum number of hosts that are skipped when a random host is picked. Skipping makes the choice more uniform.
+/// Maximum number of hosts to skip after a random starting point. Skipping a random number of hosts evens out the bias
+/// from unevenly spaced keys.
 const MAX_SKIPPED_HOSTS: usize = 16;
 /// Number of low bits in an address key that distinguish the members on one host.
 const MEMBER_BITS: u32 = 32;

@@ -28,9 +28,9 @@ impl Members {
     pub(super) fn log_change(&mut self, name: &NodeName, before: Option<LoggedRow>) {
         let contact = self.contact();
         let is_unhealthy = self.awareness.score() >= Awareness::UNHEALTHY;
-        // Decide whether the failures that this agent has recorded may be false. After an isolation ends, the local
-        // health score stays bad for a few seconds, which gives members that were wrongly declared failed time to
-        // refute.
+        // If this agent is cut off or unhealthy, it may have declared healthy members failed. The local health score
+        // stays bad for a few seconds after the network recovers, so these members have time to refute before the
+        // failures are trusted.
         let has_doubts = match self.num_active() {
             ..=1 => self.silence.is_some(),
             _ => is_unhealthy || contact != Contact::Connected,

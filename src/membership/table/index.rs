@@ -16,7 +16,8 @@ pub(super) struct IndexedRow {
     state: IndexedState,
     address: (SocketAddr, AddressEvidence),
     ring: RingMembership,
-    /// Level that encodes the failure detection time of an active member, see [`Versions::detection_time_level`].
+    /// Failure detection time that the member announces, encoded as by [`Versions::detection_time_level`]. `None` if
+    /// the member is not active.
     detection_level: Option<usize>,
     fingerprint: Fingerprint,
     text: usize,
@@ -65,7 +66,7 @@ pub(super) struct Index {
     pub addresses: Addresses,
     /// Positions of the active members on the rings for tree broadcast and repair.
     pub rings: Rings,
-    /// Number of active members for each announced failure detection time, indexed by the level that encodes it.
+    /// Histogram of the failure detection times that active members announce. The index is the encoded time.
     pub detection_levels: [usize; Versions::MAX_DETECTION_LEVEL + 1],
     /// Combined fingerprints of all active rows.
     pub digests: Fingerprint,

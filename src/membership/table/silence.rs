@@ -35,12 +35,12 @@ impl Members {
         }
     }
 
-    /// Records that `peer` refused a TCP connection. If `peer` is a member that failed while no probes were answered,
-    /// the refusal shows that its host is reachable again, so this agent is no longer cut off. Failed members are not
-    /// probed, so only a reconnect attempt can reveal this.
+    /// Records that `peer` has refused a TCP connection. A refusal proves that the peer's host is reachable. If the
+    /// peer was lost when this agent was cut off, the refusal therefore ends the isolation. Only a reconnect attempt
+    /// can reveal this, because failed members are not probed.
     ///
-    /// Refusals from other addresses are ignored: a seed name may resolve to this host, and a member that crashed
-    /// earlier may be on this side of the partition.
+    /// Other refusals prove nothing. They may come from this host itself, or from a host on the same side of the
+    /// partition.
     pub(crate) fn record_refusal(&mut self, peer: SocketAddr) {
         if peer.ip() != self.local_row().addr.ip()
             && self.rows_failed_in_silence().any(|row| row.addr == peer)
@@ -58,8 +58,8 @@ impl Members {
         }
     }
 
-    /// Records that a failed member is being reaped. If it failed while no probes were answered, it still counts as a
-    /// lost peer when this agent decides whether it is cut off.
+    /// Records that a failed member is being reaped. If the member failed during the current series of unanswered
+    /// probes, its name is kept as evidence that this agent may be cut off.
     pub(in crate::membership) fn record_reaped_failure(&mut self, name: &NodeName, failed_at: Moment) {
         if let Some(silence) = self.silence.as_mut().filter(|silence| failed_at >= silence.since) {
             silence.reaped.insert(name.clone());

@@ -86,9 +86,9 @@ impl Members {
         });
     }
 
-    /// Returns the oldest entry of another member. After this agent has left, the set of left members includes its own
-    /// row, which is never removed. If that entry were not skipped, it would block the removal of later entries, and
-    /// its timer would always be due.
+    /// Returns the oldest entry in `set`, skipping this agent's own. After a leave, this agent is among the left
+    /// members, but its row is never removed. Its entry would stay due forever, and block the removal of all later
+    /// entries.
     fn oldest_peer_entry<'a>(&self, set: &'a ByTime) -> Option<&'a (Moment, NodeName)> {
         set.iter().find(|(_, name)| *name != self.me)
     }
@@ -110,12 +110,11 @@ impl Members {
         self.enforce_tombstone_limit(now, effects);
     }
 
-    /// Removes one tombstone from the table to make room. Returns `false` if there are no tombstones.
+    /// Evicts one failed or left member to make room in the table. Returns `false` if there is none.
     ///
-    /// Tombstones of members that have never responded to this agent are removed first, so that members forged by an
-    /// attacker cannot displace real ones. If there are none, the oldest tombstone is removed. To limit the search,
-    /// only the oldest and the newest [`MAX_PER_TICK`] tombstones of each kind are examined. Forged members are
-    /// normally among the newest.
+    /// Members that have never responded to this agent are evicted first, so that forged members cannot displace real
+    /// ones. Otherwise the oldest member is evicted. To save time, the search covers only [`MAX_PER_TICK`] entries at
+    /// each end of the failed and left lists. Forged members are usually among the newest.
     fn evict_tombstone(&mut self, now: Moment, effects: &mut Effects) -> bool {
         let is_unproven = |(_, name): &&(Moment, NodeName)| {
             *name != self.me && self.row(name).is_some_and(|row| !row.probes.has_responded())
@@ -132,8 +131,8 @@ impl Members {
         true
     }
 
-    /// Removes tombstones until the table has room for more names and tags, whose size in bytes is given by `text`.
-    /// Returns whether there is enough room.
+    /// Evicts failed and left members until `text` more bytes of names and tags fit into the table. Returns whether
+    /// they fit.
     pub(in crate::membership) fn evict_tombstones_to_fit(
         &mut self,
         text: usize,

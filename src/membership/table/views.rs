@@ -18,9 +18,9 @@ use std::time::Duration;
 /// Maximum number of members that `rows_at` and `random_responsive_rows` look up in the table.
 const MAX_CANDIDATES: usize = 16;
 
-/// Thresholds for detecting a Sybil attack, which fills the table with forged members. An attack is possible if there
-/// are more than `SYBIL_CHECK_MIN_MEMBERS` active members, and more than `SYBIL_MEMBERS_PER_HOST` active members for
-/// each host that has responded. In that case, members that respond are probed more often.
+/// Thresholds for suspecting a Sybil attack, which fills the table with forged members: the number of active members,
+/// and the number of active members per host that has responded. If both are exceeded, members that respond are probed
+/// more often.
 const SYBIL_CHECK_MIN_MEMBERS: usize = 64;
 const SYBIL_MEMBERS_PER_HOST: usize = 8;
 
@@ -163,8 +163,8 @@ impl Members {
         self.removed.intents.len()
     }
 
-    /// Returns the total number of entries in the containers of the table, to detect unlimited growth. Claims to member
-    /// names and removals are not counted, because their numbers have fixed limits.
+    /// Returns the total number of entries in the table's containers, so that tests can detect leaks. Name claims and
+    /// removal records are left out, because both have fixed limits.
     #[cfg(any(test, feature = "internals"))]
     pub fn num_stored_entries(&self) -> usize {
         let rows = self.rows.len() + self.index.suspects.len() + self.num_failed() + self.num_left();
@@ -210,18 +210,20 @@ impl Members {
         self.rows_at(addr).find(|row| row.is_active())
     }
 
-    /// Returns whether a response from the address `from` could have been sent by the member `node`. Only the addresses
-    /// of other active members are rejected. Any other address is plausible, because a host can have several addresses,
-    /// and a relay can rewrite the source address to this agent's own address.
+    /// Returns whether a response from the address `from` could have been sent by the member `node`. The result is
+    /// false only if the address belongs to a different active member.
+    ///
+    /// Unknown addresses are accepted, because a host can have several addresses. This agent's own address is accepted
+    /// too, because a relay can rewrite the source address.
     pub(crate) fn is_plausible_sender(&self, node: &NodeName, from: SocketAddr) -> bool {
-        // Check the row of `node` first, because a forged message can add another member with the same address.
+        // Accept `node`'s own address even if another member is listed there too, because that member may be forged.
         let is_at = |name| self.row_at(name, from).is_some();
         is_at(node) || is_at(&self.me) || self.active_row_at(from).is_none()
     }
 
-    /// Returns whether a message that names `node` as its sender was relayed by another member. This is the case if
-    /// `from` is on the host of another member and not on the host of `node`. An unknown address does not count as a
-    /// relay, because a host with several addresses can send from any of them.
+    /// Returns whether a message from the member `node` was relayed, which is assumed if the source address `from` is
+    /// on the host of a different member. An unknown address is assumed to belong to `node`, because a host can have
+    /// several addresses.
     pub fn is_relayed(&self, node: &NodeName, from: SocketAddr) -> bool {
         let is_own = self.row(node).is_some_and(|row| row.addr.ip() == from.ip());
         !is_own && (self.active_row_at(from).is_some() || self.index.addresses.is_host_responsive(from))
@@ -258,8 +260,8 @@ impl Members {
         if self.all_support_tree_broadcast() {
             self.config.tree_suspicion_timeouts(self.num_active())
         } else {
-            // This branch also applies while a native agent restarts, because its last alive message withdraws its
-            // support for tree broadcast (see `announce_shutdown`).
+            // Some member does not support tree broadcast. This includes an agent of this program that is restarting,
+            // because it announces reduced protocol versions when it shuts down (see `announce_shutdown`).
             let (min, max) = self.config.suspicion_timeouts(self.num_active());
             (min.max(self.config.crash_patience), max)
         }
@@ -269,9 +271,9 @@ impl Members {
 
     /// Returns the next member to probe.
     ///
-    /// If an attacker has forged many members, a complete round of probes takes very long. When such an attack seems
-    /// possible, every second probe therefore goes to a member that has responded before. Some of these probes go to a
-    /// member that has only contacted this agent, so that real members discover each other.
+    /// If an attacker has forged many members, real members would rarely be probed. When such an attack is suspected,
+    /// every second probe therefore goes to a member that has acked before or, less often, to one that has contacted
+    /// this agent.
     pub fn next_to_probe(&mut self, rng: &mut Rng) -> Option<&Row> {
         if self.has_few_responsive_hosts() {
             let mut order = [AddressEvidence::Acked, AddressEvidence::Contacted];
@@ -289,8 +291,9 @@ impl Members {
         self.rows.next_to_probe(rng, |row| row.is_active() && row.name != *me)
     }
 
-    /// Returns whether the next probe of a random member must not be skipped. This is the case if a member is scheduled
-    /// for a probe, or if there are suspects, because several hosts may have failed together.
+    /// Returns whether the next probe of a random member is urgent, and so exempt from the rate limit. It is urgent if
+    /// a specific member is waiting to be probed. It is also urgent while there are suspects, because more hosts may
+    /// have failed at the same time.
     pub(in crate::membership) fn needs_random_probe(&self) -> bool {
         !self.index.suspects.is_empty() || self.rows.has_scheduled_probe()
     }
@@ -313,10 +316,9 @@ impl Members {
             && self.num_responsive_hosts() * SYBIL_MEMBERS_PER_HOST < self.num_active()
     }
 
-    /// Returns whether most members were probably forged by an attacker. In addition to the condition of
-    /// `has_few_responsive_hosts`, the suspected and failed members have to outnumber the hosts that have responded.
-    /// The second condition prevents a false alarm on an agent that has just joined a large cluster and has probed only
-    /// a few members so far.
+    /// Returns whether most members were probably forged by an attacker. This is assumed if few hosts have responded,
+    /// and the suspected and failed members outnumber these hosts. Few responses alone are not enough, because they are
+    /// normal for an agent that has just joined a large cluster.
     pub fn is_sybil_attack_likely(&self) -> bool {
         let witnessed_failures = self.num_failed() - self.index.secondhand_failures;
         self.has_few_responsive_hosts()
@@ -329,9 +331,9 @@ impl Members {
         self.index.addresses.num_responsive_hosts
     }
 
-    /// Selects up to `k` different random members for which `is_eligible` returns true. Prefers members on different
-    /// hosts that have responded to a ping or, failing that, have contacted this agent. The reason is that an attacker
-    /// can forge any number of members, or run many of them on one host.
+    /// Selects up to `k` different random members for which `is_eligible` returns true. Members that have acked a ping
+    /// are preferred, then members that have contacted this agent, each on a different host. A uniform choice could be
+    /// dominated by members that an attacker has forged or runs on a single host.
     pub fn random_peers(&self, k: usize, rng: &mut Rng, is_eligible: &dyn Fn(&Row) -> bool) -> Vec<&Row> {
         let mut chosen: Vec<&Row> = Vec::with_capacity(k);
         for _ in 0..k {
