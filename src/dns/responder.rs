@@ -125,8 +125,8 @@ impl Responder {
             return self.resolve_reverse_name(name, query.record_type, reply);
         };
         let selection = self.zone.look_up_name(relative);
-        // Before the first join, reply with an error instead of a negative reply. A resolver would cache a negative
-        // reply, whereas after an error it retries or queries another agent.
+        // Before the first join, the zone lacks the other members, so reply with SERVFAIL if nothing is found. A
+        // resolver would cache a negative reply, but after SERVFAIL it retries or queries another agent.
         let is_denial =
             |selection: &Selection| !selection.has_only_descendants() && selection.hosts().next().is_none();
         let wanted = selection.as_ref().map_or(Wanted::Selected, |found| match found.election {
@@ -139,9 +139,9 @@ impl Responder {
             return Code::ServerFailure;
         }
         if let Some(selection) = &selection {
-            // Check whether any selected member is known to be alive. If none is, the reply falls back to members that
-            // were declared failed while this agent may have been cut off. An isolated agent can be sure only that it
-            // is alive itself.
+            // Check whether any selected member is known to be alive. If not, the reply lists the members that may have
+            // been declared failed by mistake while this agent was cut off. While the agent is isolated, the only
+            // member known to be alive is the agent itself.
             let is_alive = |listed: &ListedHost| {
                 listed.is_current
                     && (self.contact != Contact::Isolated || listed.host.member.name == self.own_name)
@@ -161,8 +161,8 @@ impl Responder {
         if selection.is_some() { Code::NoError } else { Code::NoSuchName }
     }
 
-    /// Resolves a reverse lookup for the address of a member. A query for a network that contains such an address gets
-    /// an empty reply, because resolvers query the network before the address.
+    /// Resolves a reverse lookup for the address of a member. A query for a network that contains a member gets an
+    /// empty reply instead of NXDOMAIN, because resolvers look up the parent names before the full address.
     fn resolve_reverse_name(&self, name: &[u8], record_type: u16, reply: &mut Reply<'_>) -> Code {
         let Some(range) = parse_reverse_name(name) else { return Code::Refused };
         let is_address = range.start() == range.end();
@@ -196,9 +196,9 @@ impl Responder {
         reply.add_record(section, &zone, SOA, &[&zone, b"\x0ahostmaster", &zone, numbers.as_flattened()]);
     }
 
-    /// Returns the leader of an election, as `serf leader` does. If this agent votes in the election, it uses its own
-    /// result. If it does not vote, it relies on the members' tags. In that case it returns `None` while it may be cut
-    /// off, because the other members may have elected a new leader.
+    /// Returns the leader of an election, as `serf leader` does. A voter uses the result of the vote. Any other agent
+    /// reads the leader from the members' tags, but returns `None` while it may be cut off, because the tags may be
+    /// stale.
     fn find_leader<'a>(
         &self,
         election: &[u8],
@@ -315,7 +315,8 @@ fn add_srv_records(members: &mut dyn Iterator<Item = &ListedHost>, reply: &mut R
     }
     added.dedup_by_key(|(ip, target, _)| (*ip, *target));
     for (ip, target, pointer) in added {
-        // Point to the SRV target, because haproxy compares it with the name of the address record byte by byte.
+        // Write the record's name as a compression pointer to the SRV target. haproxy requires the two names to match
+        // byte for byte.
         let owner = pointer.as_ref().map_or(target, |pointer| pointer);
         let (record_type, start) = if ip.is_ipv4() { (A, 12) } else { (AAAA, 0) };
         reply.add_record(Section::Additional, owner, record_type, &[&ipv6_octets(ip)[start..]]);

@@ -18,8 +18,9 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-/// Maximum memory of the zone, in bytes. It is enough for the largest cluster with a dozen tags per member. A limit is
-/// needed because a member can have hundreds of tiny tags, and each takes a hundred times its size in the zone.
+/// Maximum memory of the zone, in bytes. This is enough for the largest supported cluster with a dozen tags per member.
+/// Without a limit, members with hundreds of tiny tags could exhaust the memory, because the DNS names for such a tag
+/// take a hundred times the size of the tag.
 const MAX_ZONE_BYTES: usize = 256 << 20;
 /// Estimated memory of a name in the zone, in bytes.
 const NAME_MEMORY: usize = 256;
@@ -54,7 +55,7 @@ pub(super) struct Host {
     /// Fully qualified DNS name of the member, for SRV and PTR records. `None` if the member's name is not a valid DNS
     /// name.
     pub target: Option<Box<[u8]>>,
-    /// Keyed hashes of the names of the member's tags, for queries with several tags.
+    /// Keyed hashes of the member's tag names. They are used to filter members if a query asks for several tags.
     tag_hashes: Box<[u64]>,
 }
 
@@ -67,8 +68,8 @@ pub(super) struct ListedHost {
     pub ip: IpAddr,
     /// Port for the SRV record, or 0 if there is none.
     pub port: u16,
-    /// Whether the member is alive. For an election name, the member's election tag also has to be `active`. Always
-    /// true for the member's own node name.
+    /// Whether the member is alive and, under an election's name, also has the role `active`. Under the member's own
+    /// node name, the flag is always true.
     pub is_current: bool,
 }
 
@@ -86,9 +87,11 @@ pub(super) enum ListKind {
 struct NameEntry {
     /// Number of members that own this name.
     owners: u32,
-    /// Number of owners of this name and of all names below it.
+    /// Number of times that a member has registered this name or a name below it. The name exists while the count is
+    /// above zero.
     references: u32,
-    /// Whether this is a service name that stays in the zone permanently. The flag counts as one of the `owners`.
+    /// Whether this is a service name that stays in the zone even if no member provides the service. Setting the flag
+    /// adds one to `owners`, so that the name is never removed.
     is_kept: bool,
     /// Members for each [`ListKind`], ordered by name. The order makes truncated SRV replies the same on all agents.
     lists: [Vec<ListedHost>; 3],
@@ -98,8 +101,7 @@ struct OwnedName {
     kind: NameKind,
     /// Labels to the left of the kind's label, such as `web` in `web.service.serf`.
     name: Vec<u8>,
-    /// Value of [`ListedHost::is_current`] for the member's entry under this name. `None` if the name does not resolve
-    /// to the member.
+    /// Whether the name resolves to the member. If so, the inner value is copied to [`ListedHost::is_current`].
     listing: Option<bool>,
     port: u16,
 }
@@ -109,7 +111,7 @@ struct OwnedName {
 pub(super) struct Selection<'a> {
     /// Entry of the name. `None` if the name exists only because there are names below it.
     entry: Option<&'a NameEntry>,
-    /// Hashes of the other tags in a query with several tags. A member has to have all of them.
+    /// Hashes of the additional tags that a member must have, if the query asks for several tags.
     tag_hashes: Vec<u64>,
     /// Name of the election, if the query asks for its leader (`<election>.leader.<domain>`).
     pub election: Option<&'a [u8]>,
@@ -273,8 +275,8 @@ impl Zone {
                     Some(([b'_', label @ ..], parent)) => {
                         select(&[&[label.len() as u8], label, parent].concat())
                     }
-                    // A service name can contain dots, as in `_a.b._tcp`. Its parent `b._tcp` has no leading
-                    // underscore, but has to exist as well.
+                    // Names without a leading underscore exist only as parents of other names. For example, the service
+                    // `a.b` has the name `_a.b._tcp`, so `b._tcp` must exist too.
                     Some(_) => names
                         .get(name)
                         .filter(|entry| entry.references > entry.owners)
@@ -348,8 +350,8 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
             add(NameKind::Tag, [value, name.clone()].concat(), listing, default_port);
         }
         add(NameKind::Service, name.clone(), listing.filter(|_| *value == ResultTag::PASSING.as_str()), port);
-        // List the member under the election name whatever its role and status. This agent may see a leader win the
-        // vote before gossip delivers the leader's `active` tag or the news that it is alive again.
+        // List every member that has an election role, even if it is not an alive leader. This agent can learn who has
+        // won the vote before gossip delivers the winner's `active` tag or alive message.
         add(
             NameKind::Leader,
             name,
@@ -360,8 +362,8 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
     owned
 }
 
-/// Returns the port number from the tag `key`, or `None` if the member lacks the tag. Returns 0 if the value is
-/// invalid, so that the caller does not fall back to the default port, which may belong to another service.
+/// Returns the port number from the tag `key`, or `None` if the member lacks the tag. An invalid value gives 0 (no
+/// port). With `None`, the caller would use the default port, which may belong to another service.
 fn port_from_tag(tags: &Tags, key: &[u8]) -> Option<u16> {
     tags.value(key).map(|value| value.to_lossy().parse().unwrap_or_default())
 }
