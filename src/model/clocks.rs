@@ -66,9 +66,9 @@ impl fmt::Display for LamportTime {
 const CEILING_EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// Ceiling of incarnations at [`CEILING_EPOCH`]. It rises by one per second.
 const INCARNATION_BASE: u64 = 1 << 31;
-/// Amount by which the maximum incarnation in suspect and dead messages is lower than the maximum in alive messages.
-/// The margin leaves room for the accused member to refute with a higher incarnation. Both limits rise by this amount
-/// per hour, so all members accept the refutation even if their wall clocks differ by an hour.
+/// Gap between two limits: the highest incarnation that a suspect or dead message can set, and the highest one that an
+/// alive message can set. The gap lets an accused member always refute with a higher incarnation. Both limits rise by
+/// one per second, so this works even if the members' wall clocks differ by an hour.
 const ACCUSATION_MARGIN: u64 = 3600;
 /// Ceiling of Lamport times at [`CEILING_EPOCH`]: three quarters of the maximum. It rises by one per nanosecond.
 const LAMPORT_TIME_BASE: u64 = 3 << 62;
@@ -107,11 +107,11 @@ impl Ceilings {
         Incarnation(self.max_incarnation(now).0 - ACCUSATION_MARGIN as u32)
     }
 
-    /// Returns the maximum Lamport time that is accepted.
+    /// Returns the highest Lamport time that is accepted in a message. The limit rises with the wall clock.
     ///
-    /// A member that receives a message at the ceiling advances its Lamport clock beyond the ceiling. Other members
-    /// still accept its next message, because the ceiling has risen by the time that message arrives. If the member's
-    /// wall clock is ahead of theirs, they accept its messages only once their wall clocks have caught up.
+    /// A message with exactly this time pushes the receiver's Lamport clock above the limit. The receiver can still
+    /// send messages, because the limit will have risen by the time they arrive. Members with slower wall clocks reject
+    /// these messages until their own limit has caught up.
     pub fn max_lamport_time(self, now: Moment) -> LamportTime {
         let risen = u64::try_from(self.time_since_epoch(now).as_nanos()).unwrap_or(u64::MAX);
         LamportTime(LAMPORT_TIME_BASE.saturating_add(risen))

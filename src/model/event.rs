@@ -84,8 +84,8 @@ impl MemberEvent {
         self.kind == MemberEventKind::Update && is_drained(&self.member)
     }
 
-    /// Returns whether the event reports a departure that this agent missed while it was down. The agent knows such a
-    /// member only from its snapshot, so the member's incarnation is zero.
+    /// Returns whether the event reports a member that failed or left while this agent was down. Such events are built
+    /// from the snapshot, and can be recognized by their incarnation of zero.
     pub fn is_missed_departure(&self) -> bool {
         self.kind.is_departure() && self.member.incarnation == Incarnation::default()
     }
@@ -131,8 +131,9 @@ pub struct UserEvent {
 }
 
 impl UserEvent {
-    /// Returns whether `self` and `other` are copies of the same event. Partitioned members can send different events
-    /// that differ only in their stamps. A copy without a stamp matches any of these events.
+    /// Returns whether `self` and `other` are copies of the same event. Timestamps are compared because two sides of a
+    /// partition can send events that are equal in all other fields. If either copy has no timestamp, only the other
+    /// fields are compared.
     pub fn is_same_event(&self, other: &UserEvent) -> bool {
         self.is_same_but_for_stamp(other)
             && self.stamp.zip(other.stamp).is_none_or(|(mine, theirs)| mine == theirs)
@@ -168,8 +169,8 @@ impl StampTag {
     }
 }
 
-/// Identifies a copy of a user event. A copy that has lost its timestamp has a different key than a copy that still has
-/// it.
+/// Key that identifies a user event. The key covers the event's timestamp. If an agent without support for timestamps
+/// relays the event, the relayed copy therefore has a different key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EventKey {
     pub ltime: LamportTime,

@@ -29,7 +29,7 @@ pub struct RunLabel {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
     pub label: RunLabel,
-    /// Whether the entry is still in progress in the agent's current process.
+    /// Whether the current agent process is still working on this run.
     pub is_running: bool,
     pub part: RunPart,
 }
@@ -49,16 +49,16 @@ impl RunPart {
     }
 }
 
-/// Role of a member in a run, which corresponds to the variants of [`RunPart`]. `Caller` sorts first, because the entry
-/// of the member that started the run describes the run best.
+/// Whether a member has coordinated a run or has run its script (see [`RunPart`]). `Caller` sorts first, because the
+/// coordinator's history entry describes the run best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunRole {
     Caller,
     Target,
 }
 
-/// Summary of the history entries that have the same role and the same targets. It contains only what `serf jobs` needs
-/// to choose the runs to list.
+/// Ids and dates of the runs in which a member had the same role and the same targets. `serf jobs` uses this summary to
+/// choose which runs to list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutlineGroup {
     pub role: RunRole,

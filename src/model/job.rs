@@ -18,7 +18,7 @@ pub const MAX_JOB_OUTPUT: usize = 64 * 1024;
 pub struct JobId(pub u32);
 
 impl JobId {
-    /// Returns the id of the run that this job belongs to. It equals the id of the job that runs the script.
+    /// Returns the id that all jobs of the same `serf run` share. This is also the id of the job that runs the script.
     pub fn run_id(self) -> JobId {
         JobId(self.0 & !3)
     }
@@ -108,7 +108,8 @@ pub struct CheckFacts {
 pub enum CheckDeadline {
     /// The user has set the timeout, so the deadline is not extended.
     Fixed(Moment),
-    /// The default timeout applies. The target extends it by the time that the check needs to pass `successes` times.
+    /// The user has set no timeout. The member that runs the check extends this default deadline, so that the check has
+    /// time to pass `successes` times.
     Default(Moment),
 }
 
@@ -243,7 +244,7 @@ impl JobOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     Success,
-    /// The shutdown of the host may have ended the script.
+    /// The script may have been killed by a shutdown of the host.
     CutOff,
     /// The script has failed, and a reboot cannot be the cause.
     Failure,
@@ -269,8 +270,8 @@ pub struct RebootEvidence {
     pub script_boot: Option<u64>,
     /// Latest known boot id of the host.
     pub latest_boot: Option<u64>,
-    /// Whether the target's agent has restarted, and no reboot of the host is expected to follow. Only the member that
-    /// coordinates the run observes the target long enough to decide this.
+    /// Whether only the agent has restarted, and the host is no longer expected to reboot. Only the member that
+    /// coordinates the run sets this flag, because the decision requires watching the target for a while.
     pub is_restart_final: bool,
 }
 
@@ -293,7 +294,7 @@ pub enum RebootVerdict {
     Succeeded,
     /// The job has failed, even if the host restarts later.
     Failed,
-    /// The job may still succeed, if the host restarts.
+    /// The result depends on a reboot of the host, which has not happened yet.
     AwaitsBoot,
 }
 
@@ -306,8 +307,8 @@ pub fn judge_reboot(script: &JobOutcome, evidence: RebootEvidence) -> RebootVerd
     match script.severity() {
         Severity::Success if evidence.has_booted() || evidence.is_restart_final => RebootVerdict::Succeeded,
         Severity::Success => RebootVerdict::AwaitsBoot,
-        // A script that was cut off is a success only if the host has rebooted. A restart of the agent alone does not
-        // explain why the script ended.
+        // A script that was killed has succeeded only if the host has rebooted. If only the agent has restarted,
+        // something other than a reboot has killed the script.
         Severity::CutOff if evidence.has_booted() => RebootVerdict::Succeeded,
         Severity::CutOff if evidence.script_boot.is_some() => RebootVerdict::AwaitsBoot,
         Severity::CutOff | Severity::Failure => RebootVerdict::Failed,

@@ -86,10 +86,11 @@ impl Versions {
     /// Minimum `protocol_max` of members that track whether their member list is complete
     /// (`membership/restoration.rs`).
     pub const COMPLETE_LISTS: u8 = Versions::NATIVE_BASE + 8;
-    /// Amount that is added to `protocol_max` for each level of failure detection time (see
-    /// [`Versions::DETECTION_TIMES`]). This lets `protocol_max` encode both a member's features and its detection time.
-    /// All members that announce a detection time support the features up to [`Versions::LARGE_RESPONSES`]. To test for
-    /// a later feature, compare `protocol_max` modulo this step.
+    /// Step by which `protocol_max` grows for each level in [`Versions::DETECTION_TIMES`]. `protocol_max` thus encodes
+    /// two values: the member's failure detection time in multiples of this step, and its features in the remainder.
+    ///
+    /// To test for a feature newer than [`Versions::LARGE_RESPONSES`], compare the remainder. Older features need no
+    /// such care, because every member that announces a detection time has them.
     const DETECTION_STEP: u8 = 16;
     /// Failure detection times that a member can announce in `protocol_max`, in milliseconds. Earlier releases and
     /// HashiCorp agents ignore the announcement. A member announces a time only if `detection_time` is configured.
@@ -97,9 +98,8 @@ impl Versions {
         [20_000, 15_000, 10_000, 7_000, 5_000, 3_000, 2_000, 1_500, 1_000, 700, 500];
     /// Maximum of [`Versions::detection_time_level`].
     pub const MAX_DETECTION_LEVEL: usize = 11;
-    /// Base value of `protocol_max` for a member that has stopped without leaving, used instead of
-    /// [`Versions::NATIVE_BASE`]. The resulting version still encodes the member's features, but makes other members
-    /// use HashiCorp's wire format for it.
+    /// Replaces [`Versions::NATIVE_BASE`] in `protocol_max` when an agent shuts down without leaving. Other members
+    /// then switch to HashiCorp's wire format for that agent, but can still tell which features it supports.
     const STOPPED_BASE: u8 = Versions::NATIVE_BASE - Versions::DETECTION_STEP;
     /// Latest version of memberlist's own protocol.
     pub const MEMBERLIST_MAX: u8 = 5;
@@ -117,8 +117,8 @@ impl Versions {
         delegate_cur: Versions::SERF_PROTOCOL_MAX,
     };
 
-    /// Versions that this agent announces when it shuts down without leaving. They omit the native dialect, so they
-    /// remain valid for any agent that later starts at the same address, even a HashiCorp agent.
+    /// Versions that this agent announces when it shuts down without leaving. They make other members send to this
+    /// address in HashiCorp's wire format, because the next process there may be a HashiCorp agent.
     pub const STOPPED: Versions = Versions {
         protocol_max: Versions::OURS.protocol_max - Versions::NATIVE_BASE + Versions::STOPPED_BASE,
         ..Versions::OURS
@@ -177,8 +177,8 @@ impl Versions {
         self.supports_native_dialect() && self.has_feature(Versions::QUERY_AGES)
     }
 
-    /// Returns whether the member supports the features that were added in protocol version `version`. This also works
-    /// for a stopped member, which no longer announces the native dialect but still announces its features.
+    /// Returns whether the member supports the features that were added in protocol version `version`. The test also
+    /// works after the member has shut down and lowered its `protocol_max` to the range of `STOPPED_BASE`.
     fn has_feature(&self, version: u8) -> bool {
         self.protocol_max >= Versions::STOPPED_BASE
             && self.protocol_max % Versions::DETECTION_STEP >= version % Versions::DETECTION_STEP
@@ -219,8 +219,8 @@ impl Versions {
         self.has_feature(Versions::QUERY_AGES)
     }
 
-    /// Returns the member's highest version of memberlist's own protocol, without the features that `protocol_max`
-    /// encodes.
+    /// Returns the highest memberlist protocol version that the member supports. Only HashiCorp agents announce this
+    /// version in `protocol_max`. Agents of this program use that field to encode their features.
     pub fn memberlist_max(&self) -> u8 {
         if self.is_hashicorp_agent() { self.protocol_max } else { Versions::MEMBERLIST_MAX }
     }

@@ -89,9 +89,9 @@ impl ResultTag {
         }
     }
 
-    /// Returns a shorter form of the value, which is used if the normal form would make the tags exceed their size
-    /// limit. The short form fits into the space reserved for [`ResultTag::LONGEST_OF_CHECK`], so a host can always be
-    /// put into maintenance.
+    /// Returns the value to publish if the normal value would make the tags exceed their size limit. Only `maintenance`
+    /// has a shorter form. That form is no longer than [`ResultTag::LONGEST_OF_CHECK`], for which space is reserved, so
+    /// a host can always be put into maintenance.
     pub const fn as_short_str(self) -> &'static str {
         match self {
             ResultTag::Maintenance => "excluded",
@@ -125,10 +125,11 @@ pub enum TagKind {
 }
 
 impl TagKind {
-    /// Infers the source of a tag from its values on all members that have not left.
+    /// Guesses whether a tag is set by a health check, an election or a user, from its values on all members that have
+    /// not left.
     ///
-    /// Users can set the same values themselves. For example, `state=active` on all hosts is not an election, because
-    /// an election has only one leader, and `tier=critical` is not a check if another host has `tier=low`.
+    /// A single value is not enough, because users can set any value. For example, `state=active` on all hosts cannot
+    /// be an election, which has only one leader. And `tier=critical` cannot be a check if another host has `tier=low`.
     pub fn classify<'a>(values: impl IntoIterator<Item = &'a Text>) -> TagKind {
         let mut tally = TagTally::default();
         values.into_iter().for_each(|value| tally.add(value.as_bytes()));

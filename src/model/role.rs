@@ -14,11 +14,13 @@ pub enum Role {
     Changing,
     /// The member is the leader, and the election's `start` script has succeeded.
     Active,
-    /// The member cannot reach a majority of the voters. Its role would otherwise be `Standby` or `Witness`.
+    /// The member cannot reach a majority of the voters. This role is reported in place of `Standby` or `Witness`.
     Isolated,
     /// The member is unfit to lead: its `start` script has failed recently, its health check is not passing, or the
-    /// host cannot hold the floating address. If the cause is a failed `start`, or if `last_resort` is set, the member
-    /// still becomes the leader when no other member can.
+    /// host cannot hold the floating address.
+    ///
+    /// If no other member can lead, this member may still be elected. That requires either that `last_resort` is set,
+    /// or that the `start` script is the problem.
     Failed,
     /// The member votes, but never becomes the leader.
     Witness,
@@ -55,8 +57,8 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterState {
     pub election: Text,
-    /// Role of the member. Unlike the published tag, this field is [`Role::Starting`] whenever the member cannot vote
-    /// yet.
+    /// Role of the member. While the member cannot vote yet, this is always [`Role::Starting`], even if its tag shows
+    /// another role.
     pub role: Role,
     /// The member's setting `voters`, if it is set and known.
     pub voters: Option<usize>,

@@ -108,10 +108,11 @@ impl Stamp {
 pub enum Accuracy {
     /// The clock has run without interruption on some member since it was started, so its time is exact.
     Running = 0,
-    /// The member has restarted, so the time is only a lower bound. The time of the join is exact.
+    /// The member has restarted and resumed the clock from its last stored time, so the clock may be behind. The
+    /// recorded time at which the member joined is still exact.
     Resumed = 1,
-    /// The member has copied the clock from another member that knew only a lower bound for its time. If the clock is
-    /// behind, the recorded join time can be too early by the same amount.
+    /// The member has copied the clock from a member whose clock may be behind. Both the current time and the recorded
+    /// time at which the member joined may therefore be too early.
     Borrowed = 2,
 }
 
@@ -120,16 +121,16 @@ impl Accuracy {
     const ALL: [Accuracy; 3] = [Accuracy::Running, Accuracy::Resumed, Accuracy::Borrowed];
 }
 
-/// State of one cluster clock on one member: the clock's current time, and when the member joined.
+/// A member's copy of a cluster clock, which provides the timestamps of user events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockReading {
     pub cluster: ClusterId,
     pub time: ClusterTime,
     /// Time at which the member joined the cluster.
     pub joined: ClusterTime,
-    /// Time at which this clock reached the member's original cluster: zero if the clock was started in that cluster,
-    /// and the time of the merge if it came from another cluster. New members inherit the value, so that they can pass
-    /// it on to a member that was down during the merge.
+    /// Time at which the member's cluster adopted this clock by merging with another cluster. Zero if the clock was
+    /// started in the member's own cluster. New members copy the value, so that they can pass it on to a member that
+    /// was down during the merge.
     pub linked: ClusterTime,
     pub accuracy: Accuracy,
 }
@@ -160,16 +161,16 @@ impl ClockReading {
     }
 }
 
-/// Maximum number of clocks of a cluster. A cluster gains clocks when it merges with another cluster, and when a
-/// restarted member sends an event before it has reached another member. The limit equals the number of events that a
-/// member keeps regardless of their age.
+/// Maximum number of clocks for event timestamps in one cluster. A cluster starts with one clock. It gains more by
+/// merging with another cluster, or when a restarted member sends an event before it has rejoined. The limit equals the
+/// number of events that a member keeps regardless of their age.
 pub const MAX_CLUSTER_CLOCKS: usize = 512;
-/// Maximum number of main clocks, which identify a cluster. The snapshot and every sync contain the main clocks. A sync
-/// contains any other clock only while the stamp of a stored event refers to it.
+/// Maximum number of clocks that identify a cluster (its *main clocks*). They are always included in the snapshot and
+/// in syncs. Other clocks are sent in a sync only as long as the timestamp of a stored event refers to them.
 pub const MAX_MAIN_CLOCKS: usize = 8;
 
-/// How firmly a member belongs to its cluster, from the weakest to the strongest. If members of two different clusters
-/// meet, the member with the lower value changes to the other cluster.
+/// How certain a member is about which cluster it belongs to, in ascending order. When members of two different
+/// clusters meet, the less certain member switches to the other member's cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterAttachment {
     /// The member has never synced with another member.
