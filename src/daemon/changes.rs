@@ -52,8 +52,9 @@ impl Daemon {
     /// Returns the time of the next retry of a failed write: of the tags file, the drains file or the failed-stops
     /// file.
     pub(super) fn next_write(&self) -> Moment {
-        // The drains and the failed stops are part of the script results, so their retries are ignored while no results
-        // are available. The main thread is woken when the results arrive.
+        // The content of the drains file and the failed-stops file comes from the script results. While a reload makes
+        // the results unavailable, neither file can be written, so no retry is scheduled. New results wake the main
+        // thread.
         let results = self.services.executor.sender.status().results();
         let due = self.drain_file.retry.next_deadline().min(self.services.failed_stops.retry.next_deadline());
         results.map_or(Moment::NEVER, |_| due).min(self.tags_retry.next_deadline())
@@ -68,8 +69,8 @@ impl Daemon {
         self.announce_result_tags();
     }
 
-    /// Publishes changed health check results and election roles as tags. Before that, writes the drained checks and
-    /// the failed `stop` scripts to their files.
+    /// Publishes changed health check results and election roles as tags. First saves two lists to disk: the checks
+    /// that `serf run -drain` has taken out of service, and the elections whose `stop` script has failed.
     pub(super) fn announce_result_tags(&mut self) {
         let Some(mut results) = self.services.executor.sender.status().results() else { return };
         self.services.failed_stops.store(results.stuck_elections, self.handle.clock().now());

@@ -117,8 +117,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// File (on a tmpfs) that exists while systemd has a shutdown scheduled, for example after `shutdown -r +1`.
 const SCHEDULED_SHUTDOWN: &str = "/run/systemd/shutdown/scheduled";
 
-/// Folder that exists only if the host was booted with systemd. On other hosts the agent does not poll `/run`, because
-/// it may be on a disk and block the thread.
+/// Folder that exists only if the host was booted with systemd. The agent watches `/run` for a scheduled shutdown only
+/// on such hosts. Elsewhere, `/run` may be on a disk, and reading it could block the thread.
 const SYSTEMD_MARK: &str = "/run/systemd/system";
 
 const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
@@ -151,7 +151,8 @@ pub(crate) struct ExecutorSettings {
     pub(crate) event_store: Option<EventStore>,
     /// Returns the current state of this member. The function is called on `serf-handlers` and must not block for long.
     pub(crate) local_member: Box<dyn Fn() -> Member + Send>,
-    /// Called for each query that [`ExecutorSender::send`] has accepted.
+    /// Callback for query responses. It is called at least once for each query that [`ExecutorSender::send`] has
+    /// queued.
     pub(crate) on_response: ResponseFn,
 }
 
@@ -160,8 +161,8 @@ pub(crate) struct ExecutorSettings {
 pub(crate) struct EventStore {
     /// Events that the previous process left in the snapshot, and that have not been queued again yet.
     pub(crate) stored: Vec<WaitingEvent>,
-    /// Callback that records in the snapshot which handlers have yet to run for each user event. It is called after
-    /// handlers have started, and must not block.
+    /// Callback that saves delivery progress in the snapshot: for each user event, the handlers that still have to run.
+    /// It is called after handlers have started, and must not block.
     pub(crate) on_progress: Box<dyn Fn(Vec<EventProgress>) + Send>,
 }
 
@@ -207,8 +208,8 @@ pub(crate) fn spawn(
         clock,
         rng: Rng::with_seed(getrandom::u64().unwrap_or_default()),
     };
-    // Recover the jobs and apply the configuration before the thread starts. The member needs both to handle its first
-    // `serf run` request.
+    // Load the stored `serf run` jobs and apply the configuration now, before the thread starts. Both must be in place
+    // by the time the first `serf run` request arrives.
     actor.recover_jobs();
     actor.scripts.recover_stuck_elections(std::mem::take(&mut actor.settings.stuck_elections));
     actor.update_config();
@@ -232,15 +233,17 @@ pub(crate) struct ExecutorActor {
     network_checks: NetworkChecks,
     archive: Archive,
     addresses: FloatingAddresses,
-    /// Whether any election was active, in `scripts` or in `settings.elections`, after the last call of
-    /// `advance_scripts`.
+    /// Whether this member took part in any election at the last call of `advance_scripts`. While this is false, that
+    /// function does not need to lock the shared election state.
     has_elections: bool,
-    /// Latest value that was reported as [`JobUpdate::ShutdownScheduled`]. `None` on a host without systemd.
+    /// Whether a shutdown of the host is scheduled, as last reported through [`JobUpdate::ShutdownScheduled`]. `None`
+    /// on a host without systemd.
     is_shutdown_scheduled: Option<bool>,
     /// Deadline for running scripts to finish while the agent stops. `None` until the agent begins to stop.
     stop_deadline: Option<Moment>,
     settings: ExecutorSettings,
-    /// Rate limiter for warnings. For a job, the key is the index of the script among the handlers of the job.
+    /// Rate limiter for warnings. The key is `ALL_HANDLERS` for general warnings, or the index of a handler within its
+    /// `serf run` job.
     warning_limit: RateLimit<usize>,
     clock: Clock,
     rng: Rng,
@@ -261,8 +264,8 @@ impl Actor for ExecutorActor {
         let mut busy = false;
         loop {
             let keep_running = self.wait_for_work(&mut polled, busy, Moment::NEVER) && !stop.is_raised();
-            // Take the request from `finish_user_events` before reading the channel. This guarantees that all events
-            // sent before the request are already queued when the request is handled.
+            // Fetch a pending `finish_user_events` request first, and read the event channel afterwards. In this order,
+            // the request covers every event that was sent before it.
             let finish_request = self.sender.take_finish_request();
             // Collect completed launches before applying a new configuration. Otherwise a reload could cancel the
             // launch of a script that has in fact already started.
@@ -278,7 +281,8 @@ impl Actor for ExecutorActor {
             if let Some(request) = finish_request {
                 self.finish_user_events(&mut polled);
                 drop(request);
-                // `finish_user_events` polls too and may have consumed a wake-up, so the next iteration must not sleep.
+                // `finish_user_events` runs its own poll loop, which may have consumed a wake-up meant for this loop.
+                // Do not sleep in the next iteration, so that no work is missed.
                 busy = true;
             }
         }
@@ -370,8 +374,8 @@ impl ExecutorActor {
                 );
             }
         }
-        // Read a bounded number of events per call. No event is stranded: the sender of any event beyond this bound has
-        // woken the poll again, so the next iteration of the main loop handles it.
+        // Limit the number of events per call, so that a flood cannot stall the thread. Any events beyond the limit
+        // arrived during this call and have triggered a new wake-up, so the next iteration of the main loop reads them.
         for _ in 0..2 * EVENTS_CAPACITY {
             let Ok(input) = self.events.try_recv() else { return };
             // Check for a new configuration first, so that an event sent after a reload goes to the new scripts.
@@ -380,8 +384,8 @@ impl ExecutorActor {
         }
     }
 
-    /// Starts and interrupts scripts as [`Scripts`] decides, and passes state between [`Scripts`] and the elections.
-    /// Returns whether there is more to do immediately.
+    /// Asks the scheduler ([`Scripts`]) which scripts to start or interrupt, and does so. Also passes election results
+    /// to the scheduler, and this member's candidate status back to the elections. Returns whether more work is ready.
     fn advance_scripts(&mut self) -> bool {
         let election_results =
             if self.has_elections { self.settings.elections.lock().election_results() } else { Vec::new() };
@@ -431,8 +435,9 @@ impl ExecutorActor {
             }
         }
         if !is_busy {
-            // Let newly launched `start` scripts proceed. This is safe only after a tick without actions: if the
-            // leadership had ended during the launch, the tick would have interrupted the script.
+            // An election's `start` script is launched in a blocked state. Unblock it only when `tick` has returned no
+            // actions. This proves that this member is still the leader, because `tick` would otherwise have
+            // interrupted the script.
             self.running.release_guarded_scripts();
         }
         let reports = self.scripts.take_progress(self.clock.now());

@@ -74,8 +74,8 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
     }
 }
 
-/// Fails if a reload adds a floating address that is already the address of a running member. Candidates would refuse
-/// that address, and with it all other addresses of the election.
+/// Fails if a reload adds a floating address that is already a running member's own IP address. Because of this
+/// conflict, no candidate would take over any of the election's addresses.
 fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(), Problem> {
     let Some(running) = entrance.running_config() else { return Ok(()) };
     let known = list_duties(running.config);
@@ -89,9 +89,11 @@ fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(),
     Ok(())
 }
 
-/// Guards a reload against typos that make the parser ignore part of a file, such as a surplus brace. Fails if the
-/// files contain newly ignored text and the reload would drop an election, a check or a floating address. Also fails if
-/// newly ignored text after the JSON object contains any setting, because that setting could be `rpc_auth`.
+/// Rejects a reload if a typo, such as an extra closing brace, seems to have made the parser skip part of a file. Only
+/// text that the previous load did not skip is considered.
+///
+/// The reload is rejected if it would also remove an election, a check or a floating address. It is also rejected if
+/// the skipped text follows the JSON object and contains a setting, because losing `rpc_auth` would leave RPC open.
 fn check_nothing_is_dropped(
     config: &AgentConfig,
     sources: &ConfigSources,
@@ -116,7 +118,8 @@ fn check_nothing_is_dropped(
     Ok(())
 }
 
-/// A configured item that a reload must not drop by accident, because clients of a service depend on it.
+/// An election, health check or floating address in the configuration. If a reload removed one by accident, the clients
+/// of the service behind it would be affected.
 #[derive(PartialEq)]
 enum Duty<'a> {
     Election(&'a Text),

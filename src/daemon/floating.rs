@@ -134,7 +134,8 @@ impl FloatingAddresses {
         AddressTask { election, config, .. }: &AddressTask,
         launcher: &mut Launcher,
     ) -> io::Result<()> {
-        // Without a netlink socket, this agent has never held the addresses, so there is nothing to close.
+        // The netlink socket is opened on first use. If it is not open, this agent has never added a floating address,
+        // so there are no connections to close.
         let Some(netlink) = &mut self.netlink else { return Ok(()) };
         let all = netlink.addresses()?;
         let addresses = config.addresses.iter().map(|address| address.ip);
@@ -205,8 +206,9 @@ impl FloatingAddresses {
             self.routes.remove(election, config, &all, netlink);
             return Ok(AddressResult::Done);
         }
-        // Check for conflicts before checking privileges. In a two-host election, even an unprivileged agent must
-        // withhold its vote if another program has put the address on this host.
+        // Check for address conflicts first, because an agent without the privileges to add addresses must detect them
+        // too. In a two-host election, it must not vote for its peer while another program has put the address on this
+        // host.
         if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
             return Ok(AddressResult::Unfit(obstacle));
         }
@@ -216,8 +218,9 @@ impl FloatingAddresses {
         let placements = match place_addresses(config, &all, netlink) {
             Ok(placements) => placements,
             Err(obstacle) => {
-                // systemd-networkd removes the addresses of an interface whose link goes down, which looks like a
-                // missing network. If an interface that was used before has no link, report that as the cause.
+                // systemd-networkd removes an interface's addresses when its link goes down. The error is then
+                // `NoNetwork`, which is misleading. Report `NoLink` instead if an interface that this election used
+                // before is down.
                 let mut last = self.last_interfaces.get(election).into_iter().flatten();
                 let is_down = obstacle == AddressObstacle::NoNetwork
                     && last.any(|interface| matches!(netlink.has_link(*interface), Ok(false)));
@@ -241,8 +244,9 @@ impl FloatingAddresses {
         };
         let was_missing = !placements.iter().all(is_present);
         if was_missing {
-            // Never add an address based on the cached address list: if the list was not read just now, retry with a
-            // fresh one. The cache is discarded in either case, because adding the address makes it stale.
+            // An address is missing and has to be added. That decision must not rest on a cached address list, so start
+            // over if the list came from the cache. Discard the cache even if the list is fresh, because adding the
+            // address will make it stale.
             self.address_list.discard();
             if listed < now {
                 return self.try_execute(task, is_member_address);

@@ -21,8 +21,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-/// Minimum free disk space that must remain after the history is written, in bytes. The last free blocks are reserved
-/// for job and drain files, because `serf run` is refused if those cannot be stored.
+/// Minimum free disk space that must remain after the history is written, in bytes. The space is reserved for the state
+/// files of `serf run` (jobs and drained checks), because `serf run` fails if it cannot write them.
 const DISK_RESERVE_BYTES: u64 = 64 * 1024;
 /// Maximum size of the file, in bytes. Only a damaged file exceeds it.
 const MAX_FILE_BYTES: u64 = 2 * MAX_HISTORY_BYTES as u64;
@@ -119,8 +119,8 @@ impl Actor for HistoryActor {
             unwritten = self.file.shared.lock().content.take().or(unwritten);
             if let Some(content) = unwritten.take() {
                 let result = write_file(path, &content).map_err(|why| problem!("{}: {why}", path.display()));
-                // Errors from creating or removing the marker file are ignored. A failed write of the history is logged
-                // anyway.
+                // The marker file tells a restarted agent that the history on disk is stale. Errors from updating the
+                // marker are ignored, because the failed history write is logged already.
                 let _ = if result.is_ok() {
                     links::remove_file(mark)
                 } else {

@@ -1,9 +1,9 @@
 //! The `serf-launch` threads, which spawn processes on behalf of `serf-handlers`, because `execve` can block on the
 //! disk.
 //!
-//! Normally a single thread runs the tasks in order. It is started as soon as a script is configured, so that a later
-//! launch needs only one free slot in the process table. If a task hangs, extra threads take over the queued tasks. The
-//! queue can be unbounded, because each caller has at most one unfinished task per script.
+//! Normally a single thread runs the tasks in order. It is started as soon as a script is configured. Creating it on
+//! demand could fail on a host that is close to its process limit. If a task hangs, extra threads take over the queued
+//! tasks. The queue needs no limit, because each caller has at most one unfinished task per script.
 //!
 //! A further thread stays, asleep between its tasks, until all its child processes have ended. If the thread ended
 //! earlier, Linux would send the children their parent-death signal (`setpriv --pdeathsig`, `bwrap --die-with-parent`).
@@ -20,14 +20,14 @@ use std::time::Duration;
 
 const THREAD_NAME: &str = "serf-launch";
 
-/// Name that a thread takes while it launches a script. The child process inherits the name until its `execve`
-/// succeeds.
+/// Temporary name of a launcher thread while it spawns a script. The child process has the same name until its `execve`
+/// succeeds, so a stuck launch can be found by name and killed.
 const SCRIPT_NAME: &str = "serf-script";
 
-/// Maximum time that a task stays queued before an extra thread is brought in to run it.
+/// Maximum time that a task stays queued before an extra thread takes it over.
 ///
-/// Launches are not parallel by default, because a new process holds copies of all the agent's file descriptors until
-/// its `execve` succeeds. A hanging launch would then often keep the pipes of another script open.
+/// Launches normally run one at a time. A forked child holds copies of all the agent's file descriptors until its
+/// `execve` succeeds. With parallel launches, a child that hangs there would often keep another script's pipes open.
 const MAX_WAIT: Duration = Duration::from_millis(10);
 
 /// Delay before retrying after an extra thread could not be started.
@@ -138,8 +138,8 @@ impl Launcher {
     }
 
     /// Kills the script processes that are still blocked in `execve`. They are found by name, because their process ids
-    /// are not known until `execve` returns. Other launches are left alone, because a script that outlives the agent
-    /// needs the process that reads its output.
+    /// are not known until `execve` returns. Helper processes are not killed: a script that outlives the agent may need
+    /// such a helper to read its output.
     pub(super) fn kill_unlaunched_scripts(&self) {
         if !self.is_idle() {
             kill_children_named(SCRIPT_NAME);

@@ -1,7 +1,8 @@
 //! Withdraws this member from its elections before the agent stops.
 //!
-//! The `serf-probe` thread counts the votes, and the `serf-handlers` thread runs the scripts. The main thread only
-//! announces the tags. The other two threads never wait for the main thread, which may be blocked on disk I/O.
+//! Elections involve three threads: `serf-probe` counts the votes, `serf-handlers` runs the scripts, and the main
+//! thread publishes this member's role as a tag. The main thread may block on disk I/O, so the other two never wait for
+//! it.
 
 use super::main_loop::Daemon;
 use super::messages::ToMain;

@@ -106,9 +106,11 @@ impl Daemon {
             self.services.executor.thread.stop();
             self.running.announce_shutdown();
         } else if self.running.has_snapshot() {
-            // The order matters here. Start the remaining handlers first, while the snapshot can still record that they
-            // have started. Then close the snapshot, whose lock must be released before the reply to `serf leave`.
-            // Terminate running handlers only after that reply, because one of them may be waiting for it.
+            // The shutdown steps must run in this order:
+            // 1. Start the handlers of queued events, while the snapshot is still open and can record this.
+            // 2. Close the snapshot, so that its lock is free by the time `serf leave` returns.
+            // 3. Reply to `serf leave`.
+            // 4. Terminate running handlers. This comes last, because a handler may itself be waiting in `serf leave`.
             self.services.set_serving(false);
             self.running.stop_protocols();
             self.services.executor.sender.finish_user_events();

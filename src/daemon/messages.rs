@@ -11,8 +11,9 @@ use crate::rpc::server::CallId;
 pub(super) enum ToMain {
     /// The initial join (`start_join`) has finished.
     StartJoinFinished(Result<usize, JoinError>),
-    /// A signal to handle. Either it arrived while the main thread was waiting for the elections' `stop` scripts and
-    /// was postponed, or an RPC client has requested the same effect.
+    /// A signal that the main thread must handle as if it had just arrived. This is used for signals that were
+    /// postponed while an election's `stop` script was running, and for RPC requests that have the same effect as a
+    /// signal.
     Signal(Signal),
     Ended(EndReason),
     Leave(CallId),

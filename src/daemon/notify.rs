@@ -1,9 +1,9 @@
 //! Notifications to the service manager about the state of the agent.
 //!
 //! With systemd (`Type=notify`), the environment variable `NOTIFY_SOCKET` names a socket for the sd_notify protocol,
-//! and `WATCHDOG_USEC` may enable a watchdog. With s6 or dinit, `SERF_READY_FD` contains the number of a file
-//! descriptor. `SERF_RELOAD_FILE` names a file for the result of each reload, because a signal has no reply. If none of
-//! these variables is set, nothing is sent.
+//! and `WATCHDOG_USEC` may enable a watchdog. With s6 or dinit, the agent reports readiness on the file descriptor in
+//! `SERF_READY_FD`. It also writes the result of each reload to the file in `SERF_RELOAD_FILE`, so that the sender of a
+//! SIGHUP can see whether the reload worked. If none of these variables is set, nothing is sent.
 
 use crate::agent::Watchdog;
 use rustix::time::{ClockId, clock_gettime};

@@ -1,10 +1,11 @@
 //! Decides whether the agent is ready, for `/readyz` and `serf ready`. During a rolling restart, an orchestrator waits
 //! for readiness before it restarts the next agent.
 //!
-//! Readiness requires neither a quorum nor a leader. If it did, the first agent of a new cluster would wait forever for
-//! agents that the orchestrator starts only after it is ready. An agent also stays ready when the other members
-//! disappear. Kubernetes replaces unready pods immediately, so a broken update would otherwise replace the last working
-//! agent too.
+//! Readiness requires neither a quorum nor a leader. Requiring them would deadlock a new cluster, because the
+//! orchestrator starts the second agent only after the first is ready.
+//!
+//! An agent also stays ready when all other members disappear, as they may during a broken update. Kubernetes replaces
+//! unready pods immediately, and would then replace the last working agent too.
 
 use crate::agent::Handle;
 use crate::election::ElectionResult;
@@ -47,8 +48,8 @@ pub(super) enum NotReady {
     NoVote(Text),
 }
 
-/// A condition that may indicate a fault, but does not make the agent unready. It is normal while a whole cluster is
-/// starting but not during a rolling restart, and only the user knows which of the two is happening.
+/// A condition that is reported as a warning, while the agent still counts as ready. Such a condition is normal when a
+/// whole cluster starts, but indicates a fault during a rolling restart. The agent cannot tell these cases apart.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ReadinessWarning {
     #[error("This agent lists all other members as failed")]
@@ -109,7 +110,8 @@ impl Facts<'_> {
         if self.members.local_status() != LocalStatus::Alive {
             return Err(NotReady::Stopping);
         }
-        // Even an agent without join addresses is not ready while it may still rejoin the members from its snapshot.
+        // A restarted agent is not ready while it is still reconnecting to the members listed in its snapshot. This
+        // applies even if no join addresses are configured.
         if self.members.is_restoring() {
             return Err(NotReady::Starting);
         }
@@ -142,8 +144,8 @@ impl Facts<'_> {
         if self.members.num_failed() > 0 && !self.members.has_alive_peers() {
             return Some(ReadinessWarning::AllOthersFailed);
         }
-        // Check `reach` instead of the role, because an isolated member can have the role `failed` or `maintenance`,
-        // which take precedence over `isolated`.
+        // Use the `is_isolated` flag rather than the role `isolated`. A member reports only one role, so an isolated
+        // member may report `failed` or `maintenance` instead.
         let is_isolated = |result: &&ElectionResult| {
             result.reach.is_some_and(|reach| reach.is_isolated) && !result.role.claims_leadership()
         };
@@ -151,15 +153,15 @@ impl Facts<'_> {
         isolated.map(|result| ReadinessWarning::Isolated(result.name.clone()))
     }
 
-    /// Returns whether the agent grants votes in the election. Checking for the role `starting` is not enough, because
-    /// the roles `failed` and `maintenance` take precedence over it.
+    /// Returns whether the agent has begun to vote in the election. The role alone does not show this: an agent that is
+    /// still starting may report the role `failed` or `maintenance` instead of `starting`.
     fn votes_in(&self, election: &Text) -> bool {
         let result = self.results.iter().find(|result| result.name == *election);
         result.is_some_and(|result| result.grants_votes && result.role != Role::Starting)
     }
 
-    /// Returns an election that this agent has joined through a `witness` tag (rather than through its configuration),
-    /// and in which it does not vote yet.
+    /// Returns an election in which this agent is a witness (a voter that never leads) but has not begun to vote yet.
+    /// Covers witnesses that are declared only by a tag, without an election in their configuration.
     fn find_starting_witness_tag(&self) -> Option<Text> {
         let own = self.members.local_row();
         if self.now.since(own.known_since) >= TAG_WITNESS_DELAY {

@@ -99,11 +99,12 @@ impl Daemon {
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
-        // `Reloaded` clears the recorded failures of election scripts. Send it before the new configuration, so that it
-        // cannot clear the failure of a `stop` script that runs under the new configuration.
+        // `Reloaded` makes the executor forget earlier failures of election scripts. Send it before the new
+        // configuration. In the opposite order, a `stop` script could fail in between, and that new failure would be
+        // forgotten too.
         self.services.executor.sender.send_input(ScriptInput::Reloaded);
-        // Reconfigure the scripts before applying the new RPC access settings. If these settings open RPC to other
-        // users, the scripts must already have lost their access to `serf as-root`.
+        // Update the scripts before the RPC access settings. If the reload lets more users send events over RPC, event
+        // handlers must lose the right to use `serf as-root` before the first such event can arrive.
         self.configure_scripts();
         // Reapply the access rules even if the settings are unchanged, because a Unix group in `rpc_users` may have
         // different members now.

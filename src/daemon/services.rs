@@ -55,8 +55,8 @@ impl Services {
         let scripts = ScriptStatus::default();
         let lists = ListBudget::default();
         let readiness = ReadinessCheck::new(handle.clone());
-        // HTTP and DNS start before the RPC listener, because users' scripts take an open RPC port as the sign that all
-        // servers are ready.
+        // Start HTTP and DNS before the RPC listener. Users' scripts wait for the RPC port to open, and then assume
+        // that all servers are ready.
         let http = config.http_addr.map(|_| HttpState::default());
         let started = wall_clock::unix_time();
         PROCESS_START.set(started.as_secs() as usize);

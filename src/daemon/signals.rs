@@ -21,7 +21,7 @@ const KEPT_AT_DEFAULT: [i32; 14] = [
 ];
 
 /// Signal that other threads raise to wake the main thread. SIGURG is ignored by default, so it is free for this use. A
-/// mio waker and its poll would need two more file descriptors, which may exceed the limit on small hosts.
+/// signal is used instead of a mio waker to save two file descriptors, which are scarce on small hosts.
 const WAKE_UP: i32 = SIGURG;
 
 /// Prevents signals that the agent does not use from ending it, as in HashiCorp's Serf. Such signals can come from an

@@ -109,9 +109,9 @@ pub(super) fn start(
     Ok(daemon)
 }
 
-/// Returns the callback that is invoked when election results change. It wakes `serf-handlers`, which forwards the new
-/// roles to the main thread. A stalled `serf-handlers` cannot do that, so the callback also wakes the main thread
-/// directly during a stall and once after it.
+/// Returns the callback for changes of election results. Normally the callback wakes only `serf-handlers`, which passes
+/// the new roles on to the main thread. While `serf-handlers` is blocked, and once after it has recovered, the callback
+/// also wakes the main thread directly.
 fn forward_election_results(
     handlers: ExecutorSender,
     elections: SharedElections,
@@ -150,8 +150,10 @@ fn open_sockets(config: &AgentConfig, logger: &Logger, notifier: &Notifier) -> i
 }
 
 /// Returns an `AddrNotAvailable` error if the address of the RPC, HTTP, metrics or DNS listener does not exist on this
-/// host. The check runs long before the listeners are opened, so that the wait for a missing address happens before the
-/// signal handlers are installed. At that stage, SIGINT and SIGTERM can still abort the wait.
+/// host.
+///
+/// The caller may wait for the address to appear. The check therefore runs early in startup, before the signal handlers
+/// are installed, so that SIGINT and SIGTERM can still abort the wait.
 fn check_listen_addresses(config: &AgentConfig) -> io::Result<()> {
     for (setting, addr) in config.listeners() {
         if !is_local_address(addr) {

@@ -1,9 +1,9 @@
-//! Collects the statistics for the reply to the RPC command `stats`. The commands read the reply through
+//! Collects the statistics for the reply to the RPC command `stats`. CLI commands read the reply through
 //! [`AgentInfo`](crate::rpc::record::AgentInfo).
 //!
-//! `consistency_tests/promise/surface.rs` extracts the group and key names from the source of this file, because most
-//! groups are sent only when something is wrong. Therefore write each name as a string literal, and put each key above
-//! the line that ends its group.
+//! The compatibility test in `consistency_tests/promise/surface.rs` finds the names of all groups and keys by scanning
+//! this source file. It cannot use a real reply, because most groups appear only when something is wrong. For the scan
+//! to work, write each name as a string literal, and add the keys of a group above the call that ends the group.
 
 use super::executor::ScriptStatus;
 use super::gauges;
@@ -32,7 +32,7 @@ const PROCESS_GAUGES_LIFETIME: Duration = Duration::from_millis(100);
 pub(super) enum ReloadOutcome {
     #[default]
     Applied,
-    /// The reload was applied, but the agent would not start with the same files.
+    /// The reload was applied, but a restart with these configuration files would fail.
     AppliedButUnstartable,
     Refused,
 }
@@ -264,8 +264,8 @@ impl StatsSource {
     }
 }
 
-/// Writes the statistics that HashiCorp's Serf does not have. No name here may end with one of HashiCorp's names, so
-/// that commands such as `serf info | grep 'members = '` still match a single line.
+/// Writes the statistics that HashiCorp's Serf does not have. A new key must not end with one of HashiCorp's keys, such
+/// as `members`. Existing scripts that run `serf info | grep 'members = '` expect a single match.
 fn write_native_stats(
     members: &Members,
     handle: &Handle,
@@ -302,8 +302,8 @@ fn write_native_stats(
     out.end_group("native");
 }
 
-/// Returns why this agent has not joined any other member. A name conflict needs its own message: a seed with the same
-/// name responds, so the join reports no error, but neither agent can add the other as a member.
+/// Returns why this agent has not joined any other member. A name conflict is checked separately, because it causes no
+/// join error: the join to a seed with the same name succeeds, but neither agent adds the other as a member.
 fn explain_failed_join(members: &Members) -> Option<String> {
     if members.is_name_contested() && members.num_active() <= 1 {
         let name = members.local_name();
@@ -342,8 +342,9 @@ fn write_counters(out: &mut StatsWriter) {
 fn write_election_stats(members: &Members, handle: &Handle, config: &ScriptConfig, out: &mut StatsWriter) {
     let now = handle.now();
     let mut statuses = handle.elections().lock().statuses(now);
-    // Warn about checks that depend on the election's own floating address, which could keep every host from taking it.
-    // Elections with `last_resort` are exempt, because some host takes the address even if all checks fail.
+    // Warn if an election's health check targets the election's own floating address. Once no host has the address, the
+    // check fails everywhere, and no host can become the leader. Elections with `last_resort` need no warning, because
+    // they elect a leader even if all checks fail.
     for election in config.elections.iter().filter(|it| it.if_check_fails == IfCheckFails::Withdraw) {
         if let Some(status) = statuses.iter_mut().find(|status| status.name == election.name) {
             status.warnings.extend(election.find_circular_check(&config.checks));
@@ -360,8 +361,8 @@ fn write_election_stats(members: &Members, handle: &Handle, config: &ScriptConfi
     write("leader_warnings", &|status| {
         (!status.warnings.is_empty()).then(|| status.warnings.join("; also, ").into())
     });
-    // Omit the voter counts for pairs, which are reported separately, and for single-voter elections, which are not
-    // meant to survive a failure.
+    // Report how many voters are reachable. Two-host elections have their own group below. Single-voter elections are
+    // skipped, because they are not meant to survive a failure.
     write("leader_voters", &|status| {
         (!matches!(status.configured_voters, Voters::Count(1) | Voters::Pair))
             .then(|| VoterCounts { responding: status.reachable, all: status.voters }.to_stats_value())

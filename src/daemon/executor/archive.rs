@@ -1,5 +1,6 @@
-//! The thread `serf-archive`, which finalizes the files of finished jobs. It marks each job's result as logged. If the
-//! job's keeper process could not write the outcome, the thread writes it as soon as the disk has free space.
+//! The thread `serf-archive`, which finalizes the files of finished `serf run` jobs. It records on disk that each job's
+//! result has been logged. If the process that supervised the script (the keeper) could not write the outcome, this
+//! thread retries until the disk has free space.
 //!
 //! The thread starts when the first job has ended. No other thread waits for it, so a blocked disk delays nothing else.
 

@@ -14,8 +14,9 @@ const TAG_PREFIX: &str = "SERF_TAG_";
 /// may be a keeper process rather than the agent.
 pub(super) const AGENT_PID: &str = "SERF_AGENT_PID";
 pub(super) const LEASE_MS: &str = "SERF_LEASE_MS";
-/// Environment variable that tells a script whether its event can be trusted. It is 1 if only cluster hosts could send
-/// events to the agent, both when the event arrived and ever since. Otherwise it is 0.
+/// Environment variable that tells a script whether its event can be trusted. It is 1 if outsiders cannot send events
+/// to the agent (gossip needs a key, and RPC is not open to other hosts), and this has been so since the event arrived.
+/// Otherwise it is 0.
 pub(super) const PROTECTED: &str = "SERF_PROTECTED";
 
 /// Value of `SERF_EVENT` for health checks and the scripts of elections.
@@ -42,16 +43,18 @@ pub(crate) fn is_script_variable(name: &[u8]) -> bool {
     }
 }
 
-/// Returns whether these environment variables belong to an event handler whose event could have come from any host,
-/// even one outside the cluster. Returns false for checks and election scripts, which get no payload from other hosts.
+/// Returns whether `variables` is the environment of an event handler whose event may have been sent from outside the
+/// cluster. Always false for checks and election scripts, because they get no input from other hosts.
 pub(crate) fn is_unprotected_handler(variables: &[(Text, Text)]) -> bool {
     variables.iter().any(|(name, value)| *name == EVENT && *value != CHECK)
         && !variables.iter().any(|(name, value)| *name == PROTECTED && *value == "1")
 }
 
-/// Removes the tag variables if `SERF_PROTECTED` is 0, because anybody could have set the tags of such an agent. If the
-/// variable is missing, the tags are kept: release 1.3.0 does not set it, and its `stop` script may need the tags
-/// during an upgrade.
+/// Removes the tag variables from a script's environment if `SERF_PROTECTED` is 0. That value means that outsiders can
+/// reach the agent, so they could have set its tags.
+///
+/// The tags are kept if `SERF_PROTECTED` is missing. An agent of release 1.3.0 does not set the variable, and its
+/// `stop` script may need the tags during an upgrade.
 pub(crate) fn remove_untrusted_tags(variables: &mut Vec<(Text, Text)>) {
     if variables.iter().any(|(name, value)| *name == PROTECTED && *value == "0") {
         variables.retain(|(name, _)| *name != SELF_ROLE && !name.starts_with(TAG_PREFIX));

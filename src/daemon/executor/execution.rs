@@ -73,8 +73,8 @@ pub(super) enum ExecutionProgress {
     Busy,
     /// There is nothing to do until the next event or deadline.
     Waiting,
-    /// The execution is over. Its process has been reaped, except in two cases: a `timeout` command that was left
-    /// running, and a hanging process under [`IfHanging::GiveUp`].
+    /// The script has finished, and its process has normally been reaped. The process may still exist if it is a
+    /// `timeout` command that was allowed to keep running, or if it has survived SIGKILL ([`IfHanging::GiveUp`]).
     Finished,
 }
 
@@ -154,8 +154,8 @@ impl Execution {
         }
     }
 
-    /// Logs a one-time warning if the keeper process has started the script but could not write the job file. The
-    /// warning is logged immediately rather than at the end of the script, because the script may stop the agent.
+    /// Logs a warning, once, if a `serf run` script is running although its job file could not be written. The warning
+    /// cannot wait until the script ends, because the script may stop the agent first.
     fn log_missing_record(&mut self) {
         if self.rules.outcome == OutcomeSource::KeeperOutput
             && !self.is_missing_record_logged
@@ -239,8 +239,9 @@ impl Execution {
             Reporting::Summary => summary = summarize_end(&outcome, &self.process),
             Reporting::OutcomeOnly => {}
         }
-        // Report "not started" only if the keeper process exited normally. If the keeper was killed, it may have
-        // started the script without getting to print `JobFiles::STARTED`.
+        // A missing start marker (`JobFiles::STARTED`) proves that the script never ran only if its supervisor, the
+        // keeper process, exited normally. A killed keeper may have started the script just before it could print the
+        // marker.
         let has_exited = self.process.exit_status().is_some_and(|status| status.success());
         let lack = if outcome.result == JobResult::Failed { find_lack(&outcome.output) } else { None };
         ExecutionEnd { outcome, summary, lack, has_not_started: has_exited && !self.has_script_started() }
@@ -268,7 +269,8 @@ impl Execution {
     /// Takes the output pipe of a finished or detached execution. Returns `None` if the pipe needs no further reader,
     /// for example because all processes of the script have closed it.
     pub(super) fn take_open_output(&mut self, registry: &Registry) -> Option<OpenOutput> {
-        // The pipe of a keeper process needs no reader, because the keeper ignores write errors.
+        // A script could die of SIGPIPE if its pipe were closed. The helper process that supervises a `serf run` script
+        // ignores write errors, so its pipe can simply be closed.
         let pipe =
             self.pipes.take_output(registry).filter(|_| self.rules.outcome == OutcomeSource::ExitStatus)?;
         Some(OpenOutput { pipe, script: self.script.clone(), rule: self.rules.late_output })

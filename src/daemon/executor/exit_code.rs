@@ -37,8 +37,8 @@ pub(super) fn find_lack(output: &[u8]) -> Option<Lack> {
     if shows(&DENIALS) { Some(Lack::Permission) } else { shows(&SHORTAGES).then_some(Lack::Resources) }
 }
 
-/// Returns a hint about the likely cause of a failure, or an empty string. The function must not inspect any file: a
-/// hanging disk would block this thread, which must stay able to run the `stop` script of an election.
+/// Returns a hint about the likely cause of a failure, or an empty string. Do not access files here. A hanging disk
+/// would block `serf-handlers`, and the `stop` script of an election could then not be run.
 pub(super) fn choose_hint(status: ExitStatus, output: &[u8]) -> &'static str {
     if status.success() {
         return "";

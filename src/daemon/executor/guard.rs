@@ -31,11 +31,13 @@ impl Guard {
         script_command(AWAIT_GUARD, script, IfMultiline::Evaluate)
     }
 
-    /// Starts the guard process, a small shell script, in the process group of `script`.
+    /// Starts the guard, a small shell script that kills `script` if the agent dies. It runs in the process group of
+    /// `script`.
     ///
-    /// The guard blocks in `read` on a pipe from the agent. If the agent dies, `read` fails, and the guard runs this
-    /// program with `KILLER_FLAG` to kill all process groups of the script. The guard holds the executable open as its
-    /// standard output, because an upgrade may replace the file. As a fallback, it kills only its own process group.
+    /// The guard blocks in `read` on a pipe from the agent. If the agent dies, `read` fails, and the guard runs the
+    /// Serf executable with `KILLER_FLAG` to kill all process groups of the script. An upgrade may have replaced the
+    /// executable by then, so the guard keeps it open as file descriptor 1. If it cannot be run, the guard kills just
+    /// its own process group.
     pub(super) fn spawn(script: &mut ShellProcess) -> io::Result<Guard> {
         let text = format!("trap '' TERM; read -r _ || {{ /proc/self/fd/1 {KILLER_FLAG}; kill -KILL 0; }}");
         let mut command = script_command("", &text.into(), IfMultiline::Evaluate);
@@ -56,8 +58,8 @@ impl Guard {
     }
 }
 
-/// Entry point for `KILLER_FLAG`. Kills the script whose process group this process was started in, along with the
-/// process groups of the script's descendants.
+/// Entry point of the process that the guard starts (with `KILLER_FLAG`) when the agent has died. The process starts in
+/// the script's process group. It kills that group, and the process groups of all the script's descendants.
 pub(in crate::daemon) fn run_killer() -> ExitCode {
     let mut groups = ProcessGroups::below(getpgrp());
     // Move to a new process group first, so that the SIGKILL for the script's group does not kill this process too.

@@ -73,9 +73,8 @@ impl Invocation {
         }
     }
 
-    /// Returns the invocation of a process that waits for the outcome of a `serf run` script that was started before
-    /// the agent restarted. The process needs no time limit, because the script's keeper process enforces the job's
-    /// limit.
+    /// Returns the invocation of a helper that waits for a `serf run` script which has outlived an agent restart. The
+    /// helper has no deadline, because the process that supervises the script still enforces the job's time limit.
     pub(super) fn for_waiter(files: &JobFiles, job: &JobRecord, part: usize) -> Invocation {
         Invocation {
             kind: Kind::Waiter,
@@ -95,8 +94,8 @@ fn set_environment(command: &mut Command, launch: &Launch, context: &LaunchConte
     if launch.job.is_some() {
         command.env(AGENT_PID, std::process::id().to_string());
     } else {
-        // Do not pass on an inherited value. If this agent was itself started by a `serf run` script, the variable
-        // holds the process id of the previous agent.
+        // Remove any `SERF_AGENT_PID` that this agent has inherited. If a `serf run` script restarted the agent, the
+        // variable still holds the process id of the old agent.
         command.env_remove(AGENT_PID);
     }
     command.env(PROTECTED, if context.protection == Protection::Protected { "1" } else { "0" });

@@ -28,7 +28,7 @@ use std::process::Command;
 /// Internal flag that makes this program run as a keeper, the process that supervises a `serf run` script. It may
 /// change between releases.
 pub(crate) const KEEPER_FLAG: &str = "--keep-job";
-/// Argument that forbids the keeper process to start its script if the job file cannot be written.
+/// Command-line argument that tells the keeper process to run its script only if the job file was written successfully.
 pub(super) const RECORD_REQUIRED: &str = "required";
 /// Environment variable that passes the job record to the keeper process. The record is not a command-line argument,
 /// because it contains the handler's name, which `pgrep -f` would then match.
@@ -36,7 +36,8 @@ pub(super) const RECORD_VARIABLE: &str = "_record";
 const DRAINS: &str = "drains";
 /// Number of finished jobs whose files are kept.
 pub(super) const MAX_FINISHED_JOBS: usize = 16;
-/// Maximum number of handlers per recovered job. Only a damaged file exceeds this limit or `MAX_FILE_SIZE` (in bytes).
+/// Sanity limits for reading job files after a restart: the maximum number of handlers per job, and the maximum file
+/// size in bytes. Only a damaged file exceeds them.
 const MAX_PARTS: usize = 1024;
 const MAX_FILE_SIZE: u64 = 256 * 1024;
 
@@ -67,8 +68,8 @@ pub(crate) struct JobFiles {
 impl JobFiles {
     /// Marker that a keeper process prints first when its script has started. No encoded outcome begins with this byte.
     pub(super) const STARTED: &[u8] = b"\n";
-    /// Marker that a keeper process prints instead of `STARTED` if it could not store the job. It never appears in a
-    /// job file.
+    /// Variant of the `STARTED` marker: the script has started, but the keeper process could not write the job file.
+    /// This marker appears only on the keeper's standard output.
     pub(super) const STARTED_WITHOUT_RECORD: &[u8] = b"\n\n";
 
     /// Returns the jobs folder next to the agent's snapshot, or `None` if the agent has no snapshot.
@@ -115,9 +116,9 @@ impl JobFiles {
             bytes.strip_prefix(JobFiles::STARTED_WITHOUT_RECORD).or(bytes.strip_prefix(JobFiles::STARTED));
         match JobState::decode(encoded.unwrap_or(bytes)) {
             Some(JobState::Ended { outcome, .. }) => outcome,
-            // Without the start marker the script never ran, so report `failed` rather than `lost`. With
-            // `serf run -reboot`, `lost` would be converted to `ok`, on the assumption that the reboot killed the
-            // script.
+            // There is neither an outcome nor a start marker, so the script never ran. Report `failed` rather than
+            // `lost`, because `serf run -reboot` assumes that a `lost` script was killed by its own reboot and reports
+            // success.
             _ if !bytes.starts_with(JobFiles::STARTED) => {
                 JobResult::Failed.with_message("the script has not started")
             }
@@ -147,13 +148,14 @@ impl JobFiles {
         jobs.into_values().collect()
     }
 
-    /// Returns the path of the marker file that records that a job's result has been logged. Its name has the same
-    /// prefix as the job's other files, so that every release, including 1.2.0, deletes it together with those files.
+    /// Returns the path of the empty marker file that shows that a job's result has been logged. The name starts with
+    /// the job id, like the job's other files. This way, even release 1.2.0 deletes the marker when it removes the job.
     fn logged_mark(&self, job: JobId) -> PathBuf {
         self.folder.join(format!("{:08x}-logged", job.0))
     }
 
-    /// Marks a job as logged, and writes the outcome to each handler's file that does not contain it yet.
+    /// Finalizes the files of a finished job. Creates the marker file that shows that the job's result has been logged,
+    /// and writes any handler outcomes that are still missing on disk.
     pub(super) fn complete_job(&self, job: &EndedJob) -> io::Result<()> {
         let complete = || -> io::Result<()> {
             create_folder(&self.folder)?;
@@ -192,8 +194,8 @@ impl JobFiles {
         drains.unwrap_or_default()
     }
 
-    /// Writes the drained checks to their file. If `drains` is empty or the file is already up to date, nothing needs
-    /// to be written, so the call succeeds even on a full disk.
+    /// Saves the list of drained checks (health checks that `serf run -drain` has taken out of service). An empty list
+    /// removes the file, and an unchanged list is not rewritten, so both cases succeed even on a full disk.
     pub(crate) fn write_drains(&self, drains: &DrainMap) -> io::Result<()> {
         let path = self.folder.join(DRAINS);
         let content = serde_json::to_vec(drains)?;
@@ -278,9 +280,11 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Appends the outcome to a job file. If the disk is full, retries without the script's output, so that the outcome
-/// fits into the disk block that the file already has. Storing it matters, because with `serf run -reboot` a job
-/// without an outcome is reported as successful even if it failed.
+/// Appends the outcome to a job file. If the write fails, as on a full disk, retries without the script's output. The
+/// shorter entry fits into the disk block that is already allocated to the file.
+///
+/// The outcome must not be lost: `serf run -reboot` reports a job with no stored outcome as successful, which would
+/// hide a failure.
 pub(super) fn append_outcome(mut file: &File, outcome: JobOutcome) -> io::Result<()> {
     let length = file.metadata()?.len();
     if file.write_all(&JobState::ended(outcome.clone()).encode()).is_err() {

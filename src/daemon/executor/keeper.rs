@@ -1,11 +1,12 @@
 //! The keeper is a helper process that runs one `serf run` script, enforces its time limit, and writes its outcome to
 //! the job file. This lets the script survive any exit or crash of the agent, and keeps disk writes out of the agent.
 //!
-//! The keeper prints [`JobFiles::STARTED`] once the script has started, and later the encoded outcome. If the agent
-//! restarts in the meantime, it starts a second process, which waits for the job file and prints the same output.
+//! The keeper prints [`JobFiles::STARTED`] once the script has started, and later the encoded outcome. A restarted
+//! agent can no longer read this output. It therefore starts a second helper, which waits for the keeper to finish and
+//! then prints the outcome from the job file.
 //!
-//! The job record is written before the script starts. If the write fails, [`IfUnstored`] decides whether the script
-//! runs anyway.
+//! The keeper writes a description of the job (its record) to the file before it starts the script. If this write
+//! fails, [`IfUnstored`] decides whether the script runs anyway.
 
 use super::execution::{Children, Execution, ExecutionProgress};
 use super::invocation::Invocation;
@@ -31,11 +32,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Maximum time to wait for a write to the job file. After this timeout the job proceeds without being stored, because
-/// its script may be meant to repair the disk.
+/// Maximum time to wait for a write to the job file. After this timeout, the job continues even though it is not on
+/// disk. A hanging disk must not block the job, because its script may be meant to repair that disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time to wait for the job record to be written, for a job that must not run without a stored record. It is
-/// longer than [`DISK_TIMEOUT`], so that a busy disk rarely aborts a rollout.
+/// Timeout for the first write to the job file, if the script may start only after that write has succeeded. A timeout
+/// fails the job and can abort a rollout, so this value is more generous than [`DISK_TIMEOUT`].
 const REQUIRED_RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of a keeper that runs a script.
@@ -49,9 +50,12 @@ struct KeptJob {
     script: Text,
 }
 
-/// Entry point of the keeper process. The arguments after `--keep-job` are the path of the job file, whether the record
-/// must be stored, and the time limit in milliseconds. The record and the script are passed in the environment. If the
-/// path is the only argument, the process instead waits for the keeper that owns the file, and prints its outcome.
+/// Entry point of the keeper, the helper process that supervises a `serf run` script. It has two modes.
+///
+/// With three arguments (job file path, whether writing that file is mandatory, time limit in milliseconds), it runs
+/// the script. The job record and the script text come from environment variables.
+///
+/// With only a path, it waits for the keeper that is writing that job file, and then prints the stored outcome.
 pub(in crate::daemon) fn run_keeper(arguments: &[OsString]) -> ExitCode {
     ignore_unused_signals();
     let output = match arguments {
@@ -118,7 +122,8 @@ fn keep_job(job: KeptJob) -> Vec<u8> {
 /// timeout.
 struct FileWriter {
     outcomes: Sender<JobOutcome>,
-    /// Result of the first attempt to store the record. The channel closes when the thread ends or cannot start.
+    /// Channel on which the writer thread reports whether its first attempt to write the job file succeeded. It
+    /// disconnects when the thread ends or fails to start.
     reports: Receiver<io::Result<()>>,
 }
 
@@ -166,7 +171,7 @@ fn write_job_file(
         file = file.or_else(|| create_job_file(path, record).ok());
         match received {
             Ok(outcome) => {
-                // The error is ignored here, because the agent repeats a failed write and logs its error.
+                // Ignore a write error. The agent also receives the outcome, retries the write, and logs any error.
                 let _ = file.map(|file| append_outcome(&file, outcome));
                 return;
             }
@@ -179,10 +184,12 @@ fn write_job_file(
 /// Returns shell code that makes `kill $PPID` in a script signal the agent, although the script's real parent is the
 /// keeper process.
 ///
-/// Most shells let the code simply assign to `PPID`. In bash, `PPID` is read-only, so the assignment fails (`command`
-/// prevents this error from exiting the shell). The code then defines a `kill` function that replaces the keeper's
-/// process id with the agent's. The function signals the agent only once: `kill $(pidof /usr/bin/serf)` lists both
-/// processes, and a second signal would abort a graceful leave.
+/// In most shells, the code simply overwrites `PPID`. In bash, `PPID` is read-only, so the code falls back to a wrapper
+/// function for `kill`, which replaces the keeper's process id with the agent's. (`command` keeps the failed assignment
+/// from exiting the shell.)
+///
+/// The wrapper signals the agent only once, even if it is given both ids, as in `kill $(pidof /usr/bin/serf)`. A second
+/// signal would abort a graceful leave.
 ///
 /// Having the keeper forward signals would not work: it cannot catch SIGKILL, and it cannot tell whether the agent has
 /// received the same signal.

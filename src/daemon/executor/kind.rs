@@ -23,10 +23,11 @@ pub(super) enum Kind {
     Job,
     /// Keeper: a helper process that runs a `serf run` script on behalf of the agent, and prints the outcome.
     Keeper,
-    /// `serf run` script that runs under a keeper process. This kind occurs only inside the keeper, never in the agent.
+    /// A `serf run` script as seen by the helper process that supervises it (`Keeper`). The agent itself never uses
+    /// this kind.
     KeptJob,
-    /// Process that waits for a keeper process from before the agent's restart, and then prints the outcome from the
-    /// job file.
+    /// Helper that a restarted agent uses to get the outcome of a `serf run` script that is still running. It waits for
+    /// the script's `Keeper` to exit, and then prints the outcome from the job file.
     Waiter,
     /// Health check.
     Check,
@@ -48,9 +49,10 @@ pub(super) struct Rules {
     /// Whether the execution is counted in the metric of event handler runs, and logged if it is slow.
     pub(super) starts_handler: bool,
     pub(super) reporting: Reporting,
-    /// Whether programs that the script runs under the `timeout` command are killed at the script's time limit. They
-    /// are spared for query handlers and `stop` scripts, whose default limit is only seconds and which are never
-    /// retried. For these scripts, a longer limit that the author has set with `timeout` takes precedence.
+    /// Whether the script's time limit also kills programs that the script has wrapped in the `timeout` command.
+    ///
+    /// For query handlers and `stop` scripts, such programs keep running. These scripts get only a few seconds by
+    /// default and are never retried, so an author who writes `timeout 60 ...` should get the full 60 seconds.
     pub(super) at_time_limit: TimeoutGroups,
     pub(super) if_hanging: IfHanging,
     pub(super) at_exit: AtExit,
@@ -79,8 +81,8 @@ impl OutputLimit {
 pub(super) enum LateOutput {
     /// The output is read and dropped.
     Discarded,
-    /// The output is read and dropped, but only for a limited number of executions at a time. The agent reruns such
-    /// scripts automatically, so the reader processes could pile up.
+    /// The output is discarded, but the number of reader processes per script is limited. This is for scripts that the
+    /// agent runs repeatedly, such as health checks, where each run could leave another reader behind.
     DiscardedUpToLimit,
 }
 
@@ -111,8 +113,8 @@ pub(super) enum Reporting {
 pub(super) enum IfHanging {
     /// Keep waiting until the process exits. The next event for this handler stays queued in the meantime.
     Wait,
-    /// Stop waiting and finish the execution, because the check or the election needs a result. The script is not
-    /// started again while the process exists.
+    /// Treat the script as finished although its process still exists, because a health check or an election is waiting
+    /// for the result. The script is not started again until that process has exited.
     GiveUp,
 }
 
@@ -124,10 +126,11 @@ pub(super) enum AtExit {
     /// The script gets a grace period to finish, and is then left running without the agent. A script with a time limit
     /// is terminated instead, because nothing would enforce the limit.
     DetachIfUnlimited,
-    /// The script gets a grace period to finish, and is then left running even if it has a time limit. It may be an
-    /// upgrade script that restarts the agent, and must not be cut off halfway.
+    /// The script gets a grace period to finish, and is then left running even if it has a time limit. This protects an
+    /// upgrade script that restarts the agent from being killed halfway through.
     Detach,
-    /// The agent exits without waiting. After a restart, it reads the outcome from the job file.
+    /// The agent exits immediately and leaves the process running. After a restart, the agent reads the script's
+    /// outcome from the job file.
     HandOver,
 }
 

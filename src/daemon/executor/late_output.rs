@@ -17,7 +17,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-/// Maximum number of readers for one script with [`LateOutput::DiscardedUpToLimit`].
+/// Maximum number of `cat` processes per script that discard the output of its leftover background processes. Applies
+/// only to scripts with [`LateOutput::DiscardedUpToLimit`].
 const MAX_READERS: usize = 16;
 
 /// Minimum interval between two warnings about one script.

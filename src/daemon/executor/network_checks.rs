@@ -161,8 +161,8 @@ impl Attempt {
     }
 }
 
-/// Converts the result of a network check to the result type of scripts. A failure has no exit status, so it makes the
-/// check `critical`, never `warning`.
+/// Converts the result of an HTTP or TCP check to the result type of check scripts. A failed network check is always
+/// `critical`, because only a script's exit status can signal `warning`.
 fn to_execution_end(verdict: Verdict) -> ExecutionEnd {
     let (result, summary) = match verdict {
         Ok(summary) => (JobResult::Ok, summary),

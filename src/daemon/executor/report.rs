@@ -17,7 +17,7 @@ const MAX_LOGGED_OUTPUT: usize = 2 * 1024;
 pub(super) enum StopReason {
     /// The script has run for too long.
     Timeout,
-    /// The agent is stopping, or another script must run in place of this one.
+    /// The agent is shutting down, or it has cancelled the script in order to run a different script.
     Interrupt,
 }
 
@@ -60,8 +60,8 @@ pub(super) fn log_end(
             log::warn!(target: "agent", "Script '{script}' was ended because the agent stops")
         }
         None if has_failed => {
-            // A timeout without a stop reason was enforced by the job's keeper process, so the agent has not counted it
-            // yet.
+            // If a `serf run` script has timed out without `stop_reason` being set, its supervising helper process (the
+            // keeper) has ended it. `log_timeout` was not called in this case, so count the timeout here.
             if outcome.result == JobResult::Timeout {
                 counters::HANDLERS_TIMED_OUT.inc();
             }

@@ -24,11 +24,12 @@ use std::time::Duration;
 
 pub(super) const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 1);
 
-/// Interval for checking whether a `timeout` command that has outlived its `stop` script is still running. Polling is
-/// necessary, because the exit of a grandchild raises no SIGCHLD.
+/// Polling interval for a `timeout` command that keeps running after the `stop` script that started it has been killed.
+/// The command may be a grandchild of the agent, so its exit raises no SIGCHLD.
 const SPARED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A `timeout` command that was left running when an election's `stop` script reached its time limit.
+/// A program that an election's `stop` script has run under the `timeout` command, and that was allowed to keep running
+/// when the script itself timed out.
 struct SparedStop {
     election: Text,
     process: Pid,
@@ -39,8 +40,8 @@ struct SparedStop {
 struct Entry {
     id: ScriptId,
     execution: Execution,
-    /// Id of the `serf run` job that the script belongs to. Cleared once [`Scripts`] has been told that the script has
-    /// started.
+    /// Id of the script's `serf run` job, as long as the scheduler ([`Scripts`]) has not been notified that the script
+    /// has started. `None` afterwards, and for all other scripts.
     unconfirmed_job: Option<JobId>,
 }
 
@@ -49,19 +50,19 @@ pub(super) struct RunningScripts {
     running: Vec<Entry>,
     /// Killed scripts of checks and elections whose processes still exist, for example because they hang in the kernel.
     hanging: Vec<Entry>,
-    /// Child processes that only remain to be reaped: guard processes of finished `start` scripts, `timeout` commands
-    /// that were left running, and scripts whose launch was abandoned.
+    /// Child processes that are no longer tracked but must still be reaped: the watchdogs (guards) of finished `start`
+    /// scripts, `timeout` commands that were left running, and scripts whose launch was abandoned.
     unreaped: Vec<Child>,
     spared_stops: Vec<SparedStop>,
     readers: OutputReaders,
-    /// Receiver of SIGCHLD. Unless this process adopts orphans, it is registered only when the first script starts,
-    /// because an agent without scripts does not need the file descriptors.
+    /// Receiver of SIGCHLD. It is created when the first script starts, so that an agent without scripts saves its file
+    /// descriptors. An agent that must reap orphans (PID 1 or a subreaper) creates it at startup.
     sigchld: Option<SigchldSignals>,
     /// Clone of the poll's registry, for the threads that launch scripts. Like `sigchld`, it is created only when the
     /// first script starts, because it uses a file descriptor.
     shared_registry: Option<Arc<Registry>>,
-    /// Whether the next poll must check all children for an exit. This is also set when a child is added, because its
-    /// SIGCHLD may have arrived before its launch was reported.
+    /// Whether the next poll must check all child processes for an exit. Set on SIGCHLD, and also when a child is
+    /// added, because a short-lived child can exit before this thread learns that it was launched.
     children: Children,
     /// Whether orphaned processes become children of this process.
     adopts_orphans: bool,

@@ -13,14 +13,14 @@ use std::process::Command;
 /// runs, so the script's programs do not inherit it.
 pub(super) const TEXT_VARIABLE: &str = "_text";
 
-/// Argument for `sh -c`: the first line defines the alias `_1_`, and the second line runs it. Two lines are needed
-/// because an alias takes effect only on the next line. The names are deliberately not words, so that `pgrep -f`
-/// patterns do not match them.
+/// Argument for `sh -c`. The first line evaluates the variable `_0_`, which defines the script as the alias `_1_`. The
+/// second line runs the alias; shells expand a new alias only from the next line on. The odd names ensure that no
+/// `pgrep -f` pattern matches this command line by accident.
 const RUN_ALIAS: &str = "eval \"$_0_\"\n_1_";
 
-/// Shell code that defines the script text as the alias `_1_`. A function of the same name is the fallback for shells
-/// that have no aliases or that parse both lines of `RUN_ALIAS` at once. The space after the text works around a crash
-/// of bash 5.2 on scripts that end with `x=(a b)`.
+/// Shell code that defines the script text as the alias `_1_`. It also defines a function `_1_` as a fallback, because
+/// some shells have no aliases, and others parse the call before the alias exists. The trailing space in the alias
+/// avoids a crash of bash 5.2 on scripts that end with `x=(a b)`.
 const DEFINE_ALIAS: &str =
     r#"_1_=$_text; unset _0_ _text; _1_() { eval "$_1_"; }; alias _1_="$_1_ " 2> /dev/null"#;
 

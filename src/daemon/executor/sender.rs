@@ -24,8 +24,8 @@ pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time to wait for the thread in [`ExecutorSender::finish_user_events`].
 const FINISH_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
 
-/// Request that `serf-handlers` start the handlers of all queued user events. The thread signals completion by dropping
-/// the request.
+/// Asks `serf-handlers` to start the handlers of all queued user events. The thread drops this sender when it is done,
+/// which wakes the waiting caller.
 pub(super) type FinishRequest = crossbeam_channel::Sender<Infallible>;
 
 /// Sends events to the thread. Clones are cheap, and only [`ExecutorSender::finish_user_events`] blocks.
@@ -62,8 +62,9 @@ pub(super) fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Re
 
 impl ExecutorSender {
     /// Queues an event for all scripts whose filter matches. Returns `false` if no filter matches or the channel is
-    /// full. In that case the thread will not report a response for a query. Events that do not fit into the channel
-    /// are counted, and dropped user events and member events are also logged.
+    /// full. If the event is a query, `false` also means that the response callback will not be called for it.
+    ///
+    /// Events that do not fit into the channel are counted. Dropped user events and member events are also logged.
     pub(crate) fn send(&self, event: &Arc<Event>) -> bool {
         if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
             return false;
@@ -73,8 +74,8 @@ impl ExecutorSender {
             self.count_dropped(1);
             self.shared.refused_events.lock().add(event);
             if self.shared.unreported_drops.fetch_add(1, Ordering::Release) == 0 {
-                // Wake the thread so that it logs the drop. It may have emptied the channel and gone to sleep
-                // meanwhile.
+                // Wake `serf-handlers`, so that it logs the dropped event. The channel was full a moment ago, but the
+                // thread may since have emptied it and gone to sleep.
                 self.events.wake();
             }
         }
@@ -85,9 +86,9 @@ impl ExecutorSender {
         std::mem::take(&mut self.shared.refused_events.lock())
     }
 
-    /// Sends an input that must not be lost, bypassing the channel's capacity limit. This is safe because the number of
-    /// jobs is bounded. The exception is `WatchCheck`, which is dropped if the channel is full, because it is sent
-    /// repeatedly.
+    /// Sends a control message to `serf-handlers`, even if the channel is full, because such messages must not be lost.
+    /// They cannot pile up, because the number of jobs is limited. Only `WatchCheck` is dropped if the channel is full,
+    /// because its sender repeats it anyway.
     pub(crate) fn send_input(&self, input: ScriptInput) {
         match input {
             // Without job files, the thread has nothing to do for this event, so do not wake it.
@@ -113,8 +114,8 @@ impl ExecutorSender {
         self.events.wake();
     }
 
-    /// Tells the thread that the member has started. Until then, the thread holds back the events restored from the
-    /// snapshot, because the snapshot cannot yet record that their handlers have started.
+    /// Tells `serf-handlers` that the local member has started, so that it can replay the events stored in the
+    /// snapshot. Replaying them earlier would be too soon for the snapshot to record that their handlers have started.
     pub(crate) fn notify_member_started(&self) {
         self.shared.has_member_started.store(true, Ordering::Release);
         self.events.wake();
@@ -128,8 +129,8 @@ impl ExecutorSender {
         let (request, finished) = crossbeam_channel::bounded(0);
         *self.shared.finish_request.lock() = Some(request);
         self.events.wake();
-        // Wait until the thread drops the request; no message is ever sent. A timeout is ignored here, because a
-        // hanging thread is logged when it is stopped.
+        // The thread signals completion by dropping `request`, which disconnects this channel. A timeout is not logged
+        // here, because a hanging thread is reported later, when the agent stops it.
         let _ = finished.recv_timeout(FINISH_TIMEOUT);
     }
 
@@ -142,8 +143,8 @@ impl ExecutorSender {
         counters::HANDLER_EVENTS_DROPPED.add(events);
     }
 
-    /// Returns the number of events that handlers have missed. An event that several scripts have missed counts once
-    /// per script, and an event that was refused counts once.
+    /// Returns the number of events that were dropped before reaching a handler. A drop from a script's queue is
+    /// counted once per script. A drop because of a full channel is counted once in total.
     #[cfg(test)]
     pub(super) fn num_dropped_events(&self) -> usize {
         self.shared.dropped_events.load(Ordering::Relaxed)

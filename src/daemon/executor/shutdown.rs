@@ -7,8 +7,8 @@ use crate::tasks::Scripts;
 use mio::Events;
 use std::time::Duration;
 
-/// Minimum time that scripts get to finish after the agent has replied to `serf leave`. If a handler runs `serf leave`
-/// itself, it may spend all of [`STOP_TIMEOUT`] waiting for that reply.
+/// Minimum time that scripts get to finish after the agent has replied to `serf leave`. A handler that runs `serf
+/// leave` itself is blocked until that reply, and may have used up all of [`STOP_TIMEOUT`] by then.
 const LEAVE_REPLY_GRACE: Duration = Duration::from_millis(500);
 
 /// Maximum time to wait at shutdown for launches that are in progress. Abandoning them immediately could kill a script
@@ -85,12 +85,12 @@ impl ExecutorActor {
         }
     }
 
-    /// Drops all events and jobs that are still in the channel or in a queue, and reports that no response will come.
-    /// If the agent has a snapshot, user events stay in the snapshot instead.
+    /// Drops all events and jobs that have not started yet, and reports the dropped queries as unanswered. If the agent
+    /// has a snapshot, user events are kept there for delivery after a restart.
     fn drop_pending_work(&mut self) {
         self.enqueue_events();
-        // Reading the channel may have applied a new configuration or queued a job. Call `shut_down` again, so that no
-        // new script is started.
+        // `enqueue_events` may have applied a new configuration or queued a job, either of which could start a script.
+        // Call `shut_down` again to prevent that.
         self.scripts.shut_down();
         self.postpone_user_events();
         self.scripts.drop_queued_events();
@@ -102,8 +102,8 @@ impl ExecutorActor {
         let mut busy = true;
         while !self.running.is_empty() || !self.launcher.is_idle() {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
-                // Kill the scripts that are still stuck in their launch. Their events remain in the snapshot and are
-                // replayed after a restart, so the scripts would otherwise run twice.
+                // Kill the scripts that are still blocked in `execve`. A restarted agent replays their events from the
+                // snapshot, so a script that started after all would run twice for the same event.
                 self.launcher.kill_unlaunched_scripts();
                 self.finish_launches();
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");

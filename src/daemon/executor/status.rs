@@ -23,8 +23,8 @@ struct Inner {
 }
 
 impl Default for Inner {
-    /// Returns the state of an agent without scripts. Its results are empty rather than `None`, so no thread waits for
-    /// them.
+    /// Returns the initial state, in which no scripts are configured. `results` is empty rather than `None`, because
+    /// `None` would tell other threads that results are still pending.
     fn default() -> Inner {
         Inner {
             config: Arc::default(),
@@ -55,8 +55,8 @@ pub(crate) struct ScriptResults {
 pub(crate) struct Diagnosis {
     /// State and last output of each check, as text.
     pub(crate) checks: BTreeMap<Text, Text>,
-    /// Names of the drained checks. They are duplicated here because `ScriptResults` is unavailable while a new
-    /// configuration is being applied.
+    /// Names of the checks that `serf run -drain` has taken out of service. `ScriptResults` has the same list, but is
+    /// unavailable while a new configuration is being applied.
     pub(crate) drained_checks: Vec<Text>,
     /// Elections whose `start` script has failed.
     pub(crate) failed_starts: Vec<Text>,
@@ -64,7 +64,7 @@ pub(crate) struct Diagnosis {
     pub(crate) failed_stops: Vec<Text>,
     /// Elections whose `stop` script cannot be launched.
     pub(crate) blocked_stops: Vec<Text>,
-    /// Elections in which this member's configured `priority` is suspended because of a failure.
+    /// Elections in which this member's `priority` is lowered to 0, because it has failed as the leader.
     pub(crate) lowered_priorities: Vec<Text>,
 }
 

@@ -15,8 +15,8 @@ pub(super) fn examine_files(config: &AgentConfig, findings: &mut Findings<'_>) {
     let entrance = findings.entrance;
     let running = entrance.running_config();
     let StoredFiles { keyring, snapshot, tags } = StoredFiles::from_config(config);
-    // Do not read a pipe, except for `-check-config`. The read could block, and would consume data that the agent
-    // needs.
+    // A configured path may be a pipe. Reading it could block, and would consume data that the agent needs. Pipes are
+    // therefore read only for `-check-config`.
     let may_read = |path: &Path| matches!(entrance, Entrance::CheckConfig) || !is_stream(path);
     let mut remarks = Vec::new();
     if tags.as_deref().is_none_or(may_read) {

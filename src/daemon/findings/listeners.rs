@@ -18,7 +18,8 @@ pub(crate) struct Ports {
     /// Addresses on which the running agent listens, and which are therefore free after a restart. Empty if no agent is
     /// running, and `None` if unknown.
     pub(crate) held: Option<Vec<SocketAddr>>,
-    /// Process of the running agent, if the agent may still be starting up and could open more ports during the check.
+    /// Process of the running agent, if it may still be starting up. Such an agent may open ports that are not in
+    /// `held` yet, and these must not be reported as used by another program.
     pub(crate) starting_agent: Option<Process>,
     /// Lowest port at which the new agent may listen.
     pub(crate) lowest_allowed: u16,
@@ -86,8 +87,9 @@ pub(super) fn examine_listeners(
 }
 
 impl Ports {
-    /// Returns whether the gossip address of the running agent has disappeared from this host. `error` is the error, if
-    /// any, from selecting a gossip address for a new agent.
+    /// Returns whether this host no longer has the IP address that the running agent uses for gossip. If the agent is
+    /// bound to the wildcard address, this is inferred from `error`, the result of selecting an address for a new
+    /// agent.
     fn has_lost_gossip_address(&self, config: &AgentConfig, error: Option<&io::Error>) -> bool {
         let needed = error.and_then(|why| why.get_ref()?.downcast_ref());
         let has_no_choice = matches!(needed, Some(AddressNeeded::NoneIsPrivate { .. }));

@@ -95,8 +95,7 @@ impl ServiceUser {
             group_names = read_property("Group")? + &read_property("SupplementaryGroups")?;
         } else {
             name = find_user_by_files(config).map_or(service::USER.into(), |uid| uid.to_string());
-            // With service managers other than systemd, the service runs in the group that is named after the default
-            // user.
+            // Without systemd, the service's group has the same name as the default service user.
             group_names = service::USER.into();
         }
         let (uid, primary_group) = accounts.ids(name.trim()).filter(|(uid, _)| *uid != 0)?;
@@ -126,9 +125,9 @@ impl ServiceUser {
             .any(|folder| path.starts_with(&folder) && read_owner(&folder) != Some(self.uid))
     }
 
-    /// Returns whether the shell command `test` with this option fails for this user. Running `test` as the user also
-    /// covers the permissions of parent folders and access control lists. `Command` can set only one group, so each
-    /// group is tried separately.
+    /// Returns whether this user is denied access to `path`, by running `test OPTION PATH` (for example `test -r`) as
+    /// that user. This also covers the permissions of parent folders and access control lists. `Command` can set only
+    /// one group, so the test is repeated for each of the user's groups.
     fn is_refused(&self, option: &str, path: &Path) -> bool {
         self.groups.iter().all(|gid| {
             let mut test = Command::new(SHELL);
@@ -144,6 +143,7 @@ fn find_user_by_files(config: &AgentConfig) -> Option<u32> {
     let agent = config.snapshot_path.as_deref().and_then(read_agent_rights);
     // Also try the default snapshot, because `snapshot_path` may have been changed since the agent started.
     let agent = agent.or_else(|| read_agent_rights(&service::state_folder().join("snapshot")));
-    // Ignore root as the owner, because the folder belongs to root until the service starts for the first time.
+    // Fall back to the owner of the state folder, unless that is root. The folder belongs to root until the service's
+    // first start, so root as the owner says nothing about the service's user.
     agent.map(|rights| rights.uid).or_else(|| read_owner(service::state_folder()).filter(|uid| *uid != 0))
 }

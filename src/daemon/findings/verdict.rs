@@ -19,10 +19,11 @@ pub(crate) enum FindingKind {
     FloatingListener,
     /// This host lacks an address, an interface, a free port or a syslog daemon, and the agent would exit.
     Obstacle,
-    /// This host lacks an address or an interface, and the agent would wait for it.
+    /// A configured IP address or interface does not exist on this host, and the agent would wait for it to appear
+    /// instead of exiting.
     AwaitedAddress,
-    /// This host lacks an address or an interface, and the running agent has lost its network too. A restart therefore
-    /// makes nothing worse, and the service starts when the network is back.
+    /// A required address or interface is missing, and the running agent is affected by the same outage. A restart is
+    /// allowed, because the agent is already offline, and the service will start once the network is back.
     LostNetwork,
     /// A reload would drop a floating address, an election, a check or a setting, probably because of a typo.
     LossOfService,
@@ -57,8 +58,8 @@ pub(crate) enum Entrance<'a> {
     InitWithRestart,
     /// A script or `serf leader -allow-addresses` is about to restart the running agent.
     Restart,
-    /// A restart through systemd whose outcome the check cannot predict, because the unit may give the agent different
-    /// flags, files or privileges than the checking process has.
+    /// A restart through systemd, where the unit may give the agent other flags, files or privileges than this process
+    /// has. The validation may then be wrong about the host, so only invalid settings or file contents are errors.
     UncertainRestart,
     /// A start from an init script, which does not restart the agent if it exits.
     Start,
@@ -112,8 +113,9 @@ impl<'a> Findings<'a> {
     }
 
     fn is_refused(&self, kind: FindingKind) -> bool {
-        // If the agent is going to wait for its address, the host may still be booting. Missing or inaccessible files
-        // are then tolerated, because they may become available during the wait.
+        // The agent will wait for a missing IP address (`wait_for_address`), which suggests that the host is still
+        // booting. Tolerate missing or inaccessible files in this case, because they may become available during the
+        // wait.
         let will_wait = matches!(self.entrance, Entrance::Start)
             && self.list.iter().any(|(kind, _)| *kind == FindingKind::AwaitedAddress);
         let may_come = will_wait && matches!(kind, FindingKind::MissingInput | FindingKind::NoAccess);
@@ -137,8 +139,8 @@ impl<'a> Findings<'a> {
         accepted.map(describe).collect()
     }
 
-    /// Returns whether any finding would prevent an agent from starting. A network outage that also affects the running
-    /// agent is ignored.
+    /// Returns whether any finding would prevent an agent from starting. `LostNetwork` does not count, because it is a
+    /// network outage that affects the running agent just as much.
     pub(crate) fn prevent_start(&self) -> bool {
         self.list.iter().any(|(kind, _)| Entrance::Restart.refuses(*kind))
     }

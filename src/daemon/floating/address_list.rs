@@ -8,15 +8,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum idle time of the cached list. The list is normally used about once a second, so a longer gap means that the
-/// agent or the whole host was paused, and the list is read again.
+/// Maximum time between two uses of the cache before it is considered stale. The cache is normally used about once a
+/// second, so a longer gap means that the agent or the whole host was suspended.
 const MAX_GAP: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(super) struct Listing {
     pub(super) addresses: Arc<[InterfaceAddress]>,
-    /// Time at which the list was read from the kernel. It also serves as a version number: while it is unchanged, so
-    /// are the interfaces.
+    /// Time at which the list was read from the kernel. Callers also use it as a version number, because any change to
+    /// the interfaces causes a new read.
     pub(super) listed: Moment,
 }
 
@@ -29,8 +29,8 @@ pub(super) struct AddressList {
 }
 
 impl AddressList {
-    /// Returns this host's addresses, from the cache if possible. Floating addresses that were added after
-    /// [`Listing::listed`] may be missing, because their change notifications are filtered out.
+    /// Returns this host's addresses, from the cache if possible. Adding a floating address does not trigger a change
+    /// notification, so floating addresses that are newer than [`Listing::listed`] may be missing.
     pub(super) fn read(&mut self, netlink: &mut Netlink, now: Moment) -> io::Result<Listing> {
         let has_stalled = now.since(std::mem::replace(&mut self.last_use, now)) > MAX_GAP;
         if self.reports.as_ref().is_none_or(ChangeReports::drain) || has_stalled {

@@ -17,8 +17,8 @@ pub(super) struct Announcer {
     /// descriptor.
     #[cfg(target_os = "linux")]
     links: Vec<nix::sys::socket::LinkAddr>,
-    /// Timestamp (`Listing::listed`) of the address list that was current when `links` was read. A different timestamp
-    /// means that `links` may be stale.
+    /// Version of this host's IP address list (`Listing::listed`) at the time when `links` was read. `links` is read
+    /// again when the version changes.
     #[cfg(target_os = "linux")]
     links_read: Option<Moment>,
     /// Interfaces for which `links` has been read.
@@ -53,8 +53,9 @@ impl Announcer {
         Ok(())
     }
 
-    /// Refreshes the hardware addresses of all interfaces, unless they were already read for the address list with the
-    /// timestamp `listed`. On error, the previous addresses are kept.
+    /// Reads the hardware addresses of all interfaces. `listed` identifies the current version of this host's IP
+    /// address list. If it has not changed since the last read, the cached values are still valid and nothing is read.
+    /// On error, the cached values are kept.
     pub(super) fn read_links(&mut self, listed: Moment) -> io::Result<()> {
         if self.links_read == Some(listed) {
             return Ok(());

@@ -22,9 +22,9 @@ pub(super) enum Routing {
     Existing,
     /// The agent adds a route to the subnet. Outgoing traffic uses one of the host's permanent addresses as its source.
     AddedRoute,
-    /// The address is added with its full prefix, so the kernel creates the route and uses the address as the source of
-    /// outgoing traffic. A router needs this for its public address. Setting a preferred source on a route would not be
-    /// enough, because masquerading ignores it.
+    /// The address is added with its full prefix length, such as /24. The kernel then creates the route, and uses the
+    /// floating address as the source of outgoing traffic. A NAT router needs this for its public address, because
+    /// masquerading ignores the preferred source (`src`) of a route.
     Prefix,
 }
 
@@ -82,8 +82,8 @@ pub(super) fn shares_subnet(own: &InterfaceAddress, address: &Network) -> bool {
     own.network.contains(address.ip) || address.contains(own.network.ip)
 }
 
-/// Fails if a floating address is probably misconfigured: either its configured interface does not exist, or it has no
-/// configured interface and no interface of this host is in its subnet.
+/// Fails if a floating address is probably misconfigured. If an interface is configured for the address, that interface
+/// must exist. If none is configured, some interface of this host must be in the address's subnet.
 pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
     let Ok(mut netlink) = Netlink::open() else { return Ok(()) };
     let Ok(all) = netlink.addresses() else { return Ok(()) };
@@ -106,8 +106,8 @@ pub(crate) fn check_places(config: &AddressConfig) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Detects a likely mistake in the `interface` setting. Returns a floating address that the setting puts on an
-/// interface outside the address's subnet, although another interface of this host is in that subnet.
+/// Detects a likely mistake in the `interface` setting. Returns a floating address whose subnet is not on the
+/// configured interface, but on a different interface of this host.
 #[cfg(target_os = "linux")]
 pub(super) fn find_misplaced_address(
     config: &AddressConfig,

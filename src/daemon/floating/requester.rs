@@ -1,8 +1,8 @@
-//! Sends ARP requests and neighbour solicitations for floating addresses, and receives the replies and
-//! the requests of other candidates (`tasks/floating/requests.rs`).
+//! Probes whether a floating address is in use, by sending ARP requests (IPv4) or neighbour solicitations (IPv6).
+//! Receives the replies, and also the probes of other election candidates. `tasks/floating/requests.rs` evaluates them.
 //!
-//! The sockets are not polled, so other traffic never wakes the thread. They are drained before each request, so that
-//! the reply fits into the socket buffer even in a busy network.
+//! The sockets are not registered with the poll, so unrelated traffic never wakes the thread. They are drained before
+//! each request, so that the reply fits into the socket buffer even in a busy network.
 
 use super::address_list::Listing;
 use super::announcer::Announcer;
@@ -60,9 +60,9 @@ impl ArpRequester {
             return Ok(ArpResult::Collected(self.collect(config, address.ip, interface)));
         };
         if all.iter().any(|own| own.is_floating && own.network.ip == address.ip) {
-            // Refresh the list of this host's hardware addresses. Any local interface, including a new one, may reply
-            // for the address, and must not be mistaken for another host. If the refresh fails, send the request
-            // anyway.
+            // This host holds the address, so any of its own interfaces may answer the request. Refresh the list of
+            // local hardware addresses, so that such a reply is not mistaken for another host's. If the refresh fails,
+            // send the request anyway.
             let _ = announcer.read_links(*listed);
         }
         let hardware = netlink.ethernet_address(interface)?;
@@ -153,8 +153,8 @@ impl ArpRequester {
             let packets =
                 std::iter::repeat_with(|| read_packet(socket)).take(MAX_READS).map_while(Result::ok);
             for (interface, packet) in packets.flatten() {
-                // Keep requests even for addresses that are not watched. There are few of them, because the parser
-                // accepts only requests that carry the marker of a Serf candidate.
+                // Keep replies only for addresses that this host has probed, but keep all requests. Requests are rare
+                // here, because the parser has already dropped those that do not come from a Serf election candidate.
                 let matters =
                     packet.kind == PacketKind::Request || self.watched.contains(&(interface, packet.address));
                 if matters && !self.arrived.contains(&(interface, packet)) {

@@ -26,10 +26,12 @@ use std::time::Duration;
 /// Internal flag that makes this program run as the sweeper process. It may change between releases.
 pub(in crate::daemon) const SWEEPER_FLAG: &str = "--sweep-addresses";
 
-/// Interval between two sweeps. It is well below [`ADDRESS_EXPIRY_DELAY`](crate::election::ADDRESS_EXPIRY_DELAY).
+/// Interval at which the sweeper looks for expired addresses. It is well below
+/// [`ADDRESS_EXPIRY_DELAY`](crate::election::ADDRESS_EXPIRY_DELAY), the time that elections allow for an expired
+/// address to disappear.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time for which the sweeper keeps removing expired addresses after the agent last sent it a byte.
+/// Time for which the sweeper process stays active after each activation by the agent (one byte on its standard input).
 const SWEEP_TIME: Duration = MAX_ADDRESS_LIFETIME.saturating_mul(2);
 
 /// Handle to the sweeper process, which is started on first use and outlives the agent.

@@ -140,8 +140,8 @@ impl Router {
         } else if !self.http_state.is_serving() {
             Some("This agent has not joined the cluster yet, or it is stopping".into())
         } else if members.contact() == Contact::Isolated {
-            // An agent that has lost its only peer is not `Isolated` and stays healthy. Otherwise a load balancer would
-            // have no server left when one of two hosts fails.
+            // `Isolated` requires at least two unreachable members. In a two-host cluster, the survivor therefore stays
+            // healthy when its peer fails, and a load balancer still has one server left.
             let others = members.len() - members.num_left() - 1;
             let others = if others > 1 { format!("any of {others}") } else { "the".into() };
             Some(format!("This agent is isolated: it cannot reach {others} other members"))

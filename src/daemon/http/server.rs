@@ -19,9 +19,9 @@ use std::time::Duration;
 /// Maximum number of connections. If there are more, the connection that has been idle for the longest time is
 /// closed, so that idle clients cannot block others.
 const MAX_CLIENTS: usize = 8;
-/// Upper bound on the memory for buffered requests and responses, in bytes. Each client is allowed the largest
-/// response, which is the metrics page because it is not streamed, plus the tag classification that the status page
-/// needs.
+/// Worst-case memory use for buffered requests and responses, in bytes. The estimate per client has two parts: the
+/// metrics page, which is the largest buffered response, and the table in which the status page sorts tags into checks
+/// and elections.
 #[cfg(test)]
 pub(crate) const MAX_BUFFERED_BYTES: usize =
     MAX_CLIENTS * (24 * 1024 + crate::rpc::attention::MAX_CLASSIFIED_BYTES);

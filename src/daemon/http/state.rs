@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const MAX_EVENTS: usize = 64;
 /// Maximum length of a name in an event on the status page, in characters.
 const MAX_NAME_LEN: usize = 128;
-/// Maximum number of member names, and of changed tags, that are stored for an event. If the event has more members,
-/// only `MAX_NAMES - 1` names are stored, so that the status page says at least "and 2 more" rather than "and 1 more".
+/// Maximum number of member names, and of changed tags, that are stored for an event. A list of members that is too
+/// long is cut to `MAX_NAMES - 1` names, so that the status page never shows "and 1 more" in place of a single name.
 const MAX_NAMES: usize = 4;
 
 /// Handle to the published state. Each thread has a clone.
@@ -36,8 +36,8 @@ pub(super) enum Access {
     /// All clients may read all data.
     #[default]
     Open,
-    /// `rpc_users` is set. HTTP cannot identify users, so the status page shows only what RPC shows to users who are
-    /// not in that list.
+    /// `rpc_users` is set. HTTP clients cannot be identified, so they all get the limited, read-only view of an RPC
+    /// user who is not listed in `rpc_users`.
     Restricted,
     /// Clients must present this `rpc_auth` key, and may then read all data.
     AuthKey(String),

@@ -34,8 +34,8 @@ const MAX_UNAUTHENTICATED_CLIENTS: usize = 32;
 /// Maximum total memory for the incomplete requests and unsent data of all clients, in bytes. Above this limit, the
 /// client that uses the most memory is disconnected. Unauthenticated and read-only clients are disconnected first.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 3584 * 1024;
-/// Maximum number of refused clients that are kept connected until they have received their error message. Clients are
-/// refused when [`MAX_CLIENTS`] is reached. Further refused clients are disconnected without a message.
+/// Maximum number of excess clients (beyond [`MAX_CLIENTS`]) that stay connected just long enough to receive an error
+/// message. Any further clients are disconnected without a message.
 const MAX_REFUSED_CLIENTS: usize = 16;
 /// Maximum time for sending the last replies when the thread is stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,8 +52,8 @@ const FIRST_CLIENT: u64 = 2;
 
 /// Executes the requests of RPC clients. None of the methods may block.
 pub(crate) trait RequestExecutor: Send {
-    /// Returns whether the agent can give complete replies. The thread does not accept connections until the first time
-    /// that this returns true.
+    /// Returns whether the agent has started far enough to give complete replies, such as a full member list. The RPC
+    /// thread starts accepting connections once this has returned true.
     fn is_ready(&self) -> bool {
         true
     }
@@ -67,8 +67,8 @@ pub(crate) trait RequestExecutor: Send {
     /// Cancels a `serf run` job because its client has requested the cancellation or has disconnected.
     fn cancel_run(&mut self, id: JobId);
 
-    /// Sets the combined event filters of all streaming clients. The agent uses them to decide whether to expect a
-    /// client's response to an incoming query, and how soon user events have to be delivered.
+    /// Sets the combined event filters of all streaming clients. The filters tell the agent whether a client may
+    /// respond to an incoming query. They also affect how soon user events are delivered.
     fn set_stream_filters(&mut self, filters: Vec<EventFilter>);
 
     /// Sets the most verbose level of the log lines that are sent as [`RpcMessage::Log`], or `Off` if no client
@@ -83,8 +83,8 @@ pub(crate) trait RequestExecutor: Send {
     fn recent_log_lines(&self) -> Vec<Arc<LogLine>>;
 }
 
-/// RPC listener that is bound, but whose thread has not started yet. This separate step makes the `RpcSender` available
-/// first, because the request executor needs the sender for its replies.
+/// RPC server that has bound its listener, but has not started its thread yet. Startup has two steps because the thread
+/// needs a request executor, and the executor in turn needs this server's `RpcSender` for its replies.
 #[derive(Debug)]
 pub(crate) struct RpcServer {
     poll: Poll,
@@ -283,8 +283,8 @@ impl RpcActor {
                     Some(client) => {
                         client.flush_if_large(now);
                         client.connection.deliver_query_progress(call_id.seq, &progress, now);
-                        // Count dropped records now, so that the counter is up to date when the client reads the next
-                        // record.
+                        // Update the dropped-records counter before anything more is sent, so that a client that
+                        // notices a gap also sees the gap in the counter.
                         self.sender.count_dropped(std::mem::take(&mut client.connection.dropped_records));
                     }
                     None => {
@@ -398,8 +398,8 @@ impl RpcActor {
         self.clients.insert(id, Session::new(socket, peer, connection));
     }
 
-    /// Evicts one unauthenticated or read-only client if their limit is reached. Picks the oldest of them that has not
-    /// sent a handshake, or else the oldest overall.
+    /// Disconnects one unauthenticated or read-only client if there are already `MAX_UNAUTHENTICATED_CLIENTS` of them.
+    /// Clients that have not sent a handshake go first, and older clients before newer ones.
     fn close_unauthenticated_client(&mut self) {
         let unauthenticated = || self.clients.iter().filter(|(_, c)| !c.connection.may_command());
         if unauthenticated().count() < MAX_UNAUTHENTICATED_CLIENTS {
@@ -439,8 +439,8 @@ impl RpcActor {
         let now = self.clock.now();
         let mut busy = self.execute_requests(now, chunk);
         if busy {
-            // Check for replies again. The reply to an `event` request is often in the channel by now, and can then be
-            // sent in this iteration.
+            // Process the channel again. Other threads often complete a request such as `event` almost immediately, and
+            // its reply can then be sent without another round of the loop.
             self.process_messages(MESSAGE_BATCH);
         }
         // Update the subscriptions before sending the replies, so that a stream has really started or ended by the time

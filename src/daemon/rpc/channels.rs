@@ -164,7 +164,7 @@ impl RpcSender {
 }
 
 impl RpcReceiver {
-    /// Makes senders skip the wake-up, because the thread is running.
+    /// Marks the RPC thread as awake, so that senders do not make a system call to wake it.
     pub(super) fn set_wake_flag(&self) {
         self.shared.woken.store(true, Ordering::SeqCst);
     }
@@ -192,8 +192,8 @@ impl RpcReceiver {
 /// Message from another thread of the agent to `serf-rpc`.
 #[derive(Clone, Debug)]
 pub(crate) enum RpcMessage {
-    /// Reply to a request that could not be completed immediately. For a query, a progress message may arrive first.
-    /// The client then gets a success reply right away, without waiting for this message.
+    /// Reply to a request that could not be completed immediately. For a query, a `QueryProgress` message can overtake
+    /// this one. In that case the client is sent its success reply as soon as the progress message arrives.
     Reply { call_id: CallId, reply: RpcReply },
     /// Event for the event streams.
     Event(Arc<Event>),

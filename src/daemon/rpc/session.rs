@@ -8,8 +8,8 @@ use std::io;
 
 /// Maximum number of reads that are used to discard unread input before a socket is closed.
 const DISCARDED_READS: usize = 64;
-/// Maximum number of bytes to send to one client before the next client is served. The limit is needed because long
-/// lists are encoded on the fly, so a single reply can be much larger than this.
+/// Maximum number of bytes to send to one client before the next client is served. Long lists are encoded while they
+/// are sent, so without this limit one large reply could keep all other clients waiting.
 const MAX_WRITE_PER_TURN: usize = 256 * 1024;
 /// Threshold of unsent bytes at which the output is flushed to the socket before more records are queued.
 const FLUSH_THRESHOLD: usize = 16 * 1024;
@@ -94,8 +94,8 @@ impl Session {
                 Err(e) => self.writable = self.handle_io_error(&e),
             }
         }
-        // Call this even if nothing was written, so that the connection can detect that all output has been sent or
-        // that the client has stopped reading.
+        // Report zero bytes sent, so that the connection updates its state even if nothing was written. This is how it
+        // detects that its output is complete, or that the client has stopped reading.
         self.connection.handle_sent(0, now);
         has_written
     }

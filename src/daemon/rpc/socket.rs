@@ -118,8 +118,9 @@ pub(super) trait SessionSocket: Source + Read + Write + Send {
 
 impl SessionSocket for TcpStream {
     fn owner(&self, owners: &mut TcpOwners) -> Option<u32> {
-        // Check after the lookup that the socket is still connected. If it was reset, another user's connection may
-        // have reused the same addresses, and the lookup would have returned that user.
+        // The owner is looked up by the connection's address pair. If the connection was reset meanwhile, another
+        // user's connection may have reused that pair. Trust the result only if the socket is still connected after the
+        // lookup.
         owners.find(self.peer_addr().ok()?, self.local_addr().ok()?).filter(|_| self.peer_addr().is_ok())
     }
 }

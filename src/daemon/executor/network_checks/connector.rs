@@ -22,8 +22,8 @@ pub(super) struct Connector {
     pending: VecDeque<(SocketAddr, TcpStream)>,
     head_start: Duration,
     next_start: Moment,
-    /// First connection error, which is the one that is reported. Later errors often mean only that this host has no
-    /// IPv6.
+    /// Error of the first failed connection attempt. It is reported if all attempts fail, because later errors are
+    /// often less helpful, such as "network unreachable" on a host without IPv6.
     first_error: Option<(SocketAddr, io::Error)>,
 }
 
@@ -83,7 +83,8 @@ impl Connector {
 
     fn connect(&mut self, addr: SocketAddr, registry: &Registry) -> io::Result<()> {
         let mut stream = TcpStream::connect(addr)?;
-        // The thread polls everything after each event, so sockets need no token of their own.
+        // Reuse the poll token of the script pipes. The thread checks all pipes and sockets after every wake-up, so it
+        // does not need to know which one is ready.
         registry.register(&mut stream, PIPES, Interest::READABLE | Interest::WRITABLE)?;
         if self.pending.len() == MAX_SOCKETS {
             self.pending.pop_front();

@@ -124,8 +124,8 @@ impl Lookups {
     }
 }
 
-/// Updates the address cache with the result of a lookup. A failed lookup removes the server's entry, unless the entry
-/// came from DNS and the failure is that no name server answered.
+/// Updates the address cache with the result of a lookup. If no name server answered, addresses that were cached from
+/// DNS are kept. Any other failure removes the server's entry.
 fn update_known_servers(known: &mut Vec<KnownServer>, Answer { server, source, addresses, .. }: &Answer) {
     if let Err(why) = addresses
         && why.kind() == NO_ANSWER
