@@ -81,9 +81,9 @@ impl<P: Hash + Eq> RateLimit<P> {
         Some(LogPermit { suppressed: std::mem::take(&mut count.suppressed) })
     }
 
-    /// Starts a new interval, and removes the counters that are no longer needed. A counter is kept only if its peer
-    /// was active in the last interval and has suppressed messages to report. The suppressed count of an inactive peer
-    /// moves to the shared counter, so that it is still reported.
+    /// Starts a new interval, and removes the per-peer counters that are no longer needed. Only peers that were active
+    /// in the last interval and have unreported suppressed messages keep their counter. For inactive peers, the number
+    /// of suppressed messages is added to `others`, so that it is still reported.
     fn begin_interval(&mut self) {
         let others = &mut self.others;
         others.passed = 0;
@@ -116,8 +116,8 @@ pub(super) struct TokenBucket {
 impl TokenBucket {
     pub(super) const FULL: TokenBucket = TokenBucket { tokens: MAX_TOKENS, minute: 0 };
 
-    /// Returns whether another line is allowed at the time `unix` (seconds since 1970). If the clock is set back, no
-    /// tokens are added for up to a minute.
+    /// Takes a token for one log line, and returns whether one was available. `unix` is the current time in seconds
+    /// since 1970. Setting the clock back delays the next refill by at most a minute.
     pub(super) fn try_take(&mut self, unix: u64) -> bool {
         let minute = unix / 60;
         let minutes =
