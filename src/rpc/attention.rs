@@ -147,8 +147,8 @@ impl Concerns {
         };
         let concern = Concern::new(kind, format!("{tag} {state} on {members}"), advice);
         let mut keys = members.keys(&filter);
-        // The keys identify a problem across reports. Add keys that do not depend on the severity, so that a check that
-        // alternates between `warning` and `critical` is recognised as one persistent problem.
+        // `serf status -watch` recognises a problem across reports by its keys. A check may alternate between `warning`
+        // and `critical`. Add keys that are the same for both states, so that this is seen as one lasting problem.
         if matches!(value, ResultTag::Check(_)) {
             keys.extend(members.keys(&format!("{tag} does not pass")));
         }
@@ -197,8 +197,9 @@ impl Concerns {
                     agent,
                 );
             }
-            // Report `isolated` members, unless this is a two-host election whose second host is missing. The missing
-            // host was reported above, and is the reason for the isolation.
+            // Report members that reach no majority (role `isolated`). Skip this in a two-host election with one host
+            // missing: the remaining host is isolated as a result, and the missing host has already been reported
+            // above.
             if pair_hosts != Some(1) {
                 let isolated = cluster.members_with(&name, Role::Isolated.into());
                 self.add_tag(
@@ -217,8 +218,8 @@ impl Concerns {
         }
     }
 
-    /// Adds a warning if the election could lose its leader when one more member fails. Candidates that are in
-    /// maintenance or unable to lead are treated as available here, because they get warnings of their own.
+    /// Adds a warning if one more failed member could leave the election without a leader. A candidate that is in
+    /// maintenance or unable to lead still counts as a backup here, because a separate warning reports that candidate.
     fn add_reserve(&mut self, cluster: &ClusterSummary, election: &Text, voters: VoterCounts) {
         let VoterCounts { responding, all } = voters;
         let num_candidates =
@@ -292,8 +293,9 @@ impl Concerns {
                     Transport::Udp => format!("{firewall}. {SLOW_LINK_ADVICE}"),
                     Transport::Tcp => firewall,
                 });
-                // Use one key per protocol. Members behind the same firewall are detected one at a time, and each of
-                // them would otherwise be reported as a new problem.
+                // Identify this problem by the protocol, not by the affected members. A firewall that blocks several
+                // members is noticed for one member after another, and each of them should not be reported as a new
+                // problem.
                 self.0.push(Concern::new(ConcernKind::Unreached, message, advice).with_key(protocol));
             }
         }
@@ -371,8 +373,8 @@ impl Concerns {
     }
 }
 
-/// Returns, as a single line, the reason why the local agent's check or election `tag` is in the state `value`. Returns
-/// `None` if the tag has a different value on the local agent.
+/// Returns a one-line reason why a check or election of the local agent is in the state `value`, for example why a
+/// check is critical. `tag` names the check or election. Returns `None` if it is in another state on this agent.
 fn find_own_reason(agent: &AgentInfo, tag: &Text, value: ResultTag) -> Option<String> {
     let reason = match agent.result_in_tag(tag).filter(|own| *own == value)? {
         ResultTag::Check(state) => agent.reason_of_check(tag, state)?,
@@ -385,8 +387,8 @@ fn find_own_reason(agent: &AgentInfo, tag: &Text, value: ResultTag) -> Option<St
     }
 }
 
-/// Returns whether the local agent may be the one that is cut off, so that the members it lists as failed may be
-/// healthy. This happens on the minority side of a network partition, or with a different encryption key.
+/// Returns whether the local agent may itself be cut off from the cluster, for example by a network partition or a
+/// wrong encryption key. In that case, the members that it lists as failed may well be healthy.
 fn may_be_cut_off(cluster: &ClusterSummary, agent: &AgentInfo) -> bool {
     cluster.num_failed >= cluster.num_running || agent.contact == Some(Contact::Isolated)
 }

@@ -162,9 +162,9 @@ impl Field for String {
 
 /// Byte strings.
 ///
-/// An empty byte string is never encoded as nil. HashiCorp's agent sends nil for missing payloads, and before version
-/// 0.10 also for empty ones. Some clients written in Go expect bytes and panic if they receive nil, whereas clients
-/// that accept nil also accept empty bytes.
+/// An empty byte string is encoded with length 0, never as nil. Some Go clients panic on nil, whereas all clients
+/// accept an empty byte string. HashiCorp's agent differs: it sends nil for a missing payload, and before version 0.10
+/// also for an empty one.
 impl Field for Vec<u8> {
     #[cfg(test)]
     const KIND: &str = "bin";
@@ -256,8 +256,8 @@ type ReadField<'f> = dyn FnMut(&str, &mut Reader) -> Result<bool, DecodeError> +
 pub(super) fn read_record(r: &mut Reader, listed: &[&str], field: &mut ReadField) -> Result<(), DecodeError> {
     if r.is_next_a_list() {
         let len = r.read_list_len()?;
-        // Reject a list if this record defines no field order. All items would be skipped, so the request would run
-        // with its options silently ignored.
+        // The client has sent the record as a list, but this record type defines no field order. Reject the request.
+        // Skipping the items instead would run it with all its options silently ignored.
         if listed.is_empty() && len > 0 {
             return Err(DecodeError::UnexpectedType("map"));
         }

@@ -82,8 +82,8 @@ impl ConcernKind {
 pub(crate) enum ConcernKey {
     /// Key of a concern about a single host: one member, or the local agent.
     OneHost(String),
-    /// Key of a problem that is not tied to one host. Such a problem can come and go once per host during a rolling
-    /// restart, so it is never reported as flapping.
+    /// Key of a problem that is not tied to one host. Such a problem is never reported as flapping, because it is
+    /// normal for it to appear and disappear repeatedly while the hosts are restarted one by one.
     Shared(String),
 }
 
@@ -97,8 +97,9 @@ pub(crate) struct Concern {
     /// Tag of the affected members, as `name=value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tag: Option<String>,
-    /// Keys that identify this concern across reports. Most concerns have one key per affected member, so that a
-    /// flapping member cannot mask the persistent failure of another member.
+    /// Keys by which this concern is recognised in later reports. Most concerns have one key per affected member. If
+    /// member A stays down while member B keeps failing and recovering, A's key thus stays the same, and A's failure is
+    /// still seen as a lasting problem.
     #[serde(skip)]
     pub(crate) keys: Vec<ConcernKey>,
 }

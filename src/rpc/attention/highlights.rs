@@ -31,8 +31,8 @@ pub(crate) struct ClassifiedTags(Vec<(Text, TagKind)>);
 
 impl ClassifiedTags {
     pub(super) fn from_members(members: &dyn MemberSource, agent: &AgentInfo) -> ClassifiedTags {
-        // First pass: find the few tags that have a check result or an election role as their value on some member. All
-        // other tags are ordinary, so the second pass does not need to count their values.
+        // First pass: find the tags that may belong to a check or an election, because some member has a value such as
+        // `passing` or `active` in them. The second pass counts the values of these few tags only.
         let mut tallies = BTreeMap::new();
         let mut bytes = 0;
         members.for_each_present_tag(&mut |name, value| {
@@ -76,8 +76,8 @@ impl ClassifiedTags {
         tags.filter_map(|(name, value)| Some((name.clone(), highlight(name, value)?))).collect_map()
     }
 
-    /// Returns the names of a failed or left member's stale tags: those that still say `passing` or mark it as a
-    /// leader.
+    /// Returns the names of the tags that are misleading because the member has failed or left. These are check tags
+    /// that still say `passing`, and election tags that still mark the member as the leader.
     pub(crate) fn stale_tag_names(&self, member: &MemberInfo) -> Vec<Text> {
         let is_outdated = |(name, value): &(&Text, &Text)| match ResultTag::parse(value) {
             Some(ResultTag::PASSING) => true,

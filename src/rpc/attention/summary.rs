@@ -26,8 +26,8 @@ impl MemberGroup {
         self.names.extend((self.count <= MAX_NAMES).then(|| name.clone()));
     }
 
-    /// Returns the keys that identify a concern about this group: one key per stored name. If the group has more than
-    /// [`MAX_NAMES`] members, one more key contains the member count.
+    /// Returns the keys by which a problem of this group is recognised in later reports: one key for each member in
+    /// `names`. A group with more than [`MAX_NAMES`] members gets an extra key that contains its size.
     pub(super) fn keys(&self, cause: &str) -> Vec<ConcernKey> {
         let count = (self.count > MAX_NAMES).then(|| ConcernKey::Shared(format!("{cause}, {}", self.count)));
         self.names.iter().map(|name| ConcernKey::OneHost(format!("{cause}: {name}"))).chain(count).collect()
@@ -97,13 +97,15 @@ pub(crate) struct ClusterSummary {
     pub(super) is_selection_empty: bool,
     /// Running members, grouped by the tag name and tag value of each check and election.
     results: BTreeMap<(Text, &'static str), MemberGroup>,
-    /// Running members that cannot lead an election (role `failed`), keyed by election. Members whose check is drained
-    /// or in maintenance have that role too, but are omitted, because they are out of service on purpose.
+    /// Running members that cannot lead an election (role `failed`), keyed by election. A member also has that role if
+    /// an operator has deliberately taken its health check out of service. Such members are not included.
     pub(super) unable_to_lead: BTreeMap<Text, MemberGroup>,
-    /// Running members whose check and election tags are all `maintenance` or `drained`. The key is the name of the
-    /// member's first `maintenance` tag, so that the warning can suggest a tag filter that finds the member.
+    /// Running members that are completely out of service: all their check and election tags say `maintenance` or
+    /// `drained`. Each member is filed under its first tag that says `maintenance`. The warning for the operator uses
+    /// that tag to suggest a filter that lists the member.
     pub(super) wholly_in_maintenance: BTreeMap<Text, MemberGroup>,
-    /// Running members that have only some of their checks and elections in maintenance, keyed by each such tag.
+    /// Running members that are in maintenance for some checks or elections, but not for all. A member is listed under
+    /// each of its tags that says `maintenance`.
     pub(super) partly_in_maintenance: BTreeMap<Text, MemberGroup>,
     /// Whether any running member has a non-loopback address, which means that other hosts can reach the cluster.
     pub(super) is_in_network: bool,
@@ -181,9 +183,9 @@ impl ClusterSummary {
         results.map(|(_, group)| group.count).sum()
     }
 
-    /// Returns the leaders of each election. If several members are tagged `active`, all of them are returned.
-    /// Otherwise the leader that the agent reports from the votes takes precedence over the tags, because a partitioned
-    /// leader keeps its stale `active` tag.
+    /// Returns the leaders of each election. If several members are tagged `active`, all of them are returned. In all
+    /// other cases, the agent's own view of the election is preferred to the tags. The tags can be stale: a leader that
+    /// is cut off by a partition still appears as `active`.
     pub(crate) fn leaders(&self, agent: &AgentInfo) -> BTreeMap<Text, MemberGroup> {
         let leaders = |name: &Text| match agent.election(name).map(|election| election.leader) {
             _ if self.members_with(name, ResultTag::ACTIVE).count > 1 => {

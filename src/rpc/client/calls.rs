@@ -56,7 +56,7 @@ impl fmt::Debug for ClientConfig {
     }
 }
 
-/// Stream number with either the received record, or the error that the record's header contained.
+/// Streamed record that has been received, with the number of its stream. `Err` if the agent sent an error instead.
 type ReceivedRecord = (u64, Result<Record, ClientError>);
 
 /// Connection to an agent.
@@ -196,7 +196,8 @@ impl Client {
                 return record.map(|record| Some((seq, record)));
             }
             match self.read_header_or_record(timeout) {
-                // The client has either stored a record, or skipped the reply to an earlier request.
+                // A record has been stored, or the reply to an earlier request has been skipped. Check the stored
+                // records again.
                 Ok(_) => {}
                 Err(ClientError::Closed) => return Ok(None),
                 Err(error) => return Err(error),
@@ -227,8 +228,9 @@ impl Client {
             .map_err(|error| ClientError::Reply { command: Command::Run.to_public_command(), error })
     }
 
-    /// Encodes a request, and returns a closure that sends it, possibly from another thread. Only for commands whose
-    /// reply has no body, because the client skips just the reply header while it reads records.
+    /// Encodes a request, and returns a closure that sends it, possibly from another thread. Nobody waits for the
+    /// reply: the client skips its header while reading streamed records. The client would not skip a body, so the
+    /// command's reply must not have one.
     pub(super) fn prepare_deferred_call<C: Call<ReplyBody = ()>>(
         &mut self,
         call: &C,
@@ -256,8 +258,8 @@ impl Client {
         match self.socket.write_all(&bytes) {
             Ok(()) => Ok(self.seq),
             Err(e) if is_timeout(&e) => Err(ClientError::TimedOut(self.timeout)),
-            // If the agent has rejected the connection, its error message explains the reason better than the I/O
-            // error.
+            // The write may have failed because the agent rejected the connection. In that case the agent has sent an
+            // error message, which is more helpful than the I/O error, so try to read it.
             Err(e) => match self.read_header_or_record(Some(self.timeout)) {
                 Ok(Some(header)) if !header.error.is_empty() => Err(ClientError::Server(header.error)),
                 _ => Err(ClientError::Io(e)),
@@ -280,7 +282,7 @@ impl Client {
                 Some(header) if header.seq == 0 && !header.error.is_empty() => {
                     return Err(ClientError::Server(header.error));
                 }
-                // The client has either skipped the reply to an earlier request, or stored a record.
+                // This was a streamed record or the reply to an earlier request. Keep waiting.
                 Some(_) | None => {}
             }
         }
@@ -309,7 +311,7 @@ impl Client {
             };
             let is_last = matches!(record, Ok(Record::Answer(QueryAnswer::Done)) | Err(_));
             if kind == StreamKind::Responses && is_last {
-                // Remove the entry, because the number of entries would otherwise grow with each query.
+                // The query has ended. Forget its stream, so that `streams` does not grow with every query.
                 self.streams.remove(&seq);
             }
             if self.stored_records.len() >= MAX_KEPT_RECORDS {

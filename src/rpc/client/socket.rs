@@ -19,8 +19,8 @@ use std::time::Duration;
 pub(super) fn dial(addr: &str, timeout: Duration) -> Result<TcpStream, ClientError> {
     let connect = |error| ClientError::Connect { addr: addr.to_string(), error };
     if let Some(path) = addr.strip_prefix("unix:") {
-        // Check the path for unsafe symlinks first. The agent's user may own the socket's directory, and could use a
-        // symlink to redirect a client that runs as root to another service.
+        // Check the path for unsafe symlinks first. This client may run as root, while the agent's unprivileged user
+        // owns the socket's directory. That user could plant a symlink there, and make root connect to another service.
         let socket =
             links::resolve(Path::new(path)).and_then(|_| UnixStream::connect(path)).map_err(connect)?;
         socket.set_write_timeout(Some(timeout)).map_err(ClientError::Io)?;

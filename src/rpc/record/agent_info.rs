@@ -36,8 +36,8 @@ pub(crate) struct AgentInfo {
     /// Whether the last reload found a problem that would prevent the agent from restarting. Reported only by releases
     /// after 1.6.0.
     pub(crate) has_start_obstacle: Option<bool>,
-    /// Whether a `checks` or `leader` setting is in an ignored part of a configuration file, such as text after the
-    /// JSON object. Reported only by releases after 1.6.0.
+    /// Whether a configuration file has a `checks` or `leader` setting in a place where it has no effect, for example
+    /// after the end of the JSON object. Reported only by releases after 1.6.0.
     pub(crate) has_ignored_settings: Option<bool>,
     /// Number of keys that the agent accepts. Reported only by releases after 1.4.0.
     pub(crate) keyring_size: Option<u64>,
@@ -369,8 +369,8 @@ impl AgentInfo {
         self.group("failed_starts").map(|(name, _)| name)
     }
 
-    /// Returns the elections in which the agent's `priority` setting is ignored because the agent failed as the leader.
-    /// Reported only by releases after 1.7.0.
+    /// Returns the elections in which this agent has failed as the leader, and has therefore lost its configured
+    /// `priority`. Reported only by releases after 1.7.0.
     pub(crate) fn lowered_priorities(&self) -> impl Iterator<Item = &Text> {
         self.group("lowered_priorities").map(|(name, _)| name)
     }
@@ -392,8 +392,8 @@ impl AgentInfo {
         Some(description.strip_prefix(state.as_str())?.strip_prefix(": ")?.into())
     }
 
-    /// Removes the output of check scripts, because it can contain secrets. The output of HTTP and TCP checks is kept.
-    /// Agents up to 1.8.0 do not report which checks those are, so the output of all their checks is removed.
+    /// Removes the output of script checks, because it can contain secrets. The output of HTTP and TCP checks is kept.
+    /// Agents up to 1.8.0 do not report the type of a check, so all their checks are treated as script checks.
     pub(crate) fn hide_script_output(&mut self) {
         let network_checks = self.stats.get("network_checks").cloned().unwrap_or_default();
         let checks = self.stats.get_mut("checks").into_iter().flatten();
@@ -440,8 +440,9 @@ impl AgentInfo {
         self.group("configured").filter(|(_, kind)| **kind == "election").map(|(name, _)| name)
     }
 
-    /// Returns whether a rollout has taken the check out of service (drained it). This can be true even while the
-    /// check's tag says `maintenance`. Reported only by releases after 1.5.0.
+    /// Returns whether a rollout has taken this host out of service for the health check `check`. The check's tag does
+    /// not always show this, because it may say `maintenance` instead of `drained`. Reported only by releases after
+    /// 1.5.0.
     pub(crate) fn is_drained(&self, check: &Text) -> bool {
         find_entry(&self.stats, "drains", check.as_bytes()).is_some()
     }

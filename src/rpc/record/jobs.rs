@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 record! {
     /// Request of `jobs`.
     pub(crate) JobsCall {
-        /// Names of the members to select, or empty for all members. The filters affect only the `Selected` field of
-        /// the reply. Every member is still queried, because any member may hold results for the selected members.
+        /// Names of the members whose results the client wants, or empty for all members. The agent lists the matching
+        /// members in the reply's `Selected` field. It still queries all members, because one member can store the
+        /// results of another.
         "FilterNodes" filter_nodes: Vec<Text>,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
         /// If set, only the run with this id is reported, including its output.
         "ID" id: Option<u32>,
-        /// Ids of the runs to report, if `ID` is not set. If the list is empty, each member reports only the ids, dates
-        /// and targets of all its runs.
+        /// Ids of the runs to report. Ignored if `ID` is set. An empty list requests an overview: each member reports
+        /// the id, date and targets of all its runs.
         "Runs" runs: Vec<u32>,
         /// Members to exclude from the request.
         "Skip" skip: Vec<Text>,

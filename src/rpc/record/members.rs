@@ -53,9 +53,9 @@ record! {
         "Port" port: u16,
         /// Version of the memberlist protocol in use.
         "ProtocolCur" protocol_cur: u8,
-        /// Highest supported version of the memberlist protocol. A member that uses the native dialect gossips an
-        /// artificially high version as a marker. HashiCorp's agent shows that marker here, whereas this agent shows
-        /// the highest real version.
+        /// Highest supported version of the memberlist protocol. Agents of this program gossip an artificially high
+        /// version to signal that they support the native message format. HashiCorp's agent reports that artificial
+        /// number here, whereas this agent reports the real version.
         "ProtocolMax" protocol_max: u8,
         /// Lowest supported version of the memberlist protocol.
         "ProtocolMin" protocol_min: u8,
@@ -208,8 +208,8 @@ record! {
 record! {
     /// Request of `retire`.
     pub(crate) RetireCall {
-        /// Whether to exit without broadcasting a leave. Set when another member has the same name, because the leave
-        /// message would apply to that member too.
+        /// Whether to exit without broadcasting a leave message. This is needed when two members have the same name: a
+        /// leave message identifies a member by name, so the other member would be marked as left too.
         "SkipLeave" skip_leave: bool,
     }
 }

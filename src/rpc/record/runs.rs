@@ -14,8 +14,8 @@ record! {
         "Batch" batch: String,
         /// Name of the check that has to pass on each target after the script has run, or empty for no check.
         "Check" check: Text,
-        /// Time to drain each target before its script starts, in nanoseconds. While a target is drained, the tag of
-        /// `Check` marks it as out of service.
+        /// Time for which each target is taken out of service before its script starts, in nanoseconds. To signal this,
+        /// the target sets the tag of the health check `Check` to `drained`.
         "Drain" drain: i64,
         /// Whether to only contact the targets and report the planned batches, without running any script.
         "DryRun" dry_run: bool,
@@ -39,17 +39,17 @@ record! {
         "Payload" payload: Vec<u8>,
         /// Whether the agent of each target has to restart after the script.
         "Reboot" reboot: bool,
-        /// `ID` of a rollout to resume, which was interrupted because its script restarted the local agent. The resumed
-        /// rollout first reports the result of that script.
+        /// `ID` of an interrupted rollout to resume. A rollout is interrupted when its script restarts the agent that
+        /// coordinates it. The resumed rollout first reports the result of that script.
         "Resume" resume: Option<u32>,
-        /// Timeout for each batch, in nanoseconds. 0 selects the default: one minute, plus the time that the check
-        /// needs to pass `successes` times.
+        /// Timeout for each batch, in nanoseconds. 0 selects the default: one minute, plus the time that the health
+        /// check needs to reach its configured number of `successes`.
         "Timeout" timeout: i64,
     }
 }
 
-/// Defines a request with the same fields as `run` but a different command name. Older agents silently ignore unknown
-/// fields but reject unknown commands, so a new name keeps them from ignoring a new option.
+/// Defines a copy of the `run` request under a new command name, for use with a newly added option. An older agent
+/// would silently ignore the unknown option in a `run` request, but it rejects an unknown command.
 macro_rules! renamed_run_call {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -136,7 +136,7 @@ impl RunRecord {
     pub const BATCH: &str = "batch";
     /// Type of the record with the output of one member.
     pub const OUTPUT: &str = "output";
-    /// Type of the record with the result of members.
+    /// Type of the record that reports the result for one or more members.
     pub const RESULT: &str = "result";
     /// Type of the record whose message says what the run is waiting for. An empty message means that the wait is over.
     pub const WAITING: &str = "waiting";
@@ -166,8 +166,8 @@ impl RunRecord {
                 signal: outcome.signal,
                 ..about(RunRecord::RESULT, &names)
             },
-            // Leave `members` empty. Clients of release 1.2.0 do not know this record type, and would assume that any
-            // listed members have started.
+            // Leave `members` empty. A client of release 1.2.0 does not know the `waiting` record. If the record listed
+            // members, that client would conclude that their scripts have started.
             RunProgress::Waiting(description) => {
                 RunRecord { message: description.unwrap_or_default(), ..about(RunRecord::WAITING, &[]) }
             }

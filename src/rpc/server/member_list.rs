@@ -52,8 +52,8 @@ impl MemberList {
         members.shrink_to_fit();
         let bytes = members.capacity() * size_of::<(Member, Moment)>();
         let reservation = Arc::new(BudgetReservation { budget: budget.clone(), bytes });
-        // Reserve the memory before checking the limit, so that two lists created at the same time cannot both take the
-        // remaining memory.
+        // Add this list to the counter first, and check the limit afterwards. In the opposite order, two threads could
+        // both pass the check, and together exceed the limit.
         let others = budget.0.fetch_add(bytes, Ordering::Relaxed);
         if others > 0 && others + bytes > MAX_LIST_BYTES {
             return Err(TOO_MANY_LISTS.into());

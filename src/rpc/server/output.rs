@@ -48,8 +48,8 @@ impl Output {
             self.bytes.clear();
             self.bytes.shrink_to(MAX_IDLE_CAPACITY);
         } else if self.num_sent > self.bytes.len() / 2 {
-            // Sent bytes are removed only once they fill more than half of the buffer. This keeps the cost of moving
-            // the remaining bytes low: on average, each byte is moved at most once.
+            // Removing the sent bytes shifts all unsent bytes to the front, which is costly. Do it only when more than
+            // half of the buffer has been sent. On average, each byte is then moved at most once.
             self.bytes.drain(..self.num_sent);
             self.num_sent = 0;
         }

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Selection {
     nodes: BTreeSet<Text>,
     tags: TagSelector,
-    /// Regular expression for the status. If `None`, leaving and left members are excluded unless they are listed in
-    /// `nodes`.
+    /// Regular expression for the status. Without one, members that are leaving or have left are selected only if
+    /// `nodes` names them.
     status: Option<Expression>,
 }
 
@@ -34,8 +34,9 @@ impl Selection {
             && (self.tags.selects_all() || self.tags.matches(&member.meta.tags().0))
     }
 
-    /// Returns whether a member should be passed on to [`Selection::select`]. If the request lists members by name,
-    /// only the name is checked here, and `select` applies the tag and status filters.
+    /// First step of the selection: returns whether to pass a member on to [`Selection::select`]. If the request lists
+    /// members by name, all listed members pass, so that `select` can detect unknown names. `select` then applies the
+    /// tag and status filters.
     pub(crate) fn may_select(&self, member: &Member) -> bool {
         if !self.nodes.is_empty() {
             return self.nodes.contains(member.name.as_bytes());

@@ -49,8 +49,8 @@ impl Connection {
         !self.handshaken || self.rights() >= old_rights
     }
 
-    /// Disconnects a client that has lost its rights. If this client requested the reload that revoked them, it still
-    /// gets its reply first, and the RPC thread closes the connection afterwards.
+    /// Disconnects a client that has lost its rights in a configuration reload. If the client is still waiting for the
+    /// reply to its own `reload` request, the connection is only marked, and is closed after that reply.
     pub(crate) fn revoke(&mut self) {
         match self.awaiting_reply {
             Some((_, Command::Reload)) => self.is_revoked = true,

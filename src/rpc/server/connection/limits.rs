@@ -22,9 +22,9 @@ pub(crate) const MAX_PIPELINE: usize = 64 * 1024;
 pub(crate) const MAX_STREAMS: usize = 64;
 /// Maximum number of running queries per client.
 pub(crate) const MAX_QUERIES: usize = 256;
-/// Delay before the `done` record of a query is sent. HashiCorp's client receives responses and `done` on separate
-/// channels, and loses the last responses if it sees `done` first. HashiCorp's agent avoids this race by always waiting
-/// for the query's deadline. Clients that set `InOrder` in the handshake get no delay.
+/// Delay before the `done` record of a query is sent. Without the delay, HashiCorp's client could lose the last
+/// responses: it puts responses and `done` on separate channels, and may see `done` first. (HashiCorp's agent avoids
+/// this race by sending `done` only at the query's deadline.) Clients that set `InOrder` in the handshake get no delay.
 pub(crate) const QUERY_END_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of streamed queries that are remembered so that the client can respond. Beyond this limit, the oldest
 /// queries are evicted.
@@ -35,11 +35,11 @@ pub(crate) const MAX_AUTH_FAILURES: u32 = 3;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time from the first to the last byte of a request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for a client that stops reading its output. It applies while more than twice [`MAX_STREAM_BACKLOG`] bytes
-/// are unsent. Once the client has half-closed the connection, it applies to any amount of unsent output.
+/// Time after which a client that has stopped reading is disconnected. The timeout applies once the unsent output
+/// exceeds twice [`MAX_STREAM_BACKLOG`]. If the client has half-closed the connection, any unsent output is enough.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time that a client may go without reading while a member list is being sent. This is shorter than
-/// [`STALL_TIMEOUT`], because a stalled list holds memory from a budget that all clients share.
+/// Time after which a client that has stopped reading a member list is disconnected. All member lists share one memory
+/// budget, so a stalled list can block other clients. The timeout is therefore shorter than [`STALL_TIMEOUT`].
 pub(crate) const LIST_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for the client to read the last reply before the connection is closed.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -33,16 +33,16 @@ impl Connection {
         self.request_survey(seq, call, runs)
     }
 
-    /// Handles `versions` as a history request for an empty list of runs. This works because every response includes
-    /// the member's version.
+    /// Handles `versions` by asking all members for their run history, but for none of the runs in it. Each response
+    /// then carries just the member's version.
     pub(super) fn handle_versions(&self, seq: u64) -> Result<AgentRequest, Problem> {
         self.request_survey(seq, JobsCall::default(), RunSelection::Listed(Vec::new()))
     }
 
     fn request_survey(&self, seq: u64, call: JobsCall, runs: RunSelection) -> Result<AgentRequest, Problem> {
         self.check_room_for_query(seq)?;
-        // Select members of any status, including left. The results of a member that has left are still stored on the
-        // members that started its runs.
+        // The status filter `.*` also selects members that have left. Their results are still available, because the
+        // member that started a run stores the results too.
         let selection = Selection::new(call.filter_nodes, call.filter_tags, ".*".into())?;
         let audience = if self.may_command() { Audience::Operator } else { Audience::Reader };
         let request = HistoryRequest { runs, audience };
@@ -54,9 +54,9 @@ impl Connection {
         self.phase == ConnectionPhase::Open && self.runs.get(&seq) == Some(&true)
     }
 
-    /// Sends a progress record for a `run` request. These records are never dropped, because their volume is already
-    /// bounded. Large script output is subject to backpressure: the agent accepts it only as fast as the client reads.
-    /// The other records are limited by the number of targets and the timeout.
+    /// Sends a progress record for a `run` request. Unlike other streamed records, these are never dropped for a slow
+    /// client, because they cannot pile up without limit. The agent accepts large script output only as fast as the
+    /// client reads it. The number of other records is limited by the number of targets and the timeout.
     pub(crate) fn deliver_run_progress(&mut self, call_id: CallId, progress: RunProgress) {
         self.large_response_bytes += progress.output_size();
         if let RunProgress::Started(targets) = &progress {

@@ -112,8 +112,8 @@ pub struct Connection {
     pub(crate) ended_streams: u32,
     /// Number of records dropped because the client read too slowly. The RPC thread reads and resets this counter.
     pub(crate) dropped_records: u64,
-    /// Whether a reload has revoked the client's rights. The connection stays open only to send the reply to that
-    /// `reload`.
+    /// Whether the client has lost its rights through its own `reload` request. The connection is closed once the reply
+    /// to that request has been sent.
     pub(crate) is_revoked: bool,
     /// Warning for the RPC thread to log, which explains why the connection is being closed.
     pub(crate) warning: Option<String>,
@@ -248,8 +248,8 @@ impl Connection {
         self.input.capacity() + self.output.buffered_bytes()
     }
 
-    /// Rejects the client by replying to its first request with `error`. The error is not sent earlier, because
-    /// HashiCorp's clients display only errors that are replies to a request.
+    /// Marks the client as rejected. `error` is held back and sent as the reply to the client's first request.
+    /// HashiCorp's clients would not display an error that arrives before they have sent a request.
     pub(crate) fn reject_with_error(&mut self, error: String) {
         self.rejection = Some(error);
     }
@@ -316,9 +316,9 @@ impl Connection {
     }
 
     fn stall_deadline(&self) -> Option<Moment> {
-        // The timeout applies only while a member list is being sent, while ordinary replies pile up, or after the
-        // client has half-closed the connection. Streams need no timeout, because they are ended when their backlog is
-        // full.
+        // A client that stops reading is disconnected in three cases: a member list is being sent, replies are piling
+        // up, or the client has half-closed the connection. Event and log streams need no timeout, because a stream is
+        // ended as soon as its backlog is full.
         let is_sending_list = self.output.is_sending_member_list();
         let is_piling_up = self.output.num_unsent_bytes() > 2 * MAX_STREAM_BACKLOG;
         let can_time_out = is_sending_list || is_piling_up || self.peer_closed;
@@ -356,8 +356,8 @@ impl ReceivedQueries {
         Some(key)
     }
 
-    /// Makes room once the limit is reached: removes expired queries, and then the oldest ones until a quarter of the
-    /// capacity is free. The headroom avoids a full scan on every insert.
+    /// Makes room if the map is full. Removes the expired queries, and then the oldest ones until a quarter of the map
+    /// is free. Freeing many entries at once means that the next inserts do not have to scan the map again.
     fn remove_expired(&mut self, now: Moment) {
         if self.queries.len() < MAX_PENDING_QUERIES {
             return;

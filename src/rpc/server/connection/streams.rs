@@ -74,8 +74,8 @@ impl Connection {
     /// Sends the progress of a query that the client has started with the request `seq`.
     pub(crate) fn deliver_query_progress(&mut self, seq: u64, progress: &QueryProgress, now: Moment) {
         if self.awaiting_reply == Some((seq, Command::Query)) {
-            // An ack or response can arrive before the `query` request has been replied to. It proves that the query
-            // has started, so send the success reply now.
+            // A member's ack or response can arrive before the client has received the reply to its `query` request.
+            // The query has evidently started, so send the success reply first.
             self.reply(CallId { connection: self.id, seq }, &RpcReply::default());
         }
         let last_record = || QueryRecord::new(&QueryProgress::Done);
@@ -134,8 +134,8 @@ impl Connection {
         self.streams.values().flatten()
     }
 
-    /// Sends a record. If the client has not read enough, ends the stream instead: the client receives `last_record`
-    /// with the error `reason`, and the record counts as dropped. Returns whether the stream continues.
+    /// Sends a streamed record, and returns whether the stream continues. If too much output is waiting for the client,
+    /// the record is dropped and the stream ends. The client then receives `last_record` with the error `reason`.
     fn push_record<T: Field>(
         &mut self,
         seq: u64,
@@ -143,8 +143,8 @@ impl Connection {
         reason: &str,
         last_record: impl FnOnce() -> T,
     ) -> bool {
-        // Large query responses do not count towards the limit, because the agent accepts them from other members only
-        // as fast as the client reads them.
+        // Leave large query responses out of the backlog. They cannot pile up, because they have their own flow
+        // control: the agent accepts more of them from other members only when the client has read the earlier ones.
         let backlog = self.output.num_unsent_bytes().saturating_sub(self.large_response_bytes);
         let has_capacity = backlog < MAX_STREAM_BACKLOG && body.len() <= MAX_REPLY;
         if has_capacity {
