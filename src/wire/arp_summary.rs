@@ -8,8 +8,8 @@ use std::net::IpAddr;
 /// Maximum length of the lists `answers` and `neighbours` in a [`ArpSummary`].
 pub const MAX_SUMMARY_HOSTS: usize = 8;
 
-/// Maximum number of hardware addresses in a [`LeaderNote`]. In the worst case, an election has 64 floating addresses,
-/// each on a different interface.
+/// Maximum number of hardware addresses in a [`LeaderNote`]. An election can have up to 64 floating addresses, and each
+/// may be on an interface with its own hardware address.
 pub const MAX_LEADER_HARDWARE: usize = 64 + MAX_SUMMARY_HOSTS;
 
 /// Information from the leader that the candidates need to interpret ARP replies.
@@ -31,10 +31,10 @@ pub struct ArpSummary<T> {
     pub hardware: HardwareAddress,
     /// Time of the last ARP request whose result is known.
     pub last_asked: T,
-    /// Start of the observation window: the time of the oldest ARP request that is still evaluated. `None` until the
-    /// candidate has sent several requests, because a single unanswered request may just be packet loss.
+    /// Time of the oldest ARP request that this summary covers. `None` until the candidate has sent several requests,
+    /// because a single unanswered request may just be packet loss.
     pub window_start: Option<T>,
-    /// Start of the current period in which the candidate itself holds the floating addresses, if it holds them.
+    /// Time since which the candidate itself has held the floating addresses. `None` if it does not hold them.
     pub held_since: Option<T>,
     /// Time of the last ARP request to which the leader has replied.
     pub last_answered: Option<T>,
@@ -63,8 +63,8 @@ pub struct Answer<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbour {
     pub hardware: HardwareAddress,
-    /// Whether this neighbour's ARP requests have arrived repeatedly. A single request does not prove a stable link,
-    /// because the whole network may have been down until just before that request.
+    /// Whether this neighbour's ARP requests have arrived repeatedly. One request is not enough to call the link
+    /// stable: the network may have just recovered from an outage.
     pub is_steady: bool,
 }
 
@@ -86,8 +86,8 @@ impl<T: Copy> ArpSummary<T> {
         }
     }
 
-    /// If the leader has answered none of the recent ARP requests, returns the time of the first of them. Returns
-    /// `None` if the leader has answered, or if too few requests were sent to rule out packet loss.
+    /// Returns since when the leader has left this candidate's ARP requests unanswered. Returns `None` if the leader
+    /// has answered a recent request. Also returns `None` after only a few requests, which may simply have been lost.
     pub fn unanswered_since(&self) -> Option<T>
     where
         T: Ord,

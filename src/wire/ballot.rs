@@ -31,7 +31,7 @@ pub enum BallotKind {
         /// Time at which the request was sent, on the candidate's clock, in nanoseconds. The response repeats it.
         sent: u64,
         /// Duration of the requested vote, in milliseconds. During this time, the voter must not vote for another
-        /// process. A value of 0 requests no vote, and only checks that the voter is reachable.
+        /// process. With 0, the sender does not ask for a vote, but only checks that the voter is reachable.
         hold_ms: u32,
         /// Time since a quorum last confirmed the sender as the leader, in milliseconds. `None` if the sender is not
         /// the leader.
@@ -65,22 +65,23 @@ pub enum BallotKind {
     },
     /// Response to an `Inquiry`, with the ARP results for one interface of the sender.
     ///
-    /// The leader also uses this message to pass on the results of a candidate that gets ARP replies to candidates that
-    /// get none. The message then has the leader's process id.
+    /// The leader also uses this message to forward results. If candidate A gets ARP replies and candidate B gets none,
+    /// the leader sends A's results to B. A forwarded message carries the leader's process id.
     ArpSummary { sent: u64, summary: Box<ArpSummary<u32>> },
 }
 
-/// Special value of [`SharedSettings::voters`] for an election with the `pair` setting (two voters, each of which can
-/// lead alone). Releases before 1.5.0 read the value as a voter count, and report a settings mismatch.
+/// Value of [`SharedSettings::voters`] that marks a `pair` election: two voters, each of which can lead alone. Releases
+/// before 1.5.0 mistake the value for a number of voters, and report that the settings differ.
 pub const VOTERS_OF_PAIR: u32 = u32::MAX;
 
 /// Settings of an election that have to be the same on all voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedSettings {
-    /// Value of the `voters` setting, or 0 if it is not set. [`VOTERS_OF_PAIR`] if the `pair` setting is used instead.
+    /// Configured number of voters, or 0 if the `voters` setting is absent. An election with the two-host setting
+    /// `pair` sends [`VOTERS_OF_PAIR`].
     pub voters: u32,
-    /// Duration of the lease, in milliseconds. A witness (a voter that never leads) sends 0, because its timing
-    /// settings do not have to match.
+    /// Duration of the leader's lease, in milliseconds. A witness (a voter that never leads) may use any timing
+    /// settings, so it sends 0.
     pub lease_ms: u32,
     pub stop_time_ms: u32,
     /// Checksum of the floating addresses, or 0 if there are none.
@@ -95,7 +96,7 @@ pub struct Offer {
     pub is_steady: bool,
 }
 
-/// Tells a voter whose vote the sender has released how soon it may run for leader.
+/// Part of the message that releases a vote. It determines how soon the receiver may run for leader itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precedence {
     /// The sender has not chosen a successor, so the names of the candidates determine the order.

@@ -40,8 +40,8 @@ pub fn write_reply(request: &Ping, reply: &CallBackReply) -> StreamMessage {
 /// Decodes the response to a call-back request, including the formats of earlier releases.
 pub fn read_response(message: StreamMessage) -> CallBackResponse {
     match message {
-        // Try the native encoding first. A text reply cannot be mistaken for it, because text begins with an ASCII
-        // digit, which is not a valid variant number.
+        // Try the binary format first, and then the text format of release 1.2.0. A text reply never decodes as binary
+        // by accident: it starts with an ASCII digit, and that byte is not a valid enum tag.
         StreamMessage::Ack(ack) => native::read_body("call back", &ack.payload)
             .ok()
             .or_else(|| text_form::read_acceptance(&ack.payload))

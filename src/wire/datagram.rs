@@ -86,8 +86,8 @@ pub fn encode(dialect: Dialect, message: &Message) -> Vec<u8> {
     }
 }
 
-/// Decodes a message in either dialect. If the payload of an ack is too large, it is truncated to save memory. The
-/// truncated payload is one byte over the limit, so that the coordinate decoder still rejects it.
+/// Decodes a message in either dialect. An oversized ack payload is truncated to save memory. It is left one byte
+/// longer than the limit, so that it is still rejected as too large when it is later decoded as a network coordinate.
 pub fn decode(bytes: &[u8]) -> Result<Message, WireError> {
     let mut message = match bytes.first().map(|first| Dialect::from_first_byte(*first)) {
         None => Err(WireError::Empty),
@@ -109,11 +109,11 @@ pub fn may_be_broadcast(bytes: &[u8]) -> bool {
 }
 
 /// Returns the id of a broadcast: a hash of its native encoding, which is the same on all hosts and in all versions.
-/// The hash must make collisions hard to craft. Otherwise an attacker could send a message with the id of a future
-/// broadcast, and the receivers would later drop the real broadcast as a duplicate.
+/// Receivers drop a broadcast whose id they have already seen. The hash must therefore resist collisions, or an
+/// attacker could suppress a broadcast by sending another message with the same id first.
 ///
-/// The timestamp of a user event is not hashed. Older members relay the event without its timestamp, and both copies
-/// need the same id.
+/// The timestamp of a user event is not hashed. Older members strip the timestamp when they relay the event, and that
+/// must not change the id.
 pub fn broadcast_id(bytes: &[u8]) -> BroadcastId {
     SipHasher24::new().hash(native::without_stamp(bytes))
 }
@@ -235,8 +235,8 @@ impl EncodedMessage {
 }
 
 impl Footprint for EncodedMessage {
-    /// Returns the approximate memory of the message plus one encoding, in bytes. The second encoding is not counted,
-    /// because few clusters use both dialects.
+    /// Returns the approximate memory of the message and its cached encoding, in bytes. A message can cache an encoding
+    /// for each of the two dialects. Only one is counted, because few clusters use both.
     fn heap_size(&self) -> usize {
         /// Approximate size of the reference counter and the pointers, in bytes.
         const POINTER_BYTES: usize = 64;
@@ -295,8 +295,8 @@ impl Packer {
 
     /// Adds an encoded message if there is room for it. Returns whether it was added.
     ///
-    /// `message` is empty if the receiver's dialect cannot express it. An empty message is skipped but reported as
-    /// added, because an empty part would make the whole datagram invalid.
+    /// A message that does not exist in the receiver's dialect has an empty encoding. An empty part would make the
+    /// whole datagram invalid, so such a message is skipped. The result is still `true`.
     #[must_use]
     pub fn push(&mut self, message: &[u8]) -> bool {
         if message.is_empty() {

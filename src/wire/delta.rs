@@ -41,8 +41,8 @@ pub struct Hello {
     pub full_digest: u64,
     /// Digest that the sender also includes in its acks. It covers fewer fields than `full_digest`.
     pub digest: u64,
-    /// Whether to compare the rows even if the digests are equal. Equal digests are no proof, because the digests are
-    /// unkeyed hashes for which an attacker can craft collisions.
+    /// Whether to compare the membership tables even if their digests are equal. The digests use no secret key, so an
+    /// attacker could craft different tables that have the same digest.
     pub force_compare: bool,
     /// Sender's Lamport clock for join and leave intents.
     pub ltime: LamportTime,
@@ -80,20 +80,23 @@ pub struct Compare {
     /// Checksum of the rows in each bucket: the lowest 32 bits of the XOR of their hashes. The number of buckets is a
     /// power of two, or zero if the tables are equal.
     pub sums: Vec<u32>,
-    /// Corrections for the receiver: rows of members that have left, but that its `Hello` listed as failed.
+    /// Rows of members that have left the cluster, but that the receiver's `Hello` reported as failed. The receiver
+    /// uses the rows to correct its table.
     #[serde(deserialize_with = "super::bounded::deserialize_rows")]
     pub rows: Vec<PeerRow>,
     /// Recent user events of the sender. Included only if the receiver's recent events differ.
     pub event_history: Option<EventHistory>,
 }
 
-/// Message with the ids of the sender's rows in all buckets whose checksums differ between the two members.
+/// Third message of a delta sync. For each hash bucket in which the two membership tables differ, it lists the ids of
+/// the sender's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ids {
     /// Index of each bucket that differs, and the ids of the sender's rows in it.
     #[serde(deserialize_with = "super::bounded::deserialize_ids")]
     pub buckets: Vec<(u8, Vec<RowId>)>,
-    /// Corrections for the receiver: rows of members that have left, but that its `Hello` listed as failed.
+    /// Rows of members that have left the cluster, but that the receiver's `Hello` reported as failed. The receiver
+    /// uses the rows to correct its table.
     #[serde(deserialize_with = "super::bounded::deserialize_rows")]
     pub rows: Vec<PeerRow>,
     /// Recent user events of the sender. Included only if the receiver's recent events differ.

@@ -39,14 +39,15 @@ pub enum Fate {
     Left(LastKnown),
     /// An operator has removed the member with `force-leave -prune`.
     Pruned,
-    /// The timeout for failed or left members has expired. This variant is stored in the snapshot, but never sent.
+    /// The member had failed or left so long ago that its entry has expired. This variant is stored in the snapshot,
+    /// but never sent.
     #[serde(skip)]
     Reaped,
 }
 
 impl Fate {
-    /// Returns whether the failure was only assumed, and not detected by probing. After a restart, an agent assumes
-    /// that a member from its snapshot has failed if the member does not reappear. Such a record has incarnation 0.
+    /// Returns whether the failure was assumed rather than detected by probing. A restarted agent waits for the members
+    /// in its snapshot to reappear. It records those that stay away as failed, with incarnation 0.
     pub fn is_assumed_failure(&self) -> bool {
         matches!(self, Fate::Failed(member) if member.incarnation == Incarnation::default())
     }
@@ -93,7 +94,7 @@ pub struct DepartureRequest {
     pub salt: Salt,
     /// Checksum of the sender's departures in each bucket. The number of buckets is a power of two.
     pub sums: Vec<u32>,
-    /// Whether the receiver may request the sender's departures in return, if the checksums differ.
+    /// Whether the receiver may send a `DepartureRequest` back, to fetch the records that only the sender has.
     pub invites_request: bool,
 }
 
@@ -104,8 +105,8 @@ pub struct DeparturePage {
     pub departures: Vec<AgedDeparture>,
     /// Whether the page reached its size limit, in which case more pages may follow.
     pub has_more: bool,
-    /// If the sender's list of failed and left members may be incomplete, how far back its records go, in milliseconds.
-    /// `None` if the list is complete. Release 1.3.0 also sends `None` for an incomplete list, unless it has noticed
-    /// the gap.
+    /// Time for which the sender has been recording failures and leaves, in milliseconds, or 0 if unknown. Older
+    /// failures and leaves may be missing from its list. `None` means that the list is complete. Release 1.3.0 does not
+    /// always notice that records are missing, so its `None` is unreliable.
     pub loss_age_ms: Option<u64>,
 }

@@ -142,8 +142,8 @@ impl Envelope {
         }
         match seal::decrypt_in_place(keyring.load().keys(), self.label.as_bytes(), content) {
             Ok(range) => reject_nested_envelope(content.get(range).unwrap_or_default()),
-            // The datagram may be an unencrypted ping that only looks encrypted: memberlist's type bytes for pings (0
-            // and 1) are also the version bytes of encrypted messages.
+            // Decryption failed, but plaintext is allowed, so treat the datagram as plaintext. It may be a ping:
+            // memberlist's pings start with the byte 0 or 1, and so do encrypted messages.
             Err(WireError::Undecryptable | WireError::Truncated) if !self.verify_incoming => Ok(content),
             Err(error) => Err(error),
         }
@@ -170,8 +170,8 @@ impl Envelope {
         self.encrypt_frame(&self.label, frame, Vec::new())
     }
 
-    /// Encrypts the error reply for a rejected stream. If the stream was rejected for a wrong label, the reply is
-    /// authenticated with the peer's label instead of the local one, so that the peer can decrypt the reply.
+    /// Encrypts the error reply for a rejected stream. Decryption succeeds only if both sides use the same cluster
+    /// label. If the peer was rejected for having a different label, the reply therefore uses the peer's label.
     pub fn wrap_error(&self, frame: Vec<u8>, error: &WireError) -> Result<Vec<u8>, NoEntropy> {
         match error {
             WireError::Label(remote_label) => self.encrypt_frame(remote_label, frame, Vec::new()),
@@ -250,9 +250,9 @@ impl Envelope {
     }
 }
 
-/// Guesses whether the content is an unencrypted memberlist ping. A ping and an encrypted message can start with the
-/// same byte, so this checks whether the second byte starts a MessagePack map. That byte is random in an encrypted
-/// message, so one in sixteen encrypted messages is mistaken for a ping.
+/// Guesses whether the content is an unencrypted memberlist ping. The first byte does not tell, because encrypted
+/// messages can start with the same byte. In a ping, the second byte starts a MessagePack map. In an encrypted message,
+/// the second byte is random, so the guess is wrong for one in sixteen of them.
 fn is_plain_ping(content: &[u8]) -> bool {
     matches!(content.get(1), Some(0x80..=0x8f))
 }

@@ -51,8 +51,8 @@ impl FrameScanner {
             };
             self.position = self.position.saturating_add(head).saturating_add(data);
             self.missing = self.missing.saturating_sub(1).saturating_add(values);
-            // Each value that remains to be scanned takes at least one byte. This lower bound detects an oversized
-            // message before all of it has arrived.
+            // Each of the `missing` values takes at least one byte, so this sum is the minimum size of the message. An
+            // oversized message can thus be rejected before all of it has arrived.
             if self.position.saturating_add(self.missing) > limit {
                 return Err(FrameError::TooLarge(limit));
             }

@@ -34,9 +34,9 @@ pub(crate) fn encode(message: &Message) -> Vec<u8> {
     }
 }
 
-/// Returns the size of a user event, query or query response in HashiCorp's dialect, in bytes. The size excludes
-/// memberlist's type byte (as in Serf) and the timestamp of an event. Size limits are checked against this size even
-/// for native messages, so that all members accept the same messages.
+/// Returns the size of a user event, query or query response in HashiCorp's dialect, in bytes. Size limits always apply
+/// to this size, even if the message is sent in the native dialect. This way, all members agree on whether a message is
+/// too large. Memberlist's type byte (as in Serf) and the timestamp of an event are not counted.
 pub fn serf_encoded_size(message: &SerfMessage) -> usize {
     let bytes = match message {
         SerfMessage::UserEvent(event) => serf::write_user_event(event, None),

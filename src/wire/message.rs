@@ -38,8 +38,8 @@ impl Source {
 pub struct Ping {
     /// Sequence number, which the [`Ack`] repeats.
     pub seq_no: u32,
-    /// Name of the pinged member. A receiver with a different name does not respond, so that a new agent cannot ack
-    /// pings meant for a former member at the same address.
+    /// Name of the pinged member. A receiver with a different name does not respond. This matters when a new agent
+    /// takes over the address of a dead member: its acks would make the dead member look alive.
     pub node: NodeName,
     /// Sender of the ping.
     pub source: Source,
@@ -223,8 +223,8 @@ pub struct QueryResponse {
     pub kind: ResponseKind,
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
-    /// Whether another member has relayed the response. The flag is not transmitted: the receiver derives it from the
-    /// source address.
+    /// Whether the response came via another member instead of directly from the responder. The flag is not
+    /// transmitted: the receiver sets it based on how the response arrived.
     #[serde(skip)]
     pub is_relayed: bool,
 }
@@ -246,10 +246,10 @@ pub struct Relay {
 /// Id of a broadcast: a hash of its encoding in the native dialect.
 pub type BroadcastId = u64;
 
-/// Forwarding instruction for a tree broadcast, in which all members are ordered on a hash ring. The receiver must
-/// forward the broadcasts in the same datagram to the members between its own ring position and `end`.
+/// Tells the receiver to whom it must forward the broadcasts in the same datagram (tree broadcast). All members are
+/// ordered on a hash ring. The receiver is responsible for the members between its own position and `end`.
 ///
-/// The start of the range is implicit, so that an attacker cannot choose it.
+/// The message has no field for the start of the range, so that an attacker cannot choose the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forward {
     pub ring: u8,
@@ -261,8 +261,8 @@ pub struct Forward {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IHave {
     pub ids: Vec<BroadcastId>,
-    /// Whether the receiver must confirm which of these broadcasts it has, by responding with its own IHAVE. The
-    /// receiver first processes any broadcasts in the same datagram, so that the response includes them.
+    /// Whether the receiver must respond with an IHAVE that lists which of these broadcasts it has. Broadcasts that
+    /// arrive in the same datagram are included in that response.
     pub wants_response: bool,
 }
 
@@ -279,8 +279,8 @@ pub struct IdRequest {
     pub max_ids: u32,
 }
 
-/// States how long ago a query in the same datagram was first sent. The age is a separate message because a broadcast's
-/// id is a hash of its content, so the query itself must not change in transit.
+/// States how long ago a query in the same datagram was first sent. The age changes at every hop, so it cannot be a
+/// field of the query: broadcasts are identified by a hash of their content, which must stay the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryAge {
     pub id: BroadcastId,
@@ -305,8 +305,8 @@ impl ClusterClock {
     }
 }
 
-/// Digest of the user events or queries in a range of Lamport times. As a special case, a digest with an empty range
-/// carries the sender's Lamport clock in `from`.
+/// Digest of the user events or queries in a range of Lamport times. If the range is empty, the digest only reports the
+/// sender's current Lamport time, in the field `from`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BroadcastDigest {
     /// First Lamport time of the range.
@@ -500,7 +500,7 @@ impl Footprint for Message {
             Message::Membership(MembershipMessage::Alive(alive)) => {
                 alive.node.heap_size() + ALLOC_OVERHEAD + alive.meta.len()
             }
-            // Count only the name of the member concerned. Names are usually shared with the membership table anyway.
+            // Count just the name of the member, although its memory is usually shared with the membership table.
             Message::Membership(message) => message.subject().heap_size(),
             Message::Probe(ProbeMessage::Ack(ack)) => ALLOC_OVERHEAD + ack.payload.len(),
             Message::Probe(

@@ -80,8 +80,8 @@ messages! {
     }
 }
 
-/// Type byte of an optional prefix that carries the timestamp of a user event. The event follows the prefix in its
-/// usual encoding, so the same buffer can be sent to older releases by skipping the prefix.
+/// Type byte of an optional prefix that carries the timestamp of a user event. The normally encoded event follows the
+/// prefix. Older releases do not support timestamps, so they are sent the same bytes without the prefix.
 const STAMPED: u8 = 0x96;
 
 pub(crate) fn encode(message: &Message) -> Vec<u8> {

@@ -47,8 +47,8 @@ pub(super) fn decode_view(bytes: &[u8]) -> Option<ClusterView> {
     Some(ClusterView { attachment, clocks })
 }
 
-/// Appends a prefix with the sender's cluster clocks and the timestamps of the events in `message`. Writes nothing if
-/// the message has no cluster clocks. Returns whether the prefix was appended.
+/// Appends the timestamp prefix of a state sync message. The prefix holds the sender's readings of the cluster-wide
+/// clocks, and the timestamp of each user event. Returns `false` and writes nothing if `message` has no clock readings.
 pub(super) fn write_prefix(out: &mut Vec<u8>, message: &StreamMessage) -> bool {
     let history = match message {
         StreamMessage::PushPull(state) => Some(&state.event_history),
@@ -116,7 +116,7 @@ impl<'a> Prefix<'a> {
     fn apply_to_history(&self, history: Option<&mut EventHistory>) {
         let Some(history) = history else { return };
         history.cluster = Some(self.view.clone());
-        // There may be more stamps than events, because the decoder truncates a list of events that is too long.
+        // The decoder may have dropped events to stay within its memory limit. `zip` ignores their timestamps.
         for (event, stamp) in history.events.iter_mut().zip(self.stamps.chunks(Stamp::BYTES)) {
             Arc::make_mut(event).stamp = Stamp::from_bytes(stamp);
         }

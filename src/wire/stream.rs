@@ -41,9 +41,9 @@ const HEADER: usize = 9;
 /// only after decryption.
 pub const MAX_SEALED_FRAME: usize = HEADER + MAX_FRAME + super::seal::MAX_OVERHEAD;
 
-/// Encodes a message. `dialect` is ignored for delta sync and departure messages, which exist only in the native
-/// dialect. The event timestamps of a sync message are encoded only if the message includes the sender's cluster
-/// clocks.
+/// Encodes a message in `dialect`. Messages that do not exist in HashiCorp's dialect, such as those of a delta sync,
+/// always use the native dialect. The timestamps of user events are included only if the message also carries the
+/// sender's readings of the clocks that they refer to.
 pub fn encode(dialect: Dialect, message: &StreamMessage) -> Vec<u8> {
     if dialect == Dialect::Hashicorp
         && let Some(frame) = hashicorp::stream::encode(message)

@@ -57,8 +57,8 @@ pub(super) fn read_acceptance(payload: &[u8]) -> Option<CallBackReply> {
     Some(CallBackReply::Accepted { keys_checksum: keys_checksum.parse().ok()?, seeds: seeds? })
 }
 
-/// Parses the text of an error reply. The text can include a node name, and that name could itself contain one of the
-/// known phrases. The parser therefore matches only the text after the name.
+/// Parses the text of an error reply. Errors are recognised by how the text starts or ends. Searching the whole text
+/// would be unsafe, because it can include a node name, and the name could contain the wording of another error.
 pub(super) fn read_error(text: &str) -> Option<CallBackResponse> {
     if text.ends_with(END_OF_TOO_OLD) {
         return Some(CallBackResponse::TooOld);

@@ -134,8 +134,9 @@ fn write_suspect_or_dead(tag: u8, incarnation: Incarnation, node: &NodeName, fro
     w.out
 }
 
-/// Encodes an alive message without normalizing its address, because HashiCorp agents compare addresses byte by byte.
-/// An agent that has auto-detected its IPv4 address announces it in the 16-byte IPv6 form; other agents use 4 bytes.
+/// Encodes an alive message, and keeps the IP address in the form in which the member announced it. A HashiCorp agent
+/// may announce an IPv4 address as 4 bytes or, if auto-detected, as 16 bytes. These agents compare addresses byte by
+/// byte, so a converted address would look like a different one.
 pub(crate) fn write_alive(m: &Alive) -> Vec<u8> {
     let mut w = Writer::start_message(ALIVE, 6);
     w.field("Addr").write_ip(m.addr.ip());

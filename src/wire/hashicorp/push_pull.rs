@@ -31,8 +31,8 @@ const SERF_PART: u8 = 2;
 /// members exist because memberlist removes failed members before Serf does.
 const MAX_EXTRA_NAMES: usize = 16_384;
 
-/// Maximum age of the user events in a push/pull, in Lamport clock ticks. HashiCorp agents accept events that are up to
-/// 512 ticks old. This limit is lower, because the receiver's clock may be slightly ahead.
+/// Maximum age of the user events in a push/pull, in Lamport clock ticks. A HashiCorp agent rejects events that are
+/// more than 512 ticks behind its own clock. That clock may be ahead of the sender's, so this limit leaves a margin.
 const EVENT_WINDOW: u64 = 480;
 
 /// Header of a push/pull, which precedes the rows.
@@ -230,8 +230,8 @@ fn read_serf_state(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(),
             _ => {}
         }
     }
-    // The remaining members appear only in Serf's part of the message. Either memberlist has already removed them as
-    // failed, or the decoder has skipped their rows.
+    // The names left in `times` have a Lamport time in Serf's part of the message, but no row in memberlist's part.
+    // Either the sender's memberlist has already removed the failed member, or its row was skipped during decoding.
     for (node, ltime) in times.into_iter().take(MAX_EXTRA_NAMES) {
         let name = NodeName::new(node).map_err(DecodeError::Name);
         if let Some(name) = skip_if_invalid("an intent", name, &mut m.skipped) {

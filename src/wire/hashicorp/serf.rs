@@ -96,8 +96,8 @@ fn read_leave(r: &Record) -> Result<LeaveIntent, DecodeError> {
     })
 }
 
-// Empty payloads are encoded as empty strings and not as nil. Newer HashiCorp agents would forward nil to their
-// clients, some of which crash because of it.
+// Empty payloads are encoded as empty strings, not as nil. Newer HashiCorp agents pass a nil payload on to their RPC
+// clients, and some clients crash on nil.
 
 pub(super) fn write_user_event(m: &UserEvent, stamp: Option<Stamp>) -> Vec<u8> {
     let mut w = user_message_writer(USER_EVENT, if stamp.is_some() { 5 } else { 4 });

@@ -71,7 +71,8 @@ fn read_header(tag: u8, value: &[u8]) -> Result<Header, WireError> {
         _ => Ok(Header::default()),
     };
     let header = header.map_err(WireError::malformed("stream"))?;
-    // Reject an oversized message early: every row takes at least one byte.
+    // Each announced row takes at least one byte, so the header gives a minimum size for the message. If even that size
+    // is over the limit, reject the message without waiting for the rest.
     check_frame_len(usize::try_from(header.rows.saturating_add(header.serf_len)).unwrap_or(usize::MAX))?;
     Ok(header)
 }
