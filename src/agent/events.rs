@@ -37,8 +37,8 @@ pub(crate) struct EventActor {
     pub last_request: RequestId,
     /// Time at which the thread wakes up to fetch events that are not urgent.
     pub next_event_fetch: Moment,
-    /// Number of times that delivered user events were recorded for the snapshot during the current batch of messages.
-    /// The snapshot thread is woken for the first one, and once more at the end of the batch for all others.
+    /// Counts how often user events were delivered during the current batch of messages. The first delivery wakes the
+    /// snapshot thread at once. Later deliveries share a single wake-up at the end of the batch.
     pub user_events_in_batch: usize,
     pub rng: Rng,
 }
@@ -186,9 +186,9 @@ impl EventActor {
         } = output;
         if let Some(snapshot) = self.shared.snapshot.get() {
             snapshot_lines.iter().for_each(|line| snapshot.record_line(line));
-            // RPC streams and embedding programs act on a user event immediately, so the snapshot must record the event
-            // promptly, or a restart would deliver it again. The first event of a batch is written right away, and the
-            // rest at the end of the batch.
+            // A delivered user event must reach the snapshot quickly. If the agent crashed first, it would deliver the
+            // event again after the restart. So wake the snapshot thread for the first event of a batch. The other
+            // events share one wake-up at the end of the batch.
             let is_user_event = |event: &Event| matches!(event, Event::User(_));
             let is_handled = |line: &Line| matches!(line, Line::Handled(_));
             if events.iter().any(is_user_event) && snapshot_lines.iter().any(is_handled) {
@@ -201,8 +201,8 @@ impl EventActor {
         history_file.into_iter().for_each(&self.on_history);
         self.shared.send_datagram_inputs(datagram_inputs);
         if hashicorp_joined {
-            // Request extra push/pulls with HashiCorp's agents, which may have missed broadcasts. If the channel is
-            // full, they catch up with the next periodic push/pull.
+            // A member that runs HashiCorp's Serf has joined. Such members may have missed broadcasts, so schedule
+            // extra push/pulls with them. If the channel is full, they catch up with the next periodic push/pull.
             let _ = self.shared.channels.sync.send(ToSync::HashicorpMemberJoined);
         }
         self.shared.send_outgoing(outgoing);

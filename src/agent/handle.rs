@@ -196,11 +196,12 @@ impl Handle {
         }
     }
 
-    /// Returns whether the calling thread may broadcast a user event itself, instead of passing it to the `serf-events`
-    /// thread. This fast path halves the CPU time during a burst of events.
+    /// Returns whether the calling thread may broadcast a user event itself, bypassing the `serf-events` thread. This
+    /// fast path halves the CPU time during a burst of events.
     ///
-    /// The fast path is off if local handlers or clients subscribe to user events. Their queues would overflow without
-    /// the backpressure from `serf-events`. It is also off if there is no other active member to broadcast to.
+    /// The fast path is off if local handlers or clients subscribe to user events. Going through `serf-events` slows
+    /// the sender down, which keeps the subscribers' queues from overflowing. The fast path is also off if this member
+    /// is alone.
     fn can_send_event_directly(&self) -> bool {
         let now = self.now();
         let mut burst_end = self.0.event_burst_end.lock();
@@ -257,11 +258,11 @@ impl Handle {
         self.0.channels.events.force_send(EventInput::CancelRun(id).into());
     }
 
-    /// Declares which events the event handlers subscribe to. The caller must call [`Handle::finish_query`] for every
-    /// query that matches a filter.
+    /// Declares which events have event handlers. The sender of a query that matches a filter waits for this member, so
+    /// the caller must call [`Handle::finish_query`] for every such query. User events that match a filter are
+    /// delivered with less delay.
     ///
-    /// The filters do not restrict delivery: the `on_event` hook still receives all events. They have two effects. The
-    /// sender of a matching query waits for this member's response, and matching user events are delivered sooner.
+    /// The `on_event` hook still receives all events, whether they match or not.
     pub(crate) fn set_handler_filters(&self, filters: Vec<EventFilter>) {
         self.0.channels.events.force_send(EventInput::SetHandlerFilters(filters).into());
     }

@@ -31,8 +31,9 @@ impl RunningMember {
         self.snapshot.is_some()
     }
 
-    /// Sends a final alive message before this member stops without leaving. The message tells other members to use
-    /// HashiCorp's wire format for this address again, in case the agent is replaced by HashiCorp's Serf.
+    /// Sends a final alive message before this member stops without leaving. The agent may be downgraded to HashiCorp's
+    /// Serf, which cannot read the native wire format. The message therefore tells other members to switch back to
+    /// HashiCorp's format for this address.
     pub(crate) fn announce_shutdown(&mut self) {
         let rng = &mut self.rng;
         self.shared.change_members(|members, now, effects| members.announce_shutdown(now, rng, effects));

@@ -23,8 +23,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Number of queued broadcasts at which `serf-probe` is woken even though it is not yet time to send them. The thread
-/// reads only one batch from its channel at a time. If more piled up, the excess would miss the next scheduled send.
+/// Maximum number of broadcasts that may wait in the channel of `serf-probe` without waking the thread. The thread
+/// reads only a limited batch per wake-up. If more broadcasts piled up, some would miss its next scheduled send.
 const MAX_UNFETCHED_BROADCASTS: usize = 32;
 
 pub(crate) struct SharedState {
@@ -34,7 +34,7 @@ pub(crate) struct SharedState {
     pub(crate) user_events: UserEvents,
     /// Queue lengths, and the Lamport time of queries.
     pub(crate) gauges: SharedGauges,
-    /// Whether at least one seed is not known to be this agent's own address. Updated by `serf-sync`.
+    /// Whether any seed (join address) may point to another agent rather than to this one. Updated by `serf-sync`.
     pub(crate) has_other_seeds: AtomicBool,
     /// Whether this member looks for others by multicast DNS.
     pub(crate) discovers_members: bool,
@@ -105,8 +105,8 @@ impl SharedState {
                     self.table.write().broadcasts.push(message, None);
                 }
                 Err(ToProbe::Input(DatagramInput::ReceivedOnStream(..))) => counters::MESSAGES_DROPPED.inc(),
-                // Other inputs can be dropped: a missing TCP ping result counts as a timeout, and other members receive
-                // missing events with their next push/pull.
+                // If the channel is full, other inputs are dropped. A lost TCP ping result makes the ping time out. A
+                // lost event reaches other members with their next push/pull.
                 Ok(()) | Err(_) => {}
             }
             if !is_user_event || !self.can_broadcasts_wait() {
@@ -116,11 +116,10 @@ impl SharedState {
     }
 
     /// Returns whether the caller can skip waking `serf-probe` after queueing a broadcast. If that thread has already
-    /// scheduled its next send, new broadcasts wait for that send anyway. Skipping matters in a burst, where a wake-up
-    /// costs more than processing an event.
+    /// scheduled its next send, it picks up the broadcast then. This saves CPU time during a burst of events.
     ///
-    /// Queue the broadcast first, then call this function. `serf-probe` clears `delays_broadcasts` first, then checks
-    /// its channel. In this order, a broadcast cannot be missed.
+    /// To avoid a lost wake-up, queue the broadcast before calling this function. `serf-probe` uses the opposite order:
+    /// it clears `delays_broadcasts`, then checks its channel.
     fn can_broadcasts_wait(&self) -> bool {
         let probe = &self.channels.probe;
         self.gauges.delays_broadcasts.load(Ordering::SeqCst)
@@ -151,11 +150,10 @@ pub(crate) struct SharedGauges {
     pub intents: AtomicUsize,
     pub queries: AtomicUsize,
     pub events: AtomicUsize,
-    /// Number of broadcasts that this member has yet to send, or that its neighbouring members have yet to acknowledge.
-    /// Updated by `serf-probe`.
+    /// Number of broadcasts that are still unsent, or sent but not acknowledged yet. Updated by `serf-probe`.
     pub unconfirmed: AtomicUsize,
-    /// Whether `serf-probe` has already scheduled its next batch of broadcasts, so that new broadcasts will wait for
-    /// that batch. Updated by `serf-probe`.
+    /// Whether `serf-probe` has set a timer to send its next batch of broadcasts. While this is true, other threads can
+    /// queue a broadcast without waking `serf-probe`.
     pub delays_broadcasts: AtomicBool,
     /// Whether the member has joined a cluster and received a ping since its start. Updated by `serf-probe`.
     pub has_been_reached: AtomicBool,

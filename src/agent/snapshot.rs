@@ -38,8 +38,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// Adds context to an error from opening the snapshot. Such errors are fatal at startup. If the agent ran without its
-/// snapshot, the operator would not notice until it was needed after a crash.
+/// Adds context to an error from opening the snapshot. Such an error aborts the startup on purpose. Otherwise the
+/// operator would discover only after a crash that no snapshot was being written.
 fn snapshot_error(why: io::Error) -> io::Error {
     io::Error::other(format!("Failed to setup snapshot: {why}"))
 }
@@ -82,8 +82,9 @@ impl Snapshot {
     /// Returns the member list that the previous agent process saved in the snapshot.
     pub(crate) fn previous_members(&self) -> PreviousMembers {
         let previous = self.state.previous_members();
-        // `completeness` states whether the list contains all failed and left members. That is trivially true for a new
-        // snapshot. If the agent later joins an existing cluster, the first sync marks the list as incomplete.
+        // `completeness` tells whether failed or left members may be missing from the list. A new snapshot is assumed
+        // to belong to a new cluster, which has no such members, so its list is complete. If the agent joins an
+        // existing cluster instead, the first sync corrects this.
         let completeness = if self.file.is_new() { Completeness::Complete } else { previous.completeness };
         PreviousMembers { completeness, ..previous }
     }

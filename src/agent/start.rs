@@ -158,8 +158,9 @@ impl<'a> PreparedMember<'a> {
         self.snapshot.as_ref().map(|snapshot| snapshot.state.waiting_events())
     }
 
-    /// Stops the member from recording user events in the snapshot on delivery, if they match an event handler. The
-    /// caller records these events instead, with [`Handle::record_event_progress`].
+    /// Makes the caller responsible for saving user events in the snapshot, if they have an event handler. By default,
+    /// the member saves each event as handled when it delivers it. After this call, the caller reports the progress of
+    /// the handlers with [`Handle::record_event_progress`].
     pub(crate) fn let_scripts_record_user_events(&mut self) {
         self.event_protocol.let_scripts_record_user_events();
     }

@@ -50,8 +50,8 @@ impl SharedTable {
     }
 
     /// Returns the members for which `wanted` returns true, ordered by name, each with the time of its last status
-    /// change. Members are copied in chunks, and the table is locked only during each copy, not while `wanted` runs.
-    /// Each chunk is filtered at once to save memory.
+    /// change. Members are copied and filtered in chunks, which saves memory. The table is not locked while `wanted`
+    /// runs.
     pub(crate) fn matching_members(&self, wanted: impl Fn(&Member) -> bool) -> Vec<(Member, Moment)> {
         let mut list: Vec<(Member, Moment)> = Vec::new();
         let mut after: Option<NodeName> = None;

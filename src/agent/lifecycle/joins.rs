@@ -29,8 +29,8 @@ impl LifecycleActor {
         if addrs.is_empty() {
             self.retry_join = None;
         } else if (is_alone || self.retry_join.is_some()) && self.leave.is_none() {
-            // Keep the attempt limit if the agent is already retrying. Otherwise retry forever (0). The agent exits
-            // when it reaches the limit, and a reload should not cause that.
+            // The agent exits when it runs out of attempts, and a reload must not cause an exit. So retries that the
+            // reload starts are unlimited (0). Retries that were already running keep their limit.
             let max = self.retry_join.as_ref().map_or(0, |join| join.max);
             self.retry_join = Some(RetryJoin::new(self.config.retry_interval, max, self.shared.now()));
         }

@@ -110,10 +110,10 @@ impl LifecycleActor {
     }
 }
 
-/// Returns the source addresses that the kernel uses to reach a sample of the live remote members.
+/// Returns the local IP addresses from which the kernel sends to other members, based on a sample of live members.
 ///
-/// If this finds nothing, samples the failed and left members instead. They may only look failed because this agent has
-/// been advertising the wrong address.
+/// If that yields no address, failed and left members are sampled instead. They may in fact be running, and only appear
+/// to be down because this agent advertises an address that they cannot reach.
 fn find_sources(shared: &SharedState) -> Vec<IpAddr> {
     let sources = find_sources_towards(shared, Row::is_active);
     if sources.is_empty() { find_sources_towards(shared, |row| !row.is_active()) } else { sources }

@@ -16,8 +16,8 @@ use std::time::Duration;
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Initial polling interval after the kernel reports an address change. It doubles with each check.
 ///
-/// The agent polls to notice the routes that DHCP adds shortly after the address. Subscribing to route changes would be
-/// too expensive on a router, which can see thousands of them per second.
+/// DHCP adds the routes shortly after the address, so the agent polls for them. It does not subscribe to route changes,
+/// because a router can have thousands of them per second.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Result of an address check, which determines when the next check runs.
@@ -42,8 +42,8 @@ pub(crate) struct AddressWatch {
 }
 
 impl AddressWatch {
-    /// Starts to watch the address. Returns `None` for a loopback address, because loopback addresses do not disappear,
-    /// and for an address that does not belong to this host, for example the public address of a NAT gateway.
+    /// Starts watching whether the host still has the agent's address. Returns `None` if there is nothing to watch: a
+    /// loopback address never disappears, and the public address of a NAT gateway was never on this host.
     pub(crate) fn start(
         endpoints: Endpoints,
         registry: &Registry,

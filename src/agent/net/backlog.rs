@@ -13,8 +13,9 @@ use std::net::{IpAddr, SocketAddr};
 pub(crate) const MAX_BYTES: usize = 1536 * 1024;
 /// Number of queued bytes from one sender above which its datagrams are processed newest first.
 ///
-/// A backlog of this size means that the agent is not keeping up. Processing the oldest datagrams first would leave its
-/// Lamport clocks behind, and other members would then ignore the agent's own events as outdated.
+/// With such a backlog, the oldest datagrams carry outdated Lamport times. If the agent processed only those, its
+/// clocks would lag behind the cluster. Its own events would then get old timestamps, and other members would drop
+/// them.
 const NEWEST_FIRST_THRESHOLD: usize = 64 * 1024;
 /// Approximate memory that a queued datagram occupies in addition to its content, in bytes.
 const OVERHEAD: usize = 96;

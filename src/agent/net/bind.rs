@@ -47,8 +47,8 @@ impl Endpoints {
         if self.bind.ip().is_unspecified() { self.advertise } else { self.bind }
     }
 
-    /// Returns the endpoints to use after the host's IP address has changed to `new`. Each endpoint that had the old IP
-    /// address gets the new one. A wildcard bind address, or a different `-advertise` address as with NAT, is kept.
+    /// Returns a copy in which the host's old IP address is replaced by `new`. Other addresses stay the same, such as a
+    /// wildcard bind address or the advertised address of a NAT gateway.
     pub(crate) fn moved_to(&self, new: &InterfaceAddr) -> Endpoints {
         let old = self.host_address().ip();
         let replace =

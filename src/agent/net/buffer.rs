@@ -1,9 +1,9 @@
 //! Receive buffer for messages that arrive in several parts. Its memory returns to the system as soon as the buffer is
 //! dropped.
 //!
-//! Large buffers are memory-mapped instead of allocated on the heap. When a program frees a large heap allocation,
-//! glibc raises its thresholds for returning memory to the system, and from then on keeps up to twice that size in the
-//! heap of each thread.
+//! Large buffers use `mmap` instead of the heap, to keep the process small. Freeing a large heap block makes glibc
+//! raise its trim threshold. From then on, each thread could hold on to free memory of up to twice the size of that
+//! block.
 
 use memmap2::MmapMut;
 use std::io;

@@ -80,9 +80,9 @@ impl DatagramSender {
         let addr = to.addr;
         let socket = self.socket.read().unwrap_or_else(PoisonError::into_inner).clone();
         let socket = socket.ok_or(io::ErrorKind::NotConnected)?;
-        // Drop datagrams for a member that may be down if the send buffer is half full. Datagrams for a dead host stay
-        // in the buffer for seconds while the kernel waits for an ARP reply, and would crowd out those for live
-        // members.
+        // A datagram for a dead host occupies the send buffer for seconds, while the kernel waits for an ARP reply.
+        // Many such datagrams would leave no room for live members. So once the buffer is half full, drop datagrams for
+        // members that may be down.
         if to.may_be_down && is_send_buffer_half_full(&socket) {
             counters::DATAGRAMS_UNSENT.inc();
             return Ok(());

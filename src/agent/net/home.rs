@@ -32,7 +32,7 @@ use std::net::IpAddr;
 pub(crate) struct Home {
     addr: InterfaceAddr,
     standing: Standing,
-    /// Address that the agent was advertising when it last received a ping that confirmed its reachability.
+    /// Most recent address of this agent that a ping from another member has shown to work.
     reached_at: Option<IpAddr>,
 }
 
@@ -40,11 +40,12 @@ pub(crate) struct Home {
 enum Standing {
     /// The agent's preferred (home) address may still be replaced by a better one, for example during boot.
     Provisional,
-    /// The agent's preferred (home) address is fixed, but no ping has proved that members can reach it. The address
-    /// becomes fixed when it gets a default route, or when a ping arrives whose destination address is uncertain.
+    /// The agent has settled on its preferred (home) address, but has no proof that members can reach it. Either the
+    /// address has a default route, or a ping has arrived that may have been sent to another address of this host.
     Final,
-    /// Members can reach the agent's preferred (home) address. A ping proves this if the socket is bound to that
-    /// address, or if the kernel uses that address as the source of traffic to other members.
+    /// A ping has proved that members can reach the agent's preferred (home) address. A wildcard socket receives pings
+    /// for all of the host's addresses. A ping is therefore proof only if the socket is bound to the home address, or
+    /// if the kernel sends to other members from that address.
     Proven,
 }
 
@@ -101,13 +102,13 @@ impl Home {
         self.addr.ip
     }
 
-    /// Records that a ping arrived while the agent was advertising `current`, as evidence that this address works.
+    /// Records a received ping as evidence that the advertised address, `current`, works.
     ///
-    /// A socket that is bound to the wildcard address also receives pings for the host's other addresses. The ping is
-    /// therefore ignored in two cases:
+    /// A wildcard socket receives pings for all of the host's addresses. The ping is ignored in two cases, in which it
+    /// was probably sent to a different address:
     ///
     /// * `current` has no route to other hosts.
-    /// * `current` is only a fallback, and the host still has the address at which the agent was last pinged.
+    /// * `current` is a fallback address, and the host also has another address at which it was pinged last time.
     pub(crate) fn record_ping(&mut self, current: &InterfaceAddr, around: &Surroundings) {
         let is_previous = |it: &InterfaceAddr| it.up && it.ip != current.ip && self.was_reached_at(it.ip);
         if current.ip != self.addr.ip && around.host.addrs.iter().any(is_previous) {
@@ -159,9 +160,9 @@ impl Home {
         })
     }
 
-    /// Returns whether `addr` is on the interface of the agent's preferred (home) address, provided that pings have
-    /// proved that address reachable. An identical IP address also matches, because a VPN interface can be recreated
-    /// under another name.
+    /// Returns whether `addr` is on a link that is known to work: the interface on which members have pinged the
+    /// agent's preferred (home) address. The home IP address matches on any interface, because a VPN may recreate its
+    /// interface under another name.
     fn is_on_proven_link(&self, addr: &InterfaceAddr) -> bool {
         self.standing == Standing::Proven
             && (addr.interface == self.addr.interface || addr.ip == self.addr.ip)
@@ -171,9 +172,9 @@ impl Home {
         if addr.is_tunnel {
             return self.is_on_proven_link(addr) && around.is_source(addr);
         }
-        // Accept the address that the kernel currently uses to reach members. Also accept an address at which members
-        // have reached the agent before, if it still has a route. The kernel may prefer another address only because
-        // the members have moved to a backup network, or because its best default route goes through NAT.
+        // An address is usable if the kernel sends to other members from it. An address that members have pinged before
+        // is also usable, as long as it has a route. The kernel's choice can be misleading: for example, it may prefer
+        // a default route that goes through NAT, or follow members that have moved to a backup network.
         let has_worked =
             self.was_reached_at(addr.ip) || self.standing == Standing::Proven && addr.ip == self.addr.ip;
         around.is_source(addr) || has_worked && around.leads_to_other_hosts(addr)
@@ -184,8 +185,8 @@ impl Home {
         if let Some(better) = candidates.iter().find(|it| around.is_clearly_better(it, &self.addr)) {
             self.addr = (*better).clone();
         }
-        // Stop looking for a better address once this one has a default route. If the search went on, a temporary
-        // outage would remove that route, and a backup link would become the preferred address for good.
+        // Once the address has a default route, make the choice final. Otherwise a brief outage of that route would
+        // make a backup link look better, and the agent would keep the backup address permanently.
         if self.addr.ip.is_ipv6() == around.wildcard.is_ipv6() && around.has_default_route(&self.addr) {
             self.standing = Standing::Final;
         }

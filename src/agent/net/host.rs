@@ -46,8 +46,8 @@ impl Host {
                 interface: i.name,
             })
             .collect();
-        // The files in `/sys` and `/proc` exist only on Linux. On other systems, no interface is preferred, and an
-        // interface without addresses is reported as missing.
+        // These files in `/sys` and `/proc` exist only on Linux. Elsewhere, both lists stay empty. The address is then
+        // chosen without regard to default routes, and an interface that has no address appears not to exist.
         let interfaces = std::fs::read_dir("/sys/class/net")
             .map(|entries| entries.flatten().map(|e| e.file_name().to_string_lossy().into_owned()).collect())
             .unwrap_or_default();

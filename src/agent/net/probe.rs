@@ -112,8 +112,9 @@ impl Actor for ProbeActor {
 impl ProbeActor {
     /// Returns the time of this thread's next timer.
     ///
-    /// Also updates `delays_broadcasts`. While that flag is set, other threads queue broadcasts without waking this
-    /// thread. The caller must therefore check the channel after this call, in case the flag has just been cleared.
+    /// Also updates the flag `delays_broadcasts`, which lets other threads queue broadcasts without waking this thread.
+    /// If this call clears the flag, such broadcasts may already be waiting. The caller must therefore check the
+    /// channel before it sleeps.
     fn schedule_tick(&mut self) -> Moment {
         let members = &self.shared.table.read().members;
         let delays_broadcasts = self.datagram_protocol.disseminator.delays_new_broadcasts(members);

@@ -144,11 +144,12 @@ fn query_candidate_names(
     error.map_or(Ok(Vec::new()), Err)
 }
 
-/// Queries one name server after the other until one replies. Later queries of the same lookup begin with the server
-/// that has replied, so that a lookup waits only once for a server that is down.
+/// Queries the name servers in turn until one replies. That server is tried first for the rest of the lookup, so that a
+/// dead server causes only one timeout.
 ///
-/// A name without a dot counts as denied if all servers reply with an error code, because systemd-resolved refuses such
-/// names. This needs a search domain, whose queries still reveal an outage of the name servers.
+/// systemd-resolved replies to a name without a dot, such as `db`, with an error code. If all servers do that, the name
+/// is treated as nonexistent. This applies only if there is a search domain: the query for `db.example.com` then still
+/// reports a real server failure.
 fn query_servers(
     conf: &mut ResolvConf,
     name: &str,

@@ -60,8 +60,8 @@ pub(crate) struct Stream {
     reader: stream::StreamReader,
     /// Wire format (native or HashiCorp's) for outgoing messages. A reply uses the same format as the request.
     dialect: Option<Dialect>,
-    /// Selects the framing of the next incoming message. The first message on an accepted connection may start with a
-    /// label header, and is read as `Opener`. All other messages have no such header, and are read as `Acceptor`.
+    /// Framing of the next incoming message. `Opener` allows a label header, which only the first message of an inbound
+    /// connection can have. All other messages use `Acceptor`, which has no such header.
     reads_from: Side,
     /// Address of the other side.
     pub(crate) peer: SocketAddr,
@@ -291,9 +291,9 @@ impl Stream {
         );
         // Reply in the same wire format as the first message from the peer.
         self.dialect = self.dialect.or(self.reader.dialect());
-        // Do not compress the reply if all members in the peer's state support delta sync. Such a peer sends a
-        // push/pull only to join, and the reply contains just a few members. Compressing these small replies would take
-        // a quarter of this thread's time when hundreds of members join.
+        // Skip compression if the peer lists only members that support delta sync. Such a peer uses push/pull only to
+        // join, and gets a short reply with a few members. When hundreds of members join, compressing those replies
+        // would take a quarter of this thread's time.
         if let Ok(Some(StreamMessage::PushPull(state))) = &read {
             self.options.compress &= !state.rows.iter().all(|row| row.versions.supports_delta_sync());
         }

@@ -39,8 +39,8 @@ pub(crate) const LISTENER: Token = Token(0);
 pub(crate) const WAKER: Token = Token(1);
 const FIRST_STREAM: usize = 2;
 
-/// Maximum number of outbound streams. Half of them are reserved for joins and for members that have answered a ping.
-/// An attacker who gossips fake members therefore cannot tie up all streams.
+/// Maximum number of outbound streams. An attacker could gossip fake members to tie up all streams with connections
+/// that hang. Half of the streams are therefore reserved for joins and for members that have answered a ping.
 pub(crate) const MAX_OUTBOUND: usize = 128;
 /// Maximum number of outbound streams per host. Joins are exempt from this limit.
 const MAX_OUTBOUND_PER_HOST: usize = 32;
@@ -345,8 +345,8 @@ impl SyncActor {
             let why = StreamFailure::Broken("too many outbound streams at once".into());
             return self.report_stream_failure(state, addr, &why);
         }
-        // An agent that advertises a loopback address is meant to stay local. Refuse to connect to other hosts, even if
-        // the seeds or the snapshot list them, because a sync would bring in their events.
+        // An agent that advertises a loopback address is meant to be isolated from other hosts. Its seeds or its
+        // snapshot may still list such hosts. Refuse to connect to them, because a sync would import their events.
         let own = self.shared.table.read().members.local_row().addr;
         if let Err(why) = check_is_reachable_from(own, addr) {
             return self.report_stream_failure(state, addr, &StreamFailure::Broken(why.to_string().into()));
@@ -491,8 +491,8 @@ impl SyncActor {
 
     fn remove_stream(&mut self, token: Token) -> Option<(Stream, StreamState)> {
         let (mut stream, state) = self.streams.remove(&token)?;
-        // Clean up after every inbound stream, because its current state does not show whether it was used for a delta
-        // sync.
+        // An inbound stream may have started a delta sync, or be queued for a sync. `state` does not always show this,
+        // so do the cleanup for every inbound stream.
         if state.is_inbound() {
             self.stream_protocol.handle_stream_closed(StreamId(token.0));
             self.pending_syncs.retain(|sync| sync.inbound_stream() != Some(StreamId(token.0)));

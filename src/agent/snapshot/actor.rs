@@ -10,11 +10,11 @@ use crate::telemetry::{RateLimit, counters, metrics, unwritten};
 use std::io;
 use std::time::Duration;
 
-/// Extra bytes that the file may grow before it is compacted: the threshold is `2 * state size + SLACK_BYTES`. The
-/// manual promises at most 64 KiB extra, which leaves 4 KiB for the write that crosses the threshold.
+/// The file is compacted when it exceeds `2 * state size + SLACK_BYTES`. The manual promises a slack of at most 64 KiB.
+/// This value is 4 KiB lower, to leave room for the last write before the compaction.
 const SLACK_BYTES: u64 = 60 * 1024;
-/// Delay after a write until the size of the state is measured again. The compaction threshold depends on that size, so
-/// a stale value would postpone compaction after the state has shrunk.
+/// Delay after a write until the size of the in-memory state is measured again. The file is compacted when it is much
+/// larger than the state. Without a new measurement, the file would stay large after the state has shrunk.
 const MEASUREMENT_DELAY: Duration = Duration::from_secs(5);
 /// Interval between attempts to rewrite the file after a disk error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ pub(super) struct SnapshotActor {
     state_size: u64,
     pub(super) measure_at: Moment,
     warning_limit: RateLimit<()>,
-    /// Whether a disk error has been logged, so that the recovery has to be logged too.
+    /// Whether a disk error has been logged. If so, the next successful rewrite logs that the file has recovered.
     is_reported: bool,
     /// Whether a write has failed for lack of space since the file was last replaced.
     lacks_space: bool,
@@ -54,8 +54,8 @@ impl Actor for SnapshotActor {
             if stopping {
                 self.changes.lock().record_stop();
             }
-            // Read `has_left` before writing. If it is true, the `leave` line is then certain to be written before the
-            // fsync below.
+            // Read `has_left` before writing. In the opposite order, the agent could leave between the two calls, and
+            // the fsync below would run before the `leave` line is in the file.
             let has_left = self.changes.lock().state().has_left();
             self.write_changes();
             if stopping || has_left && !is_leave_synced {
@@ -114,8 +114,9 @@ impl SnapshotActor {
         if self.is_too_large() || self.file.needs_replacement() {
             self.replace_file();
         }
-        // If the disk is full, overwrite the file in place immediately. An event handler may restart the agent before
-        // the next attempt to replace the file, and the unwritten changes would then be lost.
+        // On a full disk, replacing the file fails, and the next attempt is seconds away. If an event handler restarted
+        // the agent in that time, the unwritten changes would be lost. So overwrite the existing file now, which needs
+        // no free space.
         if self.lacks_space && (!self.file.is_open() || self.is_too_large()) {
             self.overwrite_file();
         }
@@ -141,7 +142,8 @@ impl SnapshotActor {
             return;
         }
         let content = self.changes.lock().state_to_compact(start).to_bytes();
-        // Do not attempt a write that cannot fit. It would wear the flash memory, and fill the disk for a moment.
+        // If the disk is still too full for the new file, do not try to write it. The failed write would needlessly
+        // wear out flash storage, and would briefly use up the remaining space.
         if self.lacks_space && self.file.lacks_room_for(content.len() as u64) {
             return self.handle_disk_error(&rustix::io::Errno::NOSPC.into());
         }

@@ -157,12 +157,14 @@ impl SnapshotFile {
             }
             Err(e) => {
                 match &self.writer {
-                    // After an error, the path may refer to the old or the new file. Both are complete.
+                    // The error may have occurred before or after the new file was renamed into place. Either file is
+                    // complete, so reopen the path and keep appending.
                     Writer::Appending(_) => {
                         self.writer = open(&self.path).map_or(Writer::Closed, Writer::Appending)
                     }
-                    // In a read-only directory, the replacement falls back to truncating and rewriting the file itself.
-                    // If that has changed the file's length, the padding that was reserved for new lines may be gone.
+                    // In a read-only directory, `replace_and_open` cannot create a new file, so it truncates and
+                    // rewrites the existing one. A failure can then destroy the space that was reserved for new lines.
+                    // If the length has changed, stop writing to the file.
                     Writer::Padded(file) if !file.has_original_length() => self.close(),
                     Writer::Padded(_) | Writer::Closed => {}
                 }

@@ -1,12 +1,11 @@
 //! A snapshot file on a full disk. The file is overwritten in place, within the blocks that it already has.
 //!
-//! The file stays longer than its content, because another process could take any block that is freed. Comment lines
-//! pad the unused space, and new lines overwrite this padding.
+//! When the content shrinks, the file keeps its length, because another process could take any block that is freed. The
+//! unused space is padded with comment lines, and new lines overwrite this padding.
 //!
-//! A crash during the overwrite can leave the start of the new content followed by the rest of the old content. Some
-//! handled events may then be missing from both parts, and would run again. To prevent this, the content begins with a
-//! *guard* line, which marks all events up to the latest handled one as handled. The guard line is disabled once the
-//! write is complete.
+//! A crash during the overwrite leaves a mix of new and old content. The record that an event was handled may be lost,
+//! and its handler would run again. To prevent this, the first line is a *guard*: it marks all events up to the latest
+//! handled one as handled. The guard is commented out once the write is complete.
 
 use crate::node::snapshot::{ClockKind, Line, SnapshotState};
 use crate::system::links;
@@ -23,15 +22,16 @@ const PADDING_LINE_BYTES: usize = 128;
 const MIN_PADDING: &[u8] = b"#\n";
 /// Maximum size of the padding, in bytes. A longer file is truncated, which frees the space for other programs.
 const MAX_PADDING_BYTES: usize = 32 * 1024;
-/// Bytes that comment out the first line of the file after a successful overwrite. That line keeps old events from
-/// running again if the overwrite is interrupted, and is not needed afterwards.
+/// Bytes that comment out the first line of the file, the guard. If a crash interrupts an overwrite, the guard keeps
+/// handled events from running again. After a complete overwrite, it is no longer needed.
 const DISABLED_GUARD: &[u8] = b"##";
 
 /// How much of the snapshot state fits into the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
     Everything,
-    /// Only the essential part of the state. See [`SnapshotState::reduce_to_fit`].
+    /// Only the clocks and other essential records, and as many member addresses as fit. See
+    /// [`SnapshotState::reduce_to_fit`].
     Minimum,
 }
 
@@ -67,9 +67,9 @@ impl PaddedFile {
 
     /// Overwrites the whole file with the state. If the full state does not fit, writes only its essential part.
     pub(super) fn overwrite(&mut self, state: &SnapshotState) -> io::Result<Extent> {
-        // A crash during this write could lose the records of handled events, which would then run again. The file
-        // therefore starts with a guard line that marks all events up to the latest handled one as handled. The second
-        // line is a clock, so that even a damaged file is recognized as a snapshot.
+        // A crash during this write can destroy the list of handled events, and their handlers would run again. So the
+        // first line summarizes that list: "all events before this Lamport time are handled". The second line is a
+        // standard clock record, by which even a damaged file is recognized as a snapshot.
         let guard = Line::HandledBefore(state.floor_above_handled());
         let mut text =
             [guard.to_bytes(), Line::Clock(ClockKind::Query, state.clocks().query).to_bytes()].concat();
@@ -94,8 +94,8 @@ impl PaddedFile {
         self.file.write_all_at(&text, 0)?;
         self.file.set_len(self.length())?;
         self.file.write_all_at(DISABLED_GUARD, 0)?;
-        // If members had to be left out, disable appending, so that each later change rewrites the whole file. An
-        // appended line could wrongly declare the shortened member list complete.
+        // If the state did not fit, members are missing from the file. Appending is then unsafe, because a later line
+        // could mark the member list as complete. Treat the file as full, so that the next change rewrites it.
         self.content_end = if extent == Extent::Everything { content_end } else { self.length };
         Ok(extent)
     }

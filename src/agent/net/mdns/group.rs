@@ -36,8 +36,8 @@ pub(super) struct Interface {
 #[derive(Debug)]
 pub(super) struct MulticastGroup {
     socket: UdpSocket,
-    /// Second socket, on an ephemeral port, which also sends every query. It is needed because HashiCorp's agents reply
-    /// by unicast. Port 5353 is shared with other programs, and one of them could receive the reply instead.
+    /// Second socket, on an ephemeral port, from which every query is also sent. HashiCorp's agents reply by unicast to
+    /// the query's source port. A reply to port 5353 could go to another program that shares that port, such as Avahi.
     ephemeral_socket: UdpSocket,
     addr: SocketAddr,
     /// Interfaces on which this process has joined the group.
@@ -113,8 +113,9 @@ impl MulticastGroup {
         }
     }
 
-    /// Returns whether a client is in a network where this agent is announced, or `None` if the networks are unknown.
-    /// Clients in other networks get no reply, because their source address may be forged (RFC 6762, section 11).
+    /// Returns whether `client` is in one of the local subnets on which this agent announces itself, or `None` if the
+    /// subnets are unknown. A query from elsewhere gets no reply, because its source address may be forged (RFC 6762,
+    /// section 11).
     pub(super) fn is_in_own_network(&self, client: IpAddr) -> Option<bool> {
         let home = || self.joined.iter().filter(|interface| interface.is_own_network);
         let networks = || home().flat_map(|interface| &interface.networks);

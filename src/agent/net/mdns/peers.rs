@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum number of stored peer addresses. When the list is full, a new address evicts one that is waiting for a
-/// retry. If there is none, the new address is dropped. Dropping is harmless, because joining one member is enough to
-/// find the whole cluster.
+/// Maximum number of stored peer addresses. When the list is full, a new address replaces one that has already been
+/// tried. If none has been tried yet, the new address is dropped. This is harmless, because joining one member is
+/// enough to find the whole cluster.
 const MAX_PEERS: usize = 256;
 /// Maximum number of addresses in one join.
 const MAX_BATCH: usize = 16;
@@ -55,8 +55,8 @@ impl Peers {
 
     /// Returns the discovered addresses that are due for a join attempt.
     ///
-    /// Forgets the addresses of existing members, which need no retries. If such a member fails, the membership
-    /// protocol reconnects to it. If it restarts, it announces itself again.
+    /// Also removes the addresses of agents that are already members. They will not be needed again: the membership
+    /// protocol reconnects to a failed member, and a restarted agent sends a new announcement.
     pub(super) fn take_due_addresses(
         &mut self,
         now: Moment,
@@ -67,8 +67,8 @@ impl Peers {
         }
         self.known.retain(|addr, _| !is_member(*addr));
         let mut due: Vec<_> = self.known.iter_mut().filter(|(_, at)| **at <= now).collect();
-        // Try the longest-waiting addresses first. Joins are rate-limited, so retries could otherwise starve some
-        // addresses.
+        // Only one batch of addresses is joined at a time. Take those that have waited longest, so that repeated
+        // retries of some addresses cannot starve the others.
         compact::sort_by_key(&mut due, |(_, at)| **at);
         let batch: Vec<SocketAddr> = due
             .into_iter()

@@ -15,15 +15,15 @@ use std::time::Duration;
 
 /// Maximum number of inbound streams (memberlist's `maxPushPullRequests`).
 const MAX_INBOUND: usize = 128;
-/// Time after which a stream without any received data may be closed if other connections are waiting. The side that
-/// connects sends first, so its data should arrive immediately after the connection.
+/// Time that a peer gets to send its first byte while all inbound slots are in use. After that, its stream may be
+/// closed to make room. The time is short, because a real member sends its request right after connecting.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(50);
-/// Time after which a stream without a complete first message may be closed if other connections are waiting. With this
-/// timeout, a thousand stalled connections are cleared in about four seconds, before the connection attempts of other
-/// members time out.
+/// Time that a peer gets to complete its first message while all inbound slots are in use. After that, its stream may
+/// be closed to make room. At this rate, a queue of a thousand stalled connections clears in about four seconds, so
+/// real members that wait behind them do not time out.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time without progress after which a stream that has delivered its first message may be closed, if other connections
-/// are waiting. It is longer than the scheduling delays on a busy host.
+/// Time for which an established exchange may be idle while all inbound slots are in use. After that, its stream may be
+/// closed to make room. The time is long enough for a peer that is merely slow because its host is busy.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which any inbound stream may be closed if other connections are waiting. A sync normally takes much less.
 const MAX_INBOUND_DURATION: Duration = Duration::from_secs(4);
@@ -71,8 +71,8 @@ impl SyncActor {
         self.streams.values().filter(|(_, state)| state.is_inbound()).count() >= MAX_INBOUND
     }
 
-    /// Makes room for a new connection if the limit of inbound streams is reached. Closes the stream that was the first
-    /// to become eligible for eviction.
+    /// Closes one idle or slow inbound stream if all slots are in use, to make room for a new connection. Picks the
+    /// stream whose timeout expired first.
     fn evict_stream_if_full(&mut self) {
         if self.is_inbound_limit_reached()
             && let Some((_, token)) = self.next_stream_to_evict()

@@ -63,8 +63,9 @@ impl SyncActor {
         mut targets: Vec<JoinTarget>,
         mut errors: Vec<String>,
     ) {
-        // If the agent was asked to join only itself, mark these seeds as its own addresses right away. The periodic
-        // seed lookup would do so too, but up to 30 seconds later.
+        // All addresses in the request point to this agent itself, as on a cluster's only seed host. Record that now,
+        // so that the agent does not expect to find other members there. The periodic DNS lookup of the seeds would
+        // take up to 30 seconds to notice.
         if errors.is_empty() && self.are_own_targets(&targets) {
             request.addrs.iter().for_each(|seed| self.stream_protocol.seeds.set_is_own(seed, true));
             self.publish_seeds();

@@ -38,8 +38,8 @@ impl SyncActor {
         self.streams.values().map(due).min().unwrap_or(Moment::NEVER)
     }
 
-    /// Starts the waiting syncs for which there is enough memory. Syncs that are queued in the meantime wait for the
-    /// next call.
+    /// Starts the queued syncs for which there is enough memory. To bound the work, one call starts at most as many
+    /// syncs as were queued when it began.
     pub(super) fn start_pending_syncs(&mut self) {
         for _ in 0..self.pending_syncs.len() {
             let Some(sync) = self.next_startable_sync().and_then(|at| self.pending_syncs.remove(at)) else {
@@ -58,7 +58,8 @@ impl SyncActor {
         }
         let buffered: usize = self.streams.values().map(|(stream, _)| stream.send_buffer_usage().0).sum();
         let full_state_size = self.shared.table.read().members.push_pull_size();
-        // If no other data is waiting to be sent, the full push/pull state may be sent whatever its size.
+        // If all send buffers are empty, allow the push/pull even if its state exceeds the limit. Otherwise it could
+        // never start.
         let full_state_fits = buffered == 0
             || full_state_size
                 <= MAX_UNSENT_BYTES.saturating_sub(buffered + self.shared.user_events.memory_size());
