@@ -68,9 +68,9 @@ fn resolve_address(option: &str, text: &str, default_port: u16) -> Result<Socket
     let invalid = |why: Problem| problem!("Invalid {option} address: {why}");
     let HostPort { host, port } = HostPort::parse(text, default_port).map_err(invalid)?;
     let unresolved = |reason: String| invalid(problem!("cannot resolve '{host}': {reason}"));
-    // Resolve this host's own name with the C library only, without the usual `getent` fallback. While DNS is down,
-    // `getent` returns an arbitrary local address for this name (through the NSS module `myhostname`). The agent would
-    // then keep using that address, even if it is a public one.
+    // If the C library cannot resolve a name, the agent normally tries `getent`. Skip that fallback for this host's own
+    // name. During a DNS outage, `getent` would return an arbitrary local address for it (from the NSS module
+    // `myhostname`). The agent would keep using that address, which may be a public one.
     let found = if is_own_host_name(&host) {
         let advice = "If no name server has this name, add it to /etc/hosts, or use an IP address";
         ask_c_library(&host, port).map_err(|e| unresolved(format!("{e}. {advice}")))?
@@ -103,8 +103,8 @@ pub(crate) fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
     }
 }
 
-/// Resolves a host name with the C library's resolver. A numeric host that is not a valid IP address is rejected first,
-/// because the resolver would interpret it in surprising ways.
+/// Resolves a host name with the C library's resolver. Unusual numeric forms are rejected first, because the resolver
+/// would read `010` as 8, or `2130706433` as 127.0.0.1.
 fn ask_c_library(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if !is_valid_host(host) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, invalid_host_error(host)));

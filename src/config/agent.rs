@@ -146,8 +146,8 @@ agent_config! {
         mdns as "mdns.interface": MdnsConfig = read_mdns_config(raw)?;
         /// Target time for detecting that an unresponsive member has failed. `None` selects the profile's default.
         detection_time: Option<Duration>;
-        /// Time after which a member whose host refuses connections is declared failed, because its agent has probably
-        /// crashed. Zero disables this fast path. `None` derives the time from `detection_time`.
+        /// Shortened failure timeout for a member whose host refuses connections, which suggests that its agent has
+        /// crashed. Zero disables this shortcut. `None` derives the timeout from `detection_time`.
         crash_patience: Option<Duration>;
         /// Time between attempts to reconnect to a failed member.
         reconnect_interval: Duration;

@@ -108,8 +108,9 @@ fn build_check(name: &Text, method: CheckMethod, values: &ObjectValues<'_>) -> R
     })
 }
 
-/// Returns the checks from files and flags. If two checks have the same name, the last one wins. Each check publishes
-/// its result as a tag, so this fails if those tags and the configured tags together exceed the size limit.
+/// Returns the checks from files and flags. If two checks have the same name, the last one wins.
+///
+/// Each check adds a tag with its result to the member. Fails if the member's tags could then exceed their size limit.
 pub(super) fn read_checks(raw: &mut RawConfig, tags: &Tags) -> Result<Vec<Check>, Problem> {
     raw.warn_about_replaced_entries("checks", "check");
     let mut checks = BTreeMap::new();

@@ -43,8 +43,9 @@ impl AgentConfig {
         self.keys != KeySource::None && self.encrypt_verify_incoming
     }
 
-    /// Returns whether the agent gossips on a loopback address. With a wildcard `bind`, `interface: lo` implies such an
-    /// address. With a specific `bind`, only that address matters, because `lo` can also have routable addresses.
+    /// Returns whether the agent gossips on a loopback address. Either `bind` is such an address, or `bind` is a
+    /// wildcard and `interface` is `lo`. The interface alone is not enough, because `bind` could name a routable
+    /// address on `lo`.
     pub(crate) fn is_gossip_local(&self) -> bool {
         let ip = self.bind.ip();
         ip.is_loopback() || ip.is_unspecified() && self.interface.as_deref() == Some("lo")

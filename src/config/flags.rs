@@ -146,8 +146,9 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
     while !command.options.is_empty()
         && let Some(argument) = arguments.next()
     {
-        // `--` ends the flags, and the rest are positional arguments. If the command takes no positional arguments, the
-        // rest were probably meant as flags. They then fall through to the check for misplaced flags below.
+        // After `--`, all arguments are positional. The exception is a command without positional arguments: in
+        // `serf agent -- -node a`, the user probably meant `-node` as a flag. `reject_misplaced_flags` reports that
+        // case below.
         if argument == "--" && command.operands != Operands::None {
             flags.rest.extend(arguments);
             return Ok(Parsed::Run(Flags { has_terminator: true, ..flags }));
@@ -156,8 +157,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
             argument.as_bytes().strip_prefix(b"-").filter(|body| ![&b""[..], b"-"].contains(body))
         else {
             flags.rest.push(argument);
-            // If the positional argument is a keyword rather than free text, flags may follow it, as in `serf
-            // maintenance on -force`.
+            // Flags normally end at the first positional argument. Commands that take a fixed keyword also accept flags
+            // after it, as in `serf maintenance on -force`.
             if matches!(command.operands, Operands::Words(_)) {
                 continue;
             }
@@ -187,8 +188,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
             None if option.kind == SettingKind::Switch => "true".into(),
             None => arguments.next().ok_or_else(|| format!("flag -{name} needs a value"))?,
         };
-        // Text copied from a document may contain no-break spaces. The shell does not split arguments at them, so this
-        // value may contain the next flag.
+        // Check whether the value has swallowed the next flag. This happens with commands pasted from a document that
+        // uses no-break spaces, because the shell does not split arguments at them.
         let text = value.to_lossy();
         let mut words = text.split(|c: char| c.is_whitespace() && !c.is_ascii());
         if inline.is_some() {
@@ -207,8 +208,8 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
     Ok(Parsed::Run(flags))
 }
 
-/// Returns an error if a flag follows a positional argument, because the flag would be ignored there. If the command
-/// takes positional arguments, they may start with a dash, unless they match one of the command's flags.
+/// Returns an error if a flag follows a positional argument, where the flag would be silently ignored. A word such as
+/// `-5` is still a valid positional argument, because it does not name one of the command's flags.
 fn reject_misplaced_flags(command: &CommandSpec, words: &[Text]) -> Result<(), Problem> {
     if matches!(command.operands, Operands::Ignored | Operands::Words(_)) {
         return Ok(());
@@ -258,8 +259,8 @@ fn unknown_flag_error(word: &Text) -> Problem {
 fn parse_value(option: &OptionSpec, text: Text) -> Result<Text, Problem> {
     let shown = text.to_lossy();
     let (value, expected) = match option.kind.syntax() {
-        // Reject an encryption key here. Because of its trailing `=`, it would be parsed as a tag name, and tags are
-        // public.
+        // Reject an encryption key that was passed as `name=value` by mistake. A base64 key ends in `=`, so it would be
+        // accepted as a tag name and published to the whole cluster.
         Syntax::Pair if KeyText::parse(&shown).is_ok() => return Err(STRAY_KEY.into()),
         Syntax::Text | Syntax::Pair => return Ok(text),
         // These are the values that Go's `strconv.ParseBool` accepts.

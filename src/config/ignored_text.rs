@@ -4,7 +4,8 @@
 use super::options::settings;
 use crate::model::{FNV_START, fnv1a};
 
-/// Settings that are dangerous to ignore, because a service or a floating address would become unavailable.
+/// Settings that must not be ignored unnoticed. They define health checks and leader elections, on which services and
+/// floating IP addresses depend.
 const VITAL_KEYS: [&str; 2] = ["checks", "leader"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,9 +15,10 @@ pub(crate) struct IgnoredText {
     /// Hash of the text without whitespace. It lets a reload recognise the same text even if it was moved or
     /// reindented.
     pub(crate) fingerprint: u64,
-    /// Whether the text is or contains the key `checks` or `leader`.
+    /// Whether the ignored text defines health checks or leader elections (the keys `checks` and `leader`).
     pub(crate) is_vital: bool,
-    /// First known setting in the ignored text after the JSON object, if any.
+    /// First valid setting name that appears after the end of the JSON object. Such a name suggests that an extra `}`
+    /// has closed the object too early.
     pub(crate) cut_off_setting: Option<&'static str>,
 }
 

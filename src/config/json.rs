@@ -201,8 +201,8 @@ impl<'a> JsonReader<'a, '_> {
                     let place = || shorten_for_message(&format!("{key}.{name}"));
                     let text = text.ok_or_else(|| self.type_error(place(), item, false, &expected))?;
                     if option.kind.object_example().is_some() {
-                        // Parse the nested object only to warn about repeated keys. Its values are read later, when
-                        // line numbers are no longer available for a warning.
+                        // Parse the nested object now and discard the result, just to warn about repeated keys. The
+                        // warning needs line numbers, which are no longer known when the values are read later.
                         self.object_entries(&place(), item.get())?;
                     }
                     self.push_value(option, item, Some(name.into()), text);

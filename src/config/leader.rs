@@ -74,7 +74,7 @@ fn parse_addresses(values: &ObjectValues<'_>) -> Result<Option<AddressConfig>, P
         if address.prefix_len < 8 {
             return Err(problem!("address: '{text}' has a prefix that is too short (expected /8 or longer)"));
         }
-        // Within one election, each IP address must be unique, even a link-local address on different interfaces.
+        // Reject an IP address that is listed twice in this election, even if the entries name different interfaces.
         if addresses.iter().any(|known: &Network| known.ip == address.ip) {
             return Err(problem!("address: {} is configured twice", address.ip));
         }
@@ -134,9 +134,9 @@ fn parse_election(name: &Text, json: &[u8], checks: &[Check]) -> Result<Election
         _ => Ok(optional_script(key)?.unwrap_or_default().into()),
     };
     let second = Duration::from_secs(1);
-    // `stop_time` is the time that a leader gets to step down. A leader without a `stop` script only has to remove its
-    // floating address, which is instant, so the default is zero. In that case, `spare_time` adds a small margin, so
-    // that a short pause of the leader does not cost it the address.
+    // `stop_time` is the time that a leader gets to step down. It defaults to zero if the leader has no `stop` script
+    // and only removes its floating IP address, which is instant. The failover would then be so fast that a brief pause
+    // of the leader could trigger it. `spare_time` adds a small margin against that.
     let needs_no_time = address.is_some() && script("stop")?.is_empty();
     let default_stop_time = if needs_no_time { Duration::ZERO } else { second };
     let stop_time = values.duration_or_default("stop_time", default_stop_time, Duration::ZERO)?;
@@ -194,8 +194,10 @@ fn find_repeated_address(elections: &[ElectionConfig]) -> Option<IpAddr> {
     None
 }
 
-/// Returns the elections from the configuration files. If two have the same name, the last one wins. Elections and
-/// checks publish tags, so this fails if those tags and the configured tags together exceed the size limit.
+/// Returns the elections from the configuration files. If two have the same name, the last one wins.
+///
+/// Each election and each check adds a tag to the member. Fails if the member's tags could then exceed their size
+/// limit.
 pub(super) fn read_elections(
     raw: &mut RawConfig,
     tags: &Tags,

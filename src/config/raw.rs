@@ -96,8 +96,8 @@ impl RawConfig {
                 self.push_value(option, Value { name: None, text, source: ValueSource::Flag(option.name()) });
             }
         }
-        // Always override `enable_compression` from the configuration files, as HashiCorp's Serf does. Compression is
-        // on unless the flag `-disable-compression` is given.
+        // Only the flag `-disable-compression` turns compression off. The value of `enable_compression` in a
+        // configuration file is always overridden here, as in HashiCorp's Serf.
         let flag = "disable-compression";
         let row = const { setting_spec("enable_compression") };
         let text = if flags.is_set_to_true(flag) { "false" } else { "true" };
@@ -136,8 +136,8 @@ pub(super) fn invalid_value_message(row: &OptionSpec, value: &str, expected: &st
 /// Value of a setting whose syntax has been checked. The `reading` module converts it to the setting's type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Value {
-    /// Key of the entry if the setting is a JSON object, for example the tag name in `tags`. `None` for a `name=value`
-    /// flag, where the name is still part of `text`.
+    /// Name of the entry, for settings that are JSON objects. For `"tags": {"role": "web"}`, this is `role`. For the
+    /// flag `-tag role=web`, it is `None`, and `text` holds the whole pair.
     pub(super) name: Option<Text>,
     /// Value as text. Booleans are normalized to `true` or `false`, and numbers to decimal notation.
     pub(super) text: Text,

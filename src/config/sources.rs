@@ -7,9 +7,9 @@ use crate::model::{FNV_START, Problem, Text, fnv1a, problem};
 use std::fmt::Display;
 use std::path::PathBuf;
 
-/// Checksum of the settings in the configuration files. `serf init` compares it with the running agent's checksum to
-/// avoid a needless restart. Command-line flags are excluded, because only the service manager has them. The checksum
-/// includes secret settings, and is not a cryptographic hash.
+/// Checksum of the settings in the configuration files. `serf init` compares it with the running agent's checksum, and
+/// skips the restart if nothing has changed. Flags are left out, because `serf init` cannot see the flags with which
+/// the service was started. Note that secret settings are included, and that the hash is not cryptographic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SettingsChecksum(pub(crate) u64);
 

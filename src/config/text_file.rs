@@ -103,8 +103,9 @@ impl TextFile {
         let room = usize::try_from(metadata.len()).unwrap_or(max_size).min(max_size);
         let mut text =
             Zeroizing::new(Vec::with_capacity(1 + if metadata.is_file() { room } else { max_size }));
-        // Open configuration files normally, because the administrator owns them. Other files, such as the keyring, may
-        // be in a directory where the agent's user can plant symlinks. `links::open` keeps root from following those.
+        // Root may be reading a keyring or tags file from a directory that the agent's user can write to. That user
+        // could plant a symlink to any other file, so `links::open` refuses such links. Configuration files belong to
+        // the administrator, and are opened normally.
         let file =
             if kind == FileKind::Settings { File::open(path) } else { links::open(path, OFlags::RDONLY) };
         // The file may grow in the meantime, so the size is checked again after reading.

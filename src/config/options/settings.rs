@@ -41,8 +41,9 @@ const DETECTION_TIME_RANGE: (Duration, Duration) = (Duration::from_millis(500), 
 const MAX_USER_EVENT_SIZE: i64 = 9 * 1024;
 /// Maximum value of `query_size_limit`, in bytes. Larger messages do not fit into a datagram.
 const MAX_QUERY_SIZE: i64 = 64 * 1024;
-/// Default time after which members that have left or failed are removed from the member list. A short timeout is safe,
-/// because stale messages about a member are recognized even after its removal (`membership/removed_members.rs`).
+/// Default time after which members that have left or failed are removed from the member list. A shorter time is also
+/// safe. The agent keeps a record of removed members, so stale gossip cannot bring them back
+/// (`membership/removed_members.rs`).
 const DEFAULT_TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) const CHECK_CONFIG: Flag<bool> = option(

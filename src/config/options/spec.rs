@@ -196,9 +196,8 @@ impl OptionSpec {
         }
     }
 
-    /// Parses a duration. If the setting has a minimum, a negative duration is accepted, as in HashiCorp's Serf. It is
-    /// returned as 1 ns, which the caller then raises to the minimum. For other settings, a negative duration is an
-    /// error.
+    /// Parses a duration. Negative durations are normally an error. For compatibility with HashiCorp's Serf, a setting
+    /// with a minimum accepts them: this function returns 1 ns, and the caller raises that to the minimum.
     pub(crate) fn parse_duration(&self, text: &str) -> Result<Duration, Problem> {
         match (text.strip_prefix('-'), self.limits) {
             (Some(length), Limits::AtLeast(_)) if !length.starts_with('+') => {
