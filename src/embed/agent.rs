@@ -153,8 +153,10 @@ impl Agent {
         Member::new(&self.handle.members().local_row().to_member())
     }
 
-    /// Returns the estimated round-trip time to the member called `name`. Returns `None` if that member has not been
-    /// probed yet, or if either member is no longer running. Probing all members takes about one second per member.
+    /// Returns the estimated round-trip time to the member called `name`, or `None` if either member has stopped.
+    ///
+    /// The result is also `None` until that member has been probed. About one member is probed per second, so this can
+    /// take a while in a large cluster.
     pub fn round_trip_time(&self, name: &str) -> Option<Duration> {
         let members = self.handle.members();
         members
@@ -297,8 +299,8 @@ impl Agent {
         self.stop_reason().map_or(Ok(()), |reason| Err(Error::Stopped(reason)))
     }
 
-    /// Returns the error for a request that got no reply because the member has stopped. If no stop reason is set yet,
-    /// the thread that handled the request has panicked.
+    /// Returns the error for a request that was dropped without a reply. Normally the member has stopped and recorded
+    /// the reason. If there is no reason yet, the thread that handled the request must have panicked.
     fn stopped_error(&self) -> Error {
         Error::Stopped(self.stop_reason().unwrap_or(StopReason::Panicked))
     }
@@ -314,11 +316,11 @@ impl State {
             // This cannot happen, because `Config` does not limit the number of attempts.
             EndReason::JoinAttemptsExhausted => return,
         };
-        // After a leave, `Agent::leave` stops the threads.
+        // Stop the threads, unless the member has left gracefully. In that case, `Agent::leave` stops them itself.
         if self.stop_reason.set(reason.clone()).is_ok() && reason != StopReason::Left {
             let state = Arc::clone(self);
-            // Stop the member from a new thread, because the current thread is one of those to be joined. If spawning
-            // fails, the member's threads keep running until the `Agent` is dropped.
+            // This code runs on one of the member's threads, which cannot join itself. So stop the member from a new
+            // thread. If spawning fails, the member's threads keep running until the `Agent` is dropped.
             if thread::spawn_named("serf-stop", move || state.stop()).is_err() {
                 self.subscriptions.close_all();
             }

@@ -22,8 +22,8 @@ const MAX_UNREAD_BYTES: usize = 4 << 20;
 #[derive(Debug)]
 struct UnreadEvent {
     event: Arc<model::Event>,
-    /// Set if the event is a query. All subscriptions share the `Query`, so that it is declined only after all of them
-    /// have dropped it.
+    /// Set if the event is a query. All subscriptions share one `Query`. When the last of them drops it without
+    /// responding, the member tells the sender not to wait for a response.
     query: Option<Query>,
     /// Number of events that were dropped before this one.
     dropped_before: usize,
@@ -39,7 +39,7 @@ pub struct Subscription {
     queue: Receiver<UnreadEvent>,
     /// Number of events that were dropped after the last one in the queue.
     dropped: Arc<AtomicUsize>,
-    /// Next event to return. It is stored here while the [`Event::Lagged`] that precedes it is returned.
+    /// Event that was taken from the queue but not returned yet, because [`Event::Lagged`] had to be returned first.
     next: Option<UnreadEvent>,
 }
 
@@ -52,8 +52,8 @@ impl Subscription {
 
     fn wait_for_event(&mut self, timeout: Option<Duration>) -> Result<Event, RecvTimeoutError> {
         if self.next.is_none() && self.queue.is_empty() {
-            // The number of dropped events is usually attached to the next queued event. Report the number now, because
-            // the queue is empty and another event may never arrive.
+            // Dropped events are normally reported together with the next queued event. The queue is empty, and another
+            // event may never arrive, so report them now.
             if let dropped @ 1.. = self.dropped.swap(0, Ordering::SeqCst) {
                 return Ok(Event::Lagged(dropped as u64));
             }
