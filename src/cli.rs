@@ -206,8 +206,8 @@ fn dispatch_command(program: Program, mut arguments: Vec<OsString>, console: &mu
     let is_command = |word: &OsString| word == "help" || program.commands().any(|it| word == it.spec.name);
     let flags_before = match arguments.iter().take_while(|a| a.as_encoded_bytes().starts_with(b"-")).count() {
         0 => 0,
-        // Flags precede the command, as in `serf -rpc-addr ADDR members`. The first word without a dash may be a flag's
-        // value, so search for a known command name.
+        // The user has put flags before the command, as in `serf -rpc-addr ADDR members`. Search for a known command
+        // name, because the first word without a dash may be a flag's value.
         count => arguments.iter().position(is_command).unwrap_or(count),
     };
     let mut rest = arguments.split_off(flags_before).into_iter();

@@ -21,8 +21,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
     let service_flags = Flags::for_config_path(CONFIG_FOLDER);
     let mut flags = flags;
-    // If `-check-config` is the only flag, check the service's files. Checking only the defaults would always report
-    // "valid", and the user might then restart the service with a broken file.
+    // If no configuration is given, check the service's files. The built-in defaults are always valid, and reporting
+    // that could mislead the user into restarting the service with a broken file.
     if flags.num_given() == 1 {
         if Path::new(CONFIG_FOLDER).exists() {
             console.print_error_line(format!("Checking the files of the service in {CONFIG_FOLDER}."));

@@ -14,8 +14,8 @@ impl Date {
         Date(format_rfc3339(time))
     }
 
-    /// Returns the current time minus `age`. The result is correct even if the system clock has been adjusted since the
-    /// event.
+    /// Returns the time of an event that happened `age` ago. Unlike a stored timestamp, the result is correct even if
+    /// the system clock has been adjusted since the event.
     pub(super) fn from_age(age: Duration) -> Date {
         Date::new(wall_clock::now().checked_sub(age).unwrap_or(UNIX_EPOCH))
     }

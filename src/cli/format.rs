@@ -146,8 +146,8 @@ pub(super) fn to_json_pretty<T: Serialize>(value: &T) -> serde_json::Result<Stri
 
 /// Serializes a value as one line of JSON, in the same form as Go's `Marshal`.
 ///
-/// Go escapes characters that are special in HTML. They occur only inside of JSON strings, so it is safe to replace
-/// them in the serialized text.
+/// Like Go, this function escapes `<`, `>` and `&`. It can do so after serializing, because these characters occur only
+/// inside JSON strings.
 pub(super) fn to_json_line<T: Serialize>(value: &T) -> serde_json::Result<String> {
     serde_json::to_string(value).map(|plain| escape_html(&plain))
 }

@@ -28,8 +28,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     console.print_line(format_stats(&stats, console.reader))
 }
 
-/// Adds each renamed statistic again under its name from earlier releases. Only the JSON output gets these duplicates,
-/// because scripts search the text output for lines such as `members = ` and expect one match.
+/// Duplicates each renamed statistic under its old name, for compatibility. Used only for the JSON output. Scripts grep
+/// the text output for lines such as `members = `, and a duplicate would give them two matches.
 fn add_older_stat_names(mut stats: Stats) -> Stats {
     for ([older_group, older_key], [group, key]) in older_names::renamed_stats() {
         if let Some(value) = stats.get(group).and_then(|group| group.get(key.as_bytes())).cloned() {

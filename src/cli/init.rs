@@ -319,8 +319,8 @@ fn read_token(console: &mut Console<'_>) -> Result<Token, TokenError> {
     for line in io::stdin().lock().take(MAX_INPUT_BYTES).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         match Token::decode(&line) {
-            // This line contains no token. Skip it if the input is piped or the line is empty. A wrong paste on a
-            // terminal is reported at once.
+            // Skip lines without a token in piped input. On a terminal, skip only empty lines, so that a user who
+            // pastes the wrong text gets an error at once.
             Err(TokenError::Missing) if !is_pasted || line.trim().is_empty() => {}
             result => return result,
         }

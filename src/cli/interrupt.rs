@@ -18,8 +18,8 @@ pub(super) fn exit_on_interrupt(code: i32, message: Option<&'static str>) -> std
 
 /// Makes Ctrl-Z print a warning before it suspends the process. Call this function before starting any other thread.
 ///
-/// A thread waits for the blocked SIGTSTP, prints the warning, and raises SIGTSTP again with its default action. An
-/// ordinary signal handler would have to raise SIGSTOP. But SIGSTOP suspends the process even if no shell can resume
+/// SIGTSTP is blocked, and a thread waits for it, prints the warning, and raises it again with its default action. This
+/// is safer than a signal handler that raises SIGSTOP. SIGSTOP suspends the process even if there is no shell to resume
 /// it, as under `ssh -t`.
 pub(super) fn warn_before_suspension(warning: &'static str) -> std::io::Result<()> {
     let signals = SigSet::from(Signal::SIGTSTP);
@@ -46,8 +46,9 @@ pub(super) fn call_on_signal(
 ) -> std::io::Result<()> {
     let mut signals = Signals::new(signals)?;
     let wait = move || {
-        // Block all signals in this thread. `serf as-root` needs the low-level signal handler to run on its input
-        // thread, which must notice a signal before it treats the input as complete.
+        // Block all signals in this thread, so that the kernel delivers them to another one. `serf as-root` relies on
+        // that: its thread that copies standard input must see a signal first, or it could mistake an interrupted input
+        // for a complete one.
         let _ = SigSet::all().thread_block();
         if let Some(signal) = signals.forever().next() {
             end(signal);

@@ -42,8 +42,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let contacted = client
         .join(&flags.rest, flags.is_enabled(&REPLAY))
         .map_err(|e| Failure::from_request("Error joining the cluster", e))?;
-    // Only warn if the agent is still alone. The same join command must also succeed on the first host of a cluster,
-    // when no other seed is up yet.
+    // If the agent is still alone, print a warning but do not fail. All hosts may run the same join command, and it
+    // must also succeed on the first host, when no other seed is up yet.
     if contacted < flags.rest.len() && reports_no_peers(&mut client) {
         console.warn(b"the agent is still alone; its log says why some addresses have failed");
     }

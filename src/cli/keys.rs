@@ -163,11 +163,11 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
 }
 
-/// Returns a warning that names the members that may have missed a key change. Members that are not alive cause only
-/// this warning and no error, as with HashiCorp's command.
+/// Returns a warning that names the members that may have missed a key change because they were down. As in HashiCorp's
+/// Serf, such members do not make the command fail.
 ///
-/// `before` and `after` are the member lists from before and after the change. Both are needed, because a member that
-/// restarted during the change may appear alive in one of them.
+/// `before` and `after` are the member lists from before and after the change. A member is named unless it is alive in
+/// both, because it may have stopped or started during the change.
 fn describe_missed_members(
     before: &[MemberInfo],
     after: &[MemberInfo],
@@ -200,7 +200,8 @@ fn describe_incomplete_list(info: &AgentInfo) -> Option<&'static str> {
     } else if info.has_lost_list == Some(true) {
         Some(LOST_MEMBERS)
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
-        // The agent is alone. It is too old to report whether it has seeds, so warn in case it should be in a cluster.
+        // The agent is alone, and is too old to report whether it has seeds. It may be meant to be part of a cluster,
+        // so warn to be safe.
         Some("this agent knows no other member, so only its own keys have changed")
     } else {
         None
@@ -229,7 +230,8 @@ fn list_keys(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     console.print_line("==> Asking all members for installed keys...")?;
     let report =
         report_outcome(client.manage_keys(KeyAction::List, ""), "Failed to gather member keys", console)?;
-    // Print any messages from the members. A message is the only indication that a member sent a partial key list.
+    // Print the members' messages even on success. If a member could send only part of its key list, its message is the
+    // only sign of that.
     if let Some(messages) = format_messages(&report, "", console.error_reader) {
         console.print_error_line(messages);
     }

@@ -92,9 +92,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let started = Instant::now();
     let mut client = connect(flags)?;
     loop {
-        // With `-wait`, the leader must have been confirmed by the voters since this command started. The reply gives
-        // the age of the last confirmation, which is compared with `waited`. Measure `waited` before the request,
-        // because a slow reply would inflate it and let an older confirmation pass.
+        // With `-wait`, accept a leader only if the voters have confirmed it since this command started. That is the
+        // case if the confirmation is younger than `waited`. Measure `waited` before sending the request: measured
+        // afterwards, it would include the reply's latency and let an older confirmation pass.
         let waited = started.elapsed();
         let info = client.agent_info().map_err(agent_query_error)?;
         let state = info.election(election);
@@ -106,8 +106,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
                 // This agent's release does not report when the leader was last confirmed, so rely on the tags alone.
                 Some(Confirmation::Unreported) | None => true,
             };
-        // During startup, an agent publishes its election tag before it reports the election's state. Check the tag
-        // too, to avoid a false "takes no part in the election" error.
+        // A starting agent does not report the election yet, but already has the election's tag. Check the tag, so that
+        // such an agent does not get the error "takes no part in the election".
         let is_starting = matches!(info.role_in_tag(election), Some(Role::Changing | Role::Starting));
         if is_self && !takes_part && !is_starting {
             return Err(Failure::Message(format!("This host takes no part in the election '{election}'")));

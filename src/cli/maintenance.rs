@@ -104,8 +104,9 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
              To go on anyway, add -force."
         )));
     }
-    // Do not tag health checks that a rollout has already taken out of service (`drained`) yet. If a leader handover
-    // fails, the tags set here are deleted again, which would put those checks back into service.
+    // Skip, for now, the health checks that a rollout has taken out of service (tag `drained`). If the leader handover
+    // below fails, this function rolls back by deleting the tags that it has set. For a drained check, that would
+    // wrongly put it back into service.
     let added = set_tags(client, before, before.undrained_names())?;
     // Also stop waiting if no successor is left. A successor can drop out because its `start` script fails, or because
     // it is put into maintenance too.
@@ -163,9 +164,10 @@ fn set_tags<'a>(
         .collect())
 }
 
-/// Fails if a rollout has taken a health check out of service (drained it) while that check is in maintenance. Ending
-/// the maintenance would also undo the drain. The user may be unaware of the drain, because the check's tag shows only
-/// `maintenance`.
+/// Fails if a health check is in maintenance and has also been taken out of service (drained) by a rollout.
+///
+/// Ending the maintenance would put the check back into service, although the rollout is still running or has failed.
+/// The user may not know about the rollout, because the check's tag shows only `maintenance`.
 fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
     match host.names_in_maintenance().find(|name| host.is_drained(name)) {
         Some(name) => Err(Failure::Message(format!(
@@ -180,12 +182,12 @@ fn refuse_to_end_drains(host: &Host) -> Result<(), Failure> {
 fn end(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, Failure> {
     let checks =
         before.checks.iter().filter(|(_, tag)| **tag == Some(ResultTag::Maintenance)).map(|(name, _)| name);
-    // Delete the tag of every election, whatever its value. A leader that is entering maintenance keeps its old tag
-    // value until its `stop` script has finished, so filtering by value would miss it.
+    // Delete the tags of all elections, not just those that show `maintenance`. A leader that was just put into
+    // maintenance still shows its old role until its `stop` script has finished.
     let delete_tags = checks.chain(before.elections.keys()).cloned().collect();
     change_tags(client, &TagsCall { delete_tags, ..TagsCall::default() })?;
-    // Wait until no tag shows `maintenance`. If a rollout had also taken a health check out of service, its tag briefly
-    // changes to `drained` first. Wait for that value to disappear too.
+    // Wait until the host is back in service. A check that a rollout had also taken out of service goes from
+    // `maintenance` through `drained` to its real result, so wait until both values are gone.
     let after = wait_for(client, timeout, |host| {
         let is_drained = |name| host.checks.get(name) == Some(&Some(ResultTag::Drained));
         host.names_in_maintenance().next().is_none() && !before.names_in_maintenance().any(is_drained)

@@ -83,8 +83,8 @@ fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     if words.is_empty() || words.contains(['(', ')', '[', '{', '\\', '?', '+', '^', '$']) {
         return;
     }
-    // The agent wraps the expression in `^` and `$`. In `^a|b$`, neither word is anchored at both ends. So a word must
-    // match a whole status only if it stands alone or the alternatives are in parentheses.
+    // The agent wraps the expression in `^` and `$`. With `a` or `(a|b)`, each word must then equal a whole status. But
+    // `a|b` becomes `^a|b$`, where a word can also match just part of a status.
     let is_anchored = group.is_some() || !words.contains('|');
     let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed].map(Status::as_str);
     let can_match = |word: &str| {
@@ -100,8 +100,8 @@ fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     }
 }
 
-/// Returns the list format that `-line` or `-format` selects. Returns `None` if the default printing code applies: for
-/// the text table, and for JSON without `-output`.
+/// Returns the list format that `-line` or `-format` selects. Returns `None` for the text table and for JSON on
+/// standard output, which the caller prints itself.
 fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Option<ListFormat>, Problem> {
     match (flags.text_value(&LINE), format) {
         (Some(line), OutputFormat::Text) => {

@@ -106,8 +106,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     }
     let mut client = connect_to_cluster(flags, "query", console)?;
     interrupt::exit_on_interrupt(1, None).map_err(|e| Failure::with_context("Error sending query", e))?;
-    // The members are listed before the query is sent. Members that join later do not receive the query, and must not
-    // be reported as missing.
+    // Fetch the member list before sending the query. A list fetched afterwards could include members that joined too
+    // late to receive the query, and they would be wrongly reported as missing.
     let reports_missing = request.request_ack && console.format != OutputFormat::Json;
     let expected = if reports_missing { expected_responders(&mut client, &request) } else { BTreeSet::new() };
     let max_silence =

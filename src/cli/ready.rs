@@ -63,8 +63,8 @@ fn check_is_ready(agent: &ClientConfig) -> Result<ReadyReply, Failure> {
     match connect_to(agent)?.call(&ReadyCall) {
         Ok(reply) if reply.is_ready => Ok(reply),
         Ok(reply) => Err(Failure::Message(reply.reason)),
-        // Agents that support this request never require an auth key for it. So `AuthRequired` also means
-        // "unsupported": HashiCorp's agent checks the auth key before it looks up the command.
+        // Treat `AuthRequired` as "unsupported" too. An agent that supports this request never asks for an auth key for
+        // it. HashiCorp's agent does, because it checks the key before it looks at the command.
         Err(error)
             if matches!(error.refusal(), Some(Refusal::UnsupportedCommand | Refusal::AuthRequired)) =>
         {

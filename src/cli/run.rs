@@ -62,8 +62,9 @@ fn execute(
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
     let starting = |error| Failure::from_request("Error starting the run", error);
-    // If the script restarts the local agent, this command needs the agent's name to resume the run. Only runs with
-    // batches can be resumed, because the local host then gets a batch of its own.
+    // The script may restart the local agent, which breaks this connection. Resuming the run afterwards requires the
+    // agent's name, so fetch it now. Only batched runs can be resumed, because only they run the local host separately
+    // from the other members.
     let has_batches = !call.batch.is_empty() || call.drain > 0;
     let local_name = if has_batches { client.agent_info().map_err(starting)?.name } else { None };
     let interrupted = Arc::new(AtomicBool::new(false));
@@ -179,8 +180,8 @@ fn cancel_on_signal<T>(
     ending
 }
 
-/// Adds the records of a run to the report until the run has ended. The connection is closed afterwards, so that no
-/// batch starts while the report is printed.
+/// Receives the progress records of a run, and adds them to the report until the run has ended. Closes the connection
+/// on return, so that the agent cannot start another batch while the report is printed.
 fn follow_run(
     mut run: Run,
     mut max_silence: Duration,

@@ -87,8 +87,9 @@ impl<'a> RunCommand<'a> {
         })
     }
 
-    /// Marks the command as pending, and replaces its input. Call this function before you change the file, so that the
-    /// command is not lost if this process crashes in between.
+    /// Marks the command as pending, also in the marker file, and replaces its standard input. Call this function
+    /// before writing the output file. If this process crashes right after that write, the next process finds the
+    /// marker and still runs the command.
     pub(super) fn mark_pending(&mut self, input: Vec<u8>) {
         self.input = input;
         self.next_attempt = Some(Instant::now());

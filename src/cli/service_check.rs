@@ -107,8 +107,8 @@ fn imitate_script(arguments: &[OsString]) -> Result<PlannedStart, Problem> {
     let held =
         if id.is_empty() { Some(Vec::new()) } else { starting_agent.and_then(Process::listen_addresses) };
     let entrance = match held.as_deref() {
-        // The agent has no listening sockets: it is not running, or it is still waiting for its IP address. No working
-        // agent would be stopped, so apply the rules for a start rather than a restart.
+        // No agent is listening: either none is running, or it is still waiting for its IP address. So there is no
+        // working agent to protect, and the check treats this as a first start instead of a restart.
         Some([]) if kind == "start" => Entrance::Start,
         Some([]) => Entrance::SupervisedStart,
         _ => Entrance::Restart,
@@ -200,8 +200,8 @@ fn find_agent() -> Option<(Process, Vec<OsString>)> {
     })
 }
 
-/// Returns the agent flags from systemd's `ExecStart` property if they differ from `running`. Returns `None` if they
-/// are the same or cannot be compared, for example because they contain variables.
+/// Returns the agent flags from systemd's `ExecStart` property if they differ from the flags of the running agent
+/// (`running`). Returns `None` if they are the same, or if unexpanded variables prevent a comparison.
 fn find_changed_flags(property: &str, running: &[OsString]) -> Result<Option<Vec<OsString>>, Problem> {
     let command = property.split(" ; ").find_map(|field| field.strip_prefix("argv[]=")).unwrap_or_default();
     let words: Vec<OsString> = command.split(' ').map(OsString::from).collect();

@@ -26,8 +26,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-/// Maximum time to wait for the socket of `serf as-root` if it is missing or busy. Shorter than the default timeout of
-/// election scripts, so that the error is logged before the calling script is killed.
+/// Maximum time to wait for the socket of `serf as-root` if it is missing or busy. The agent kills an election script
+/// that runs too long. This value is below the default limit for such scripts, so that the error still gets logged.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Offset of the exit status of a process that was killed by a signal. Shells report 128 plus the signal number.
@@ -59,8 +59,9 @@ pub(super) fn call(name: &Text) -> Result<(), Failure> {
         Ending::Exited { status: 0 } => output_error.map_or(Ok(()), |error| Err(error.into())),
         Ending::Exited { status } => Err(Failure::Status(status)),
         Ending::Killed { signal } => {
-            // If SIGINT, SIGKILL or SIGTERM killed the program, die of the same signal, so that the agent reports the
-            // real cause. Raising other signals could dump core, so they become the exit status 128 + signal.
+            // The program was killed by a signal. For SIGINT, SIGKILL and SIGTERM, kill this process with the same
+            // signal, so that the agent reports the real cause. Other signals could cause a core dump, so exit with 128
+            // + signal instead.
             if [SIGINT, SIGKILL, SIGTERM].contains(&signal.into()) {
                 let _ = emulate_default_handler(signal.into());
             }
@@ -163,9 +164,9 @@ fn request_start(socket: UnixStream, name: &Text, signals: &StopSignals) -> Resu
 
 /// Returns the environment variables to send with the request: those that the agent sets for its scripts.
 ///
-/// The root process refuses calls from event handlers if their agent is insecure, for example unencrypted. It
-/// recognises a handler by the variable `SERF_EVENT`. A wrapper such as `env -i` removes the variable, and would bypass
-/// the check. So if an ancestor process is the handler of an insecure agent, its `SERF_EVENT` is sent too.
+/// The root process refuses calls from the event handlers of an insecure (for example, unencrypted) agent. It
+/// recognises a handler by the variable `SERF_EVENT`, which a wrapper such as `env -i` would remove. To keep the check
+/// working, this function restores the variable from the handler's own process, an ancestor of this one.
 fn collect_variables() -> Vec<(Text, Text)> {
     let to_text = |text: OsString| Text::from(text.into_encoded_bytes());
     let variables = std::env::vars_os().filter(|(name, _)| is_script_variable(name.as_encoded_bytes()));

@@ -47,8 +47,9 @@ pub(super) fn start_input_copy(
             let _ = shared_error.set(why);
             let _ = socket.shutdown(Shutdown::Write);
         }
-        // Closing the pipe tells the program that its input is complete. So keep the pipe open if the input may be
-        // truncated: after a read error, or after a signal (Ctrl-C also kills the process that writes the input).
+        // The input may be truncated after a read error, or after a signal (Ctrl-C also kills the process that writes
+        // the input). In these cases, keep the pipe open. Closing it would tell the program that it has received the
+        // complete input.
         let _open = (shared_error.get().is_some() || signals.have_arrived()).then_some(pipe);
         // Keep this thread alive to receive signals. All other threads block them.
         loop {

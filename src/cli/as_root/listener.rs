@@ -87,8 +87,8 @@ pub(super) fn listen(user: &str) -> Result<(), Problem> {
         };
         match started {
             Ok(runner) => runners.push(runner),
-            // The connection was closed without reading the request, so the caller will retry. systemd rejects calls in
-            // the same way.
+            // Drop the connection without reading the request, as systemd does when it rejects a call. The caller
+            // detects the unread request and retries.
             Err(why) => log_call(&format!("Put off a call: {why}")),
         }
     }

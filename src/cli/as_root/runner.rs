@@ -101,8 +101,8 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
         remove_untrusted_tags(&mut request.variables);
     }
     let file = find_trusted_program(&name).map_err(not_run)?;
-    // Do not start the program if the caller is no longer waiting. The agent may have killed the calling script and
-    // started the next one, which the program could interfere with.
+    // The caller may have given up by now, for example because the agent killed the calling script. Do not start the
+    // program then, because it could interfere with the next script that the agent runs.
     if read_caller_state(socket) != CallerState::Waiting {
         return Err(not_run("The caller has stopped waiting.".into()));
     }
@@ -131,11 +131,11 @@ fn start_call(socket: &UnixStream, user: Option<u32>, caller: &str) -> Result<Ca
 
 /// Checks that a non-root caller may run programs as root.
 ///
-/// The caller must be the user that the agent runs as. The owner of the socket identifies that user, because only root
-/// can change the owner.
+/// The caller must be the agent's user, which is taken to be the owner of the socket file. That is reliable, because
+/// only root can change a file's owner.
 ///
-/// An event handler may call only if its agent requires encryption and does not expose RPC to everyone. The caller
-/// supplies this information itself, so the check catches misconfiguration but not attacks.
+/// If the caller is an event handler, its agent must also require encryption and restrict RPC access. This is read from
+/// variables that the caller sends and could forge, so it catches only misconfiguration, not attacks.
 fn check_caller(user: Option<u32>, request: &Request) -> Result<(), Problem> {
     if !std::fs::symlink_metadata(SOCKET).is_ok_and(|socket| user == Some(socket.uid())) {
         return Err(other_user_error());

@@ -56,14 +56,14 @@ impl StopSignals {
 
     /// Returns whether a signal has arrived.
     ///
-    /// For an up-to-date result, call this on the thread that receives signals. There, the signal handler always runs
-    /// before a system call returns. Threads that have called [`block_signals_in_thread`] may see the signal late.
+    /// The result is up to date only on the thread that receives signals, because the kernel runs the signal handler
+    /// before that thread continues. Threads that have called [`block_signals_in_thread`] may see the signal late.
     pub(super) fn have_arrived(&self) -> bool {
         self.arrived.load(Ordering::SeqCst) != 0
     }
 
-    /// If a signal has arrived, terminates this process with that signal. Unlike a normal exit, this also aborts a
-    /// shell loop that runs the command.
+    /// If a signal has arrived, kills this process with the same signal. A calling shell then sees the signal and
+    /// aborts its loop, which it would not do after a normal exit.
     pub(super) fn die_if_arrived(&self) {
         if self.have_arrived() {
             let _ = emulate_default_handler(self.arrived.load(Ordering::SeqCst) as i32);

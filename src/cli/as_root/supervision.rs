@@ -87,8 +87,8 @@ impl Deputy {
         }
     }
 
-    /// Stops the watchdog shell. The shell must be killed before its pipe is closed, or it would send SIGKILL to a
-    /// process group id that may have been reused.
+    /// Stops the watchdog shell without triggering it. The shell sends SIGKILL to the program's process group when its
+    /// pipe closes, and that group id may have been reused by now. So the shell is killed before the pipe is closed.
     pub(super) fn dismiss(mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();

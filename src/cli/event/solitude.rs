@@ -27,8 +27,8 @@ impl Solitude {
     /// report whether it has seeds.
     fn detect(info: &AgentInfo) -> Option<Solitude> {
         info.has_seeds?;
-        // Check `has_cluster` first, because the member count can mislead. In the middle of a join, the agent already
-        // lists other members, but still lacks the cluster's Lamport clocks, which it needs to send an event.
+        // An agent can send an event to its cluster only after it has received the cluster's Lamport clocks. During a
+        // join, it lists other members before that point. So check `has_cluster` before looking at the member count.
         if info.has_cluster == Some(false) {
             return Some(Solitude::NeverJoined);
         }

@@ -21,9 +21,10 @@ pub(super) enum Route {
 }
 
 pub(super) struct HostNetwork {
-    /// Addresses of this host that other hosts can reach, or the error from reading them. The error is reported only if
-    /// an address must be chosen from the list. Temporary IPv6 addresses are included, but must not be written to the
-    /// configuration, because the kernel rotates them.
+    /// Addresses at which other hosts can reach this host, or the error from reading them. The error is reported only
+    /// if an address must be chosen from the list.
+    ///
+    /// The list includes temporary IPv6 addresses. Never write those to the configuration, because they expire.
     pub(super) addresses: Result<Vec<InterfaceAddr>, Problem>,
     pub(super) route: Route,
 }
@@ -88,8 +89,9 @@ impl HostNetwork {
         if bind.port() == 0 { Err(AddressError::Unreachable(bind)) } else { Ok(bind) }
     }
 
-    /// Chooses the IP address to bind to. By default, this is the source address of the route to the seeds. Without
-    /// seeds, or with `interface`, the host or interface must have exactly one suitable address.
+    /// Chooses the IP address to bind to. By default, this is the local address from which the kernel would connect to
+    /// the seeds. If there are no seeds, or if `interface` is given, picks the only suitable address of the host or
+    /// interface, and fails if there are several.
     fn choose_ip(&self, interface: Option<&str>) -> Result<IpAddr, AddressError> {
         let command = match self.route {
             Route::From(ip) if interface.is_none() => return self.replace_if_temporary(ip),
@@ -115,8 +117,9 @@ impl HostNetwork {
         }
     }
 
-    /// Returns `ip`, or the permanent address in the same network if `ip` is a temporary IPv6 address. The kernel
-    /// prefers temporary addresses as the source of connections.
+    /// Replaces a temporary IPv6 address (privacy extension) with the permanent address in the same network. Returns
+    /// any other address unchanged. The kernel picks temporary addresses for outgoing connections, but they expire, so
+    /// the agent must not bind to one.
     fn replace_if_temporary(&self, ip: IpAddr) -> Result<IpAddr, AddressError> {
         let addresses = || self.addresses.iter().flatten();
         let Some(temporary) = addresses().find(|address| address.ip == ip && address.is_temporary) else {

@@ -1,8 +1,8 @@
-//! Disables the service's start at boot after `serf init -reset`, and enables it again after the next successful
-//! `serf init`.
+//! Controls whether the service starts at boot. `serf init -reset` may disable the service, and the next successful
+//! `serf init` enables it again.
 //!
-//! A marker file records that the reset disabled the service. Without the marker, the service is assumed to have been
-//! disabled by the administrator, and stays disabled.
+//! The reset leaves a marker file when it disables the service. If there is no marker, the administrator has disabled
+//! the service on purpose, so it stays disabled.
 
 use super::files::remove_if_present;
 use crate::model::{Context, Problem, problem};

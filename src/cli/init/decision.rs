@@ -31,8 +31,9 @@ pub(super) enum Action {
     Create,
     /// The host joins the cluster that the join token describes. It stores the token's keys unless it already has keys.
     Join,
-    /// The host is already set up. It keeps its keys and its cluster, and only missing settings are added. With a join
-    /// token, this action is chosen only if the agent already belongs to a cluster and keeps its address.
+    /// `serf init` runs again on a host that is already set up. The host keeps its keys and its cluster, and only
+    /// missing settings are added. This also applies to a repeated `serf init -join`, if the agent has already joined
+    /// and its address stays the same.
     Repeat,
     /// The host is already set up, and changes its address while staying in the same cluster.
     Move,
@@ -44,8 +45,8 @@ pub(super) struct Decision {
     pub(super) bind: SocketAddr,
     /// New content of `init.json` ([`OWN_FILE`]). When joining a cluster, a later step adds some members as seeds.
     pub(super) settings: OwnSettings,
-    /// Whether the agent must find another member after the restart, or else `serf init` fails. This also verifies a
-    /// changed address. With a join token, the field is ignored, because finding a member is always required.
+    /// Whether `serf init` fails if the restarted agent finds no other member. If the host's address changes, finding a
+    /// member shows that the new address works. Ignored with a join token, where finding a member is always required.
     pub(super) expects_members: bool,
 }
 
@@ -139,8 +140,8 @@ fn choose_action(facts: &InitFacts, request: Request<'_>, bind: SocketAddr) -> A
     }
 }
 
-/// Returns the running agent if it already has these settings and the stored keys, so that a restart would change
-/// nothing. An agent that reports no checksums counts as outdated.
+/// Returns the running agent if it already uses these settings and the stored keys, and so needs no restart. The
+/// comparison uses checksums that the agent reports. Returns `None` if the agent does not report them.
 pub(super) fn find_up_to_date_agent<'a>(
     facts: &'a InitFacts,
     settings: &OwnSettings,
@@ -148,8 +149,8 @@ pub(super) fn find_up_to_date_agent<'a>(
 ) -> Option<&'a RunningAgent> {
     let StoredKeys::Present(keys) = &facts.keys else { return None };
     let config = &facts.config;
-    // Check both `init.json` and the configuration merged from all files, because another file may override
-    // `init.json`. An override yields `None`, so that `serf init` continues and reports the conflict.
+    // Comparing `init.json` is not enough, because another file may override its settings. So check the merged
+    // configuration too. If it differs, return `None`, and a later step of `serf init` reports the conflict.
     let is_configured = *settings == facts.own_settings && config.bind == bind && config.rejoin_after_leave;
     facts.agent.as_ref().filter(|agent| {
         is_configured
@@ -263,9 +264,9 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     if !config.rejoin_after_leave {
         settings.set("rejoin_after_leave", true.into());
     }
-    // Always write `rpc_users`, even as an empty list. If no file sets `rpc_users`, every local user has full RPC
-    // access. The empty list keeps access restricted if other files are deleted. It locks out none of the users in
-    // those files, because the lists are merged.
+    // Always write `rpc_users`, even as an empty list, because every local user has full RPC access if no file sets it.
+    // Another file may set it today, but could be deleted later. The lists of all files are merged, so the empty list
+    // takes access away from nobody who is listed elsewhere.
     if !settings.contains("rpc_users") {
         settings.set("rpc_users", Value::Array(Vec::new()));
     }
@@ -275,8 +276,8 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     settings
 }
 
-/// Takes the cluster label from the join token. A host without keys is joining a new cluster, so any label and seeds in
-/// its `init.json` ([`OWN_FILE`]) are stale and are discarded.
+/// Copies the cluster label from the join token to `settings`. If the host has no keys yet, it is joining a different
+/// cluster than before. The old label and seeds in `init.json` ([`OWN_FILE`]) are then discarded.
 fn adopt_cluster(settings: &mut OwnSettings, facts: &InitFacts, token: &Token) -> Result<(), InitRefusal> {
     let gets_new_keys = matches!(facts.keys, StoredKeys::Missing(_));
     if facts.config.label != token.label {
@@ -292,8 +293,9 @@ fn adopt_cluster(settings: &mut OwnSettings, facts: &InitFacts, token: &Token) -
     Ok(())
 }
 
-/// Adds the known members as seeds if the agent might not find its cluster after the restart. That can happen if the
-/// agent has no snapshot, or if its address changes and the other members know only the old one.
+/// Adds the known members to the seeds, so that the agent finds its cluster again after the restart. This is needed in
+/// two cases. Without a snapshot, the agent forgets its peers. After an address change, its peers try to reconnect to
+/// the old address.
 fn keep_peers(settings: &mut OwnSettings, facts: &InitFacts, bind: SocketAddr) {
     if bind == facts.config.bind && facts.config.snapshot_path.is_some() {
         return;

@@ -76,8 +76,8 @@ fn choose_peers(
     former_peers: &[SocketAddr],
 ) -> Result<Vec<SocketAddr>, Problem> {
     let resolved: Vec<SocketAddr> = seeds.iter().flatten().flatten().copied().collect();
-    // Prefer the seeds to the snapshot. If the host has switched clusters, the snapshot still lists members of the old
-    // cluster.
+    // Ask the configured seeds if there are any, and fall back to the peers from the snapshot. The snapshot is less
+    // reliable: after a move to another cluster, it still lists members of the old one.
     let has_other_seed = resolved.iter().any(|addr| is_other_host(*addr, own_addr));
     let known = if has_other_seed { &resolved } else { former_peers };
     let mut peers = Vec::new();

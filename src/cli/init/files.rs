@@ -153,11 +153,11 @@ fn write_own_file(content: &[u8]) -> io::Result<()> {
         .map_err(with_context(&format!("Error writing {OWN_FILE}")))
 }
 
-/// Creates the keyring file, and gives it to the service's user, who is identified as the owner of the state directory.
+/// Creates the keyring file, and makes the service's user its owner. That user is the owner of the state directory.
 fn create_keyring(path: &Path, keys: &Keyring) -> io::Result<()> {
     let folder = fs::metadata(service::state_folder())?;
-    // If root still owns the state directory, use the `serf` user. Under OpenRC, runit and s6, the directory's owner is
-    // changed only when the agent starts.
+    // Under OpenRC, runit and s6, root owns the state directory until the agent's first start. In that case, give the
+    // keyring to the `serf` user.
     let user = Accounts::read().ids(service::USER).filter(|_| folder.uid() == 0);
     let (uid, gid) = user.unwrap_or((folder.uid(), folder.gid()));
     let mut file = atomic_file::create_private_file(path)?;

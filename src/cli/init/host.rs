@@ -64,8 +64,8 @@ impl InitFacts {
         let agent = match AgentState::find(&config) {
             AgentState::Answering(agent) => Some(*agent),
             AgentState::Absent => None,
-            // Treat an unreachable agent as absent if this is a new installation. Such an agent has no cluster yet, so
-            // restarting it is harmless.
+            // An agent is running, but does not listen at the RPC address. That is acceptable on a new installation (no
+            // `init.json`, no former peers). The agent has no cluster to lose, so treat it as not running.
             AgentState::Silent(why)
                 if has_no_listener(&why) && own_file.is_none() && former_peers.is_empty() =>
             {
@@ -98,8 +98,8 @@ impl InitFacts {
     }
 }
 
-/// Returns whether `SERF_ENCRYPT_KEY` is set. The service does not inherit this variable, so it would run with a
-/// different configuration than this command has loaded.
+/// Returns whether `SERF_ENCRYPT_KEY` is set. If it is, this command sees an encryption key that the service will not
+/// have, because the service does not inherit the variable.
 pub(super) fn has_key_variable() -> bool {
     std::env::var_os("SERF_ENCRYPT_KEY").is_some()
 }
@@ -173,8 +173,8 @@ impl PeerHistory {
         let path = config.snapshot_path.as_deref().map(links::resolve).transpose().map_err(Problem::new)?;
         let snapshot = path.and_then(|path| links::read(&path).ok()).unwrap_or_default();
         let mut history = PeerHistory::parse(&snapshot, &config.node_name);
-        // Exclude this host's own addresses, because the snapshot of a renamed host lists the host under its former
-        // name.
+        // If this host was renamed, the snapshot lists its old name as if it were another member. Filter out such
+        // entries by their address.
         let addresses = read_addresses().unwrap_or_default();
         let is_bound = |peer: &SocketAddr| {
             peer.port() == config.bind.port() && addresses.iter().any(|address| address.ip == peer.ip())
@@ -243,8 +243,8 @@ impl RunningAgent {
         self.members.iter().skip(1).map(MemberInfo::gossip_addr).collect()
     }
 
-    /// Returns the `seeds` that are live peers of the agent, or all `seeds` if there is no such peer. The seeds come
-    /// from a join token. If the token is old, some of its hosts may belong to other clusters by now.
+    /// Narrows the seeds of a join token to those that the agent lists as live members. Returns all `seeds` if it lists
+    /// none of them. The reason is that an old token may name hosts that have since moved to another cluster.
     pub(super) fn choose_seeds(&self, seeds: &[SocketAddr]) -> Vec<SocketAddr> {
         let peers = self.peers();
         let listed: Vec<SocketAddr> = seeds.iter().copied().filter(|seed| peers.contains(seed)).collect();

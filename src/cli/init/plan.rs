@@ -84,8 +84,8 @@ impl Plan {
             None => ExpectedMembers::None,
         };
         let mut settings = decision.settings;
-        // Add the member addresses that the cluster has returned as seeds. Skip this if the host has already joined and
-        // has seeds. The cluster returns a random sample, so every repeated `serf init` would change the file.
+        // The cluster has replied with a random sample of its members. Save them as seeds, unless this host has already
+        // joined and has seeds. Otherwise every repeated `serf init` would add a new sample to the configuration file.
         if let ExpectedMembers::OneOf(members) = &expected_members
             && !(decision.action == Action::Repeat
                 && facts.config.has_seeds()

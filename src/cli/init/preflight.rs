@@ -91,8 +91,8 @@ fn check_members_accept(config: &AgentConfig, agent: &RunningAgent) -> Result<()
     match find_refusal(config, announced, &agent.peers())? {
         // The name is taken by the running agent itself, which releases it when it stops.
         Some(Refusal { reason: RefusalReason::NameTaken { at, .. }, .. }) if Some(at) == own_addr => Ok(()),
-        // The member saw a source address other than the advertised one. That is normal behind NAT, so accept it unless
-        // the advertised address has changed.
+        // The member saw the connection come from an address other than the advertised one, which is normal behind NAT.
+        // Accept this if the running agent already advertises the same address.
         Some(Refusal { reason: RefusalReason::WrongSource { .. }, .. }) if !has_moved => Ok(()),
         Some(Refusal { member, reason: reason @ RefusalReason::WrongSource { .. } }) => Err(problem!(
             "The new 'advertise' cannot be confirmed: {member} {reason}. If it is right, restart the service yourself."

@@ -120,9 +120,11 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
     console.print_line(report?)
 }
 
-/// Runs the reset in a detached process. This is needed when one of the agent's scripts calls the reset: the reset
-/// stops the agent, which kills its scripts, and would kill the reset too. Under systemd, the process also gets its own
-/// scope, because the unit of `serf as-root` is stopped along with the agent.
+/// Runs the reset in a detached process, for the case that one of the agent's scripts has called it. The reset stops
+/// the agent, and the agent kills its scripts when it stops. Without detaching, the reset would be killed halfway.
+///
+/// systemd also kills the processes of `serf as-root` when the agent stops, so the reset moves to its own systemd
+/// scope.
 fn run_detached() -> Result<(), Failure> {
     let own_program = env::current_exe()
         .context("Error finding this program in /proc")
@@ -175,8 +177,8 @@ fn delete_files(
 ) -> Result<(), Problem> {
     // Also delete the default files, because an interrupted `serf init` can leave a keyring that no setting refers to.
     let deleted = deletion::delete_all(&[configured, default_files(service::state_folder())]);
-    // Call `check_are_gone` even if the deletion failed. It saves the paths of leftover files for the next reset, which
-    // can no longer get them from the stopped agent.
+    // Call `check_are_gone` even if the deletion failed, because it also saves the paths of leftover files to disk.
+    // These paths came from the agent, which is stopped by now. A repeated reset could not find them any other way.
     let startup = former_agent.and_then(|agent| agent.info.startup());
     let checked = deletion::check_are_gone(&startup.map(|startup| startup.files).unwrap_or_default());
     deleted?;
@@ -193,8 +195,8 @@ fn delete_files(
     remove_if_present(Path::new(OWN_FILE)).context(format_args!("Error deleting {OWN_FILE}"))
 }
 
-/// Restarts the service with the remaining configuration, if the agent will then accept connections only from this
-/// host. Returns a report, or the reason why the service must not run.
+/// Restarts the service after the reset, provided that the remaining configuration lets only this host connect to the
+/// agent. Returns a message for the user, or an error that explains why the service must stay stopped.
 fn start_closed_service(
     former_agent: Option<&RunningAgent>,
     is_interrupted: &AtomicBool,

@@ -1,7 +1,8 @@
 //! Restores the snapshot after a failed join.
 //!
-//! A failed join removes the new cluster's key, but may leave that cluster's members in the snapshot. A later
-//! `serf init` would find these members, and wrongly conclude that this host has been locked out of its cluster.
+//! After a failed join, `serf init` deletes the new cluster's key again. The agent may already have written that
+//! cluster's members to the snapshot. A later `serf init` would then find members but no key, and wrongly conclude that
+//! this host has been locked out of its cluster.
 
 use super::files::remove_if_present;
 use super::host::stop_service_and_wait;

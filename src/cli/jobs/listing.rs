@@ -69,7 +69,7 @@ impl GapReason {
         GapReason::NoResponse,
     ];
 
-    /// Returns whether the member belongs to the cluster but has provided no history at all.
+    /// Returns whether a current member has provided no job history at all, as opposed to an incomplete history.
     pub(super) fn is_failure(self) -> bool {
         matches!(
             self,

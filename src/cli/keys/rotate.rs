@@ -100,8 +100,8 @@ impl Progress<'_, '_> {
             KeyOperation::Remove => "==> Removing the old keys from all members...",
         };
         if self.latest_step != line {
-            // Ignore write errors, so that the rotation continues. In `serf keys -rotate | head`, the closed pipe would
-            // end the command halfway, yet with exit status 0.
+            // Ignore write errors, so that the rotation continues. Otherwise `serf keys -rotate | head` would stop
+            // halfway and still exit with status 0, because a closed pipe is not treated as an error.
             let _ = self.console.print_line(line);
             self.latest_step = line.into();
         }
@@ -151,8 +151,8 @@ fn find_local_obstacle(info: &AgentInfo, expected: Option<i64>) -> Option<String
     if info.awaits_first_join() {
         return Some("this agent has not joined its cluster".into());
     }
-    // Report no obstacle if the agent has no key or is too old for key rotation. The rotation then fails at its first
-    // query, with a more precise error from the agent.
+    // Skip the remaining checks if the agent has no key or is too old for key rotation. The agent will reject the
+    // rotation's first query anyway, and its error message is more precise.
     let listed =
         info.members.filter(|_| info.is_encrypted == Some(true) && info.has_lost_list.is_some())?.all;
     if info.encrypts_outgoing == Some(false) {

@@ -25,8 +25,8 @@ pub(super) struct Election {
     pub(super) others: Others,
 }
 
-/// Readiness of the other live members to take over as leader. The value describes the best candidate among them. The
-/// variants are ordered from worst to best.
+/// Whether another live member is ready to take over as leader. If there are several candidates, the best one
+/// determines the value. The variants are ordered from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Others {
     Unable,
@@ -121,9 +121,9 @@ impl Host {
 
     /// Returns the health checks that a rollout has taken out of service (drained), as reported by the agent.
     ///
-    /// Agents before 1.6.0 do not report drains, so the result is empty and their `drained` tags stay untouched. This
-    /// is intended: on those agents, overwriting the tag with `maintenance` would hide the drain from
-    /// `serf maintenance off`.
+    /// Agents before 1.6.0 do not report this list, so the result is empty and the caller leaves their `drained` tags
+    /// alone. That is intended. On such an agent, the tag is the only sign of a drain, and `serf maintenance off` needs
+    /// to see it.
     pub(super) fn drained_checks(&self) -> impl Iterator<Item = &Text> {
         self.checks.keys().filter(|name| self.is_drained(name))
     }

@@ -142,8 +142,8 @@ impl LineTemplate {
     }
 }
 
-/// Returns the member's name or tag value if `piece` is a name or tag field. Returns `None` for all other pieces, such
-/// as the address, because a member cannot put arbitrary text into them.
+/// Returns the member's name or tag value if `piece` is a name or tag field, and `None` for other fields. A member can
+/// put arbitrary text only into these two kinds of field, so only they need a safety check.
 fn name_or_tag_value<'a>(piece: &Piece, member: &'a MemberInfo) -> Option<&'a Text> {
     match piece {
         Piece::Name => Some(&member.name),

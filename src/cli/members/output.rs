@@ -26,11 +26,11 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Delay after a file update before the member list is fetched again. Must be longer than the agent's event coalescing
-/// window.
+/// Delay after a file update before the member list is fetched once more. Must be longer than the window in which the
+/// agent coalesces events.
 ///
-/// If a member fails and recovers within that window, the agent sends no event. A file written while the member was
-/// down would then stay wrong without the extra fetch.
+/// A member may fail and recover within that window, in which case the agent sends no event. If the file was written
+/// while the member was down, only this extra fetch corrects it.
 const RECHECK_DELAY: Duration = Duration::from_secs(4);
 /// Maximum time between two reads of the list, in case an event was lost.
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -39,12 +39,13 @@ const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(1);
 /// Maximum time to wait for a reliable member list when running without `-watch`, for example in an event handler.
 ///
-/// After an outage, the list is considered unreliable until the agent's health score recovers. That happens only after
-/// the last member event. If the handler gave up at once, nothing would run it again, and the file would stay stale.
+/// After an outage, the last member event arrives while the list is still considered unreliable. No later event will
+/// run the handler again. So the handler must wait for the list, or the file would stay stale.
 const TRUST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time to wait for a lone agent to join its cluster, before its one-member list is written to the file. With `-watch`,
-/// the time is measured from when the command connects. Without `-watch`, it is measured from the agent's start, and
-/// there is no wait if the agent has no seeds.
+/// Time that a lone agent gets to join its cluster. Until then, its one-member list is not written to the file.
+///
+/// With `-watch`, the time starts when the command connects. Without `-watch`, it starts when the agent starts, and
+/// applies only if the agent has seeds.
 const ALONE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Paths that refer to this process's open file descriptors. Output to such a path is always appended, even if the
 /// descriptor is a regular file.
@@ -158,8 +159,8 @@ impl<'a> Output<'a> {
         let started = Instant::now();
         loop {
             match self.write_if_changed(&mut client, None, console)? {
-                // Poll while the agent is not getting responses from its peers. An agent that is alone needs no
-                // polling, because the next join causes an event, which runs this command again.
+                // The agent's probes are going unanswered, so wait for it to recover. There is no need to wait for an
+                // agent that is merely alone: when a member joins, the event handler runs this command again.
                 Update::Kept(Distrust::MissesResponses) if started.elapsed() < TRUST_TIMEOUT => sleep(RETRY),
                 update => return Ok(update),
             }
@@ -327,9 +328,11 @@ fn append_to_stream(path: &Path, text: &[u8], console: &mut Console<'_>) -> Resu
 
 /// Returns why the agent's member list must not overwrite the file, or `None` if the list is reliable.
 ///
-/// If the agent reaches no other member, the others are probably not all down. More likely, the agent is isolated or
-/// has just started, so its list is rejected. In a cluster of two, however, the only peer may well be down. That list
-/// is accepted, unless the output would be empty.
+/// A list with no other live member is suspicious. It is more likely that this agent is isolated or has just started
+/// than that all other members are down.
+///
+/// A cluster of two is the exception, because the only peer may well be down. Its list is accepted as long as the
+/// output contains at least one member.
 fn reason_to_distrust_list(
     info: &AgentInfo,
     is_empty: bool,
@@ -340,9 +343,8 @@ fn reason_to_distrust_list(
     };
     let is_isolated = info.contact == Some(Contact::Isolated);
     if members.running() > 1 {
-        // After an outage, members come back one by one, and the list is incomplete until all are back. Detect this
-        // phase by a bad health score combined with failed members. This works because the score recovers more slowly
-        // than the list.
+        // After a network outage, members reappear one by one, so the list is incomplete for a while. The agent's
+        // health score stays bad for longer than that. So distrust a list with failed members while the score is bad.
         return (is_isolated || info.reports_bad_health() && members.failed > 0)
             .then_some(Distrust::MissesResponses);
     }
@@ -353,9 +355,9 @@ fn reason_to_distrust_list(
     // still be joining.
     let may_be_joining = info.has_joined.map_or(members.all == 1, |has_joined| !has_joined)
         && (connected.is_some() || info.has_seeds != Some(false));
-    // While the agent may still be joining, reject its list during a grace period, and always reject an empty list. The
-    // period starts when the command connects (with `-watch`) or when the agent starts. If that time is unknown, there
-    // is no grace period, because it would never end.
+    // An agent that may still be joining has an incomplete list. Reject that list during a grace period, or at any time
+    // if the output would be empty. With `-watch`, the period starts when this command connects; without it, when the
+    // agent starts. If the agent does not report its uptime, skip the grace period.
     let is_early = connected.or(info.uptime).is_some_and(|time| time < ALONE_GRACE_PERIOD);
     (may_be_joining && (is_early || is_empty)).then_some(Distrust::Joining)
 }

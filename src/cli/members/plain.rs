@@ -19,8 +19,8 @@ pub(super) fn format_names(members: &[MemberInfo]) -> FormattedMembers<'_> {
 /// Formats the members as lines for `/etc/hosts`. Names that contain dots are omitted unless `dots` is true, because a
 /// member named `example.com` would hijack that domain. `dots` is true if the user has selected the members by name.
 pub(super) fn format_hosts_lines(members: &[MemberInfo], dots: bool) -> FormattedMembers<'_> {
-    // Host names are case-insensitive, and the first line in `/etc/hosts` wins. If several names differ only in case,
-    // all of them are omitted.
+    // Host names are case-insensitive, so in `/etc/hosts` a member `WEB` could hijack the name of a member `web`. If
+    // several names differ only in case, omit all of them.
     let mut name_counts = BTreeMap::new();
     for member in members {
         *name_counts.entry(member.name.as_bytes().to_ascii_lowercase()).or_insert(0) += 1;

@@ -44,7 +44,7 @@ pub(super) fn advise(
     if has_only([JobResult::Ok, JobResult::Lost]) {
         return Some(failure);
     }
-    // Do not suggest `-retry`, because it refuses a rollout that stopped after succeeding on some members.
+    // The rollout stopped after it had succeeded on some members. `-retry` refuses such runs, so do not suggest it.
     if report.stop_reason.is_some() && results.contains(&JobResult::Ok) {
         return Some(format!(
             "{failure} Repeat the rollout only after the repair, when all members that it has changed are healthy."
@@ -77,9 +77,9 @@ fn is_election(key: &Text, members: &[MemberInfo]) -> bool {
 }
 
 fn format_retry(flags: &Flags, call: &RunCall, id: String) -> String {
-    // Drop `-expect` (the required number of members), because a retry selects fewer members. Drop `-tag`, because the
-    // failure may have changed a member's tag to `drained`, so that the filter would miss it. This is safe, because
-    // `-retry` selects only members of the original run.
+    // Copy the original flags, except those that would break the retry. `-expect` would fail, because a retry selects
+    // fewer members. `-tag` could miss a failed member whose tag has changed to `drained`. Dropping `-tag` selects no
+    // extra members, because `-retry` is limited to those of the original run.
     let omitted = [RPC_AUTH.spec.name(), RETRY.spec.name(), EXPECT.spec.name(), TAG.spec.name()];
     let mut options: Vec<(&str, Text)> =
         flags.given().filter(|(name, _)| !omitted.contains(name)).cloned().collect();

@@ -81,9 +81,11 @@ impl Report {
         }
     }
 
-    /// Builds the request that resumes rollout `id` after the script has restarted the local agent. Returns `None` if
-    /// the current batch is not exactly the local member. After a failure on any member, the request excludes the
-    /// members that are still waiting, so that the rollout goes no further.
+    /// Builds the request that resumes rollout `id` after its script has restarted the local agent. Returns `None`
+    /// unless the local member is the only one in the current batch.
+    ///
+    /// If any member has already failed, the rollout must stop. The request then omits the members that have not
+    /// started.
     pub(super) fn resuming_call(&self, id: u32, local: &Text, call: &RunCall) -> Option<RunCall> {
         let succeeded = self.results.iter().filter(|(_, outcome)| outcome.result == JobResult::Ok);
         let finished: Vec<Text> = succeeded.map(|(name, _)| name.clone()).collect();
@@ -96,8 +98,8 @@ impl Report {
             filter_tags: BTreeMap::new(),
             filter_status: Text::default(),
             expect: 0,
-            // Send `pause` and `max_failures` only if another batch needs them. The script may have just downgraded the
-            // local agent to a release that does not support these fields.
+            // Leave `pause` and `max_failures` at 0 unless another batch follows. The rollout's script may have just
+            // downgraded the local agent, and an older release does not support these fields.
             pause: if has_next_batch { call.pause } else { 0 },
             max_failures: if has_next_batch { call.max_failures } else { 0 },
             finished,
@@ -189,9 +191,9 @@ impl Report {
     /// members without a result are reported as lost or skipped.
     pub(super) fn print_final_report(&mut self, console: &mut Console<'_>) -> Result<bool, Failure> {
         let lost = JobResult::Lost.with_message("the local agent is gone");
-        // Choose the result for members that were still waiting. They are normally "skipped". But if the connection
-        // broke between two batches, the agent may have started them unnoticed, so they are "lost". This cannot happen
-        // during the `-pause` interval, when no batch starts.
+        // Choose the result for the members whose batch has not been seen to start. The default is "skipped". If the
+        // connection broke between two batches, the agent may have started the next batch without this command
+        // noticing, so use "lost". The exception is a break during the `-pause` delay, in which no batch starts.
         let rest = if self.running.is_empty() && !self.has_ended && !self.is_pausing() {
             lost.clone()
         } else {

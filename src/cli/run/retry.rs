@@ -91,8 +91,8 @@ pub(super) fn select_members(
     })))
 }
 
-/// Returns the batch size for a retry. The earlier run's flags are not recorded, but skipped members suggest that it
-/// ran in batches. In that case, the batch size defaults to 1.
+/// Returns the batch size for a retry. The history does not record whether the earlier run used `-batch`. If that run
+/// skipped members, it probably did, so the retry defaults to one member at a time.
 fn choose_batch(run: &RunSummary, call: &RunCall, console: &mut Console<'_>) -> String {
     let is_skipped =
         |state: &TargetState| matches!(state, TargetState::Ended(it) if it.result == JobResult::Skipped);
@@ -124,7 +124,7 @@ fn warn_of_omission(why: &str, names: &[&Text], console: &mut Console<'_>) {
 /// Fetches the record of run `id`. Fails if that run cannot be retried with `call`, for example because the handler or
 /// the payload differs.
 fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary, Failure> {
-    // Pass the `-node` names only so that the agent rejects a misspelled name. They do not filter the returned records.
+    // The `-node` names do not filter the reply. They are sent only to catch typos: the agent rejects an unknown name.
     let request = JobsCall { id: Some(id), filter_nodes: call.filter_nodes.clone(), ..JobsCall::default() };
     let responses = ask_for_histories(client, &request)?;
     let refuse = |why: &str| Err(Failure::Message(format!("Cannot retry the run {id:08x}: {why}")));
@@ -150,8 +150,9 @@ fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary,
     } else if let RunState::Stopped(why) = &run.state
         && run.targets.iter().any(|it| judge(&it.state) == Verdict::Succeeded)
     {
-        // Refuse to retry a stopped rollout if some members reported success. The deployed change may have crashed
-        // those members afterwards. A retry would skip them and move on, so each retry could break one more host.
+        // Refuse to retry a rollout that stopped after it had succeeded on some members. It may have stopped because
+        // the deployed change later crashed one of those members. A retry skips successful members, so it would miss
+        // the damage and break the next host too.
         refuse(&format!(
             "it has stopped ({why}), and a retry would overlook members that broke after their success. \
              When these are healthy, leave out -retry, or use -node instead."

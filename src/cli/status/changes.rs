@@ -1,10 +1,11 @@
 //! Decides when `serf status -watch` sends a new report. A *concern* is a problem that the report lists as needing
 //! attention.
 //!
-//! Changes are debounced: a report is due once a concern has appeared or disappeared, and has stayed that way for a
-//! minimum time. The report lists all current concerns, even newer ones, so that an outage and its effects arrive in
-//! one message. A concern about a single host also triggers a report if it flaps, that is, if it appears three times
-//! with only short gaps in between.
+//! Changes are debounced: a concern that appears or disappears triggers a report only after a minimum time. That report
+//! lists all current concerns, even very recent ones, so that an outage and its effects arrive in one message.
+//!
+//! A flapping concern would never last long enough. So a concern about a single host also triggers a report when it
+//! appears three times in quick succession.
 
 use crate::model::Moment;
 use crate::model::compact::CollectMap;
@@ -60,8 +61,8 @@ impl ChangeFilter {
         self.count_beginnings(&current, now);
         let with_time = |key: &ConcernKey| (key.clone(), self.changes.get(key).copied().unwrap_or(now));
         self.changes = current.symmetric_difference(&self.reported).map(with_time).collect_map();
-        // Debounce the changes, starting from the oldest one. If no problems remain, start from the newest change
-        // instead, so that "all is well" is not reported while the last problem may still come back.
+        // Report once the oldest unreported change has lasted for `min_duration`. If all problems are gone, wait for
+        // the newest change instead. The last problem may still come back, and "all is well" would then be premature.
         let times = self.changes.values();
         let since = if current.is_empty() { times.max() } else { times.min() };
         let has_lasted = since.is_some_and(|since| now.since(*since) >= self.min_duration);

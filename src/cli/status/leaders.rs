@@ -1,9 +1,10 @@
 //! Decides when `serf status -watch -leaders` reports a leader change.
 //!
-//! Changes are detected by comparing the leader names in successive polls. This works on any member, and across agent
-//! restarts. However, it misses changes that end with the same leader, as when leadership moves away and back during a
-//! slow `start` script. To catch that case, the agent's election history is checked too. Only voters keep such a
-//! history.
+//! The command polls the agent, and compares the leaders' names with those from the previous poll. This works on any
+//! member, and across agent restarts.
+//!
+//! The comparison misses leadership that moves away and back unseen, for example while a slow `start` script runs. So
+//! the command also checks the agent's election history, which exists only on members that vote.
 
 use crate::model::{Moment, Text};
 use std::collections::BTreeMap;
@@ -12,7 +13,8 @@ use std::time::Duration;
 /// Delay before a leader change is reported. Gives the agent time to receive the former leader's tags, which show the
 /// cause of the handover.
 const CAUSE_DELAY: Duration = Duration::from_secs(2);
-/// Assumed latency of the agent's reply. The age of a leader change in the reply may be too low by this much.
+/// Assumed time that the agent's reply takes to arrive. The reply states how long ago the leader changed, and that age
+/// is out of date by this much on arrival.
 const REPLY_TIME: Duration = Duration::from_millis(200);
 
 pub(super) struct LeaderFilter {

@@ -67,7 +67,7 @@ struct Overview {
     /// Most recent temporary loss of a floating address on this host.
     #[serde(skip_serializing_if = "Option::is_none")]
     lapse: Option<RecentEvent>,
-    /// Elections in which the agent ignores this host's `priority` setting, because its `start` script has failed.
+    /// Elections in which this host's `start` script has failed. The agent then ignores the host's `priority` setting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lowered_priorities: Vec<Text>,
     /// Changed settings that take effect only after a restart of the agent.
@@ -157,8 +157,8 @@ impl Report {
         elections.filter_map(|(name, leader)| Some((name, leader.as_ref()?)))
     }
 
-    /// Returns the time since the most recent leader change. Returns `None` if that change is still incomplete, that
-    /// is, its election has no leader yet.
+    /// Returns the time since the most recent leader change. Returns `None` if the affected election has no new leader
+    /// yet.
     pub(super) fn age_of_completed_change(&self) -> Option<Duration> {
         let change = self.overview.as_ref()?.leader_change.as_ref()?;
         self.leaders().any(|(election, _)| *election == change.election).then_some(change.age)

@@ -68,8 +68,8 @@ impl Peer {
         self.trips.back().copied().filter(|_| is_running(&self.info))
     }
 
-    /// Returns whether the member runs HashiCorp's Serf. Always false for members that have left or failed: the agent
-    /// reports all such members as HashiCorp's, whichever implementation they ran.
+    /// Returns whether the member runs HashiCorp's Serf. Returns false for members that have left or failed, because
+    /// the agent labels all of them as HashiCorp's, even if they were not.
     pub(super) fn is_hashicorp(&self) -> bool {
         is_running(&self.info) && self.info.dialect() != MemberInfo::NATIVE
     }

@@ -1,7 +1,7 @@
 //! Polls the agent for changes, in a separate thread.
 //!
-//! The thread reads the agent's log, which shows when members have changed. It does not subscribe to queries, because
-//! the agent would then wait for responses from this program.
+//! The thread detects membership changes by reading the agent's log. It must not subscribe to queries: the agent
+//! expects a subscriber to respond to them, and `serf top` never would.
 
 use super::cluster::AgentUpdate;
 use crate::model::{Coordinate, MemberEventKind, Text};
@@ -48,8 +48,8 @@ struct AgentPoller<'a> {
     deliver: &'a Deliver,
     /// Name of the agent, once it has reported one.
     me: Option<Text>,
-    /// Names of the live members. Their coordinates are requested round-robin, and `next` is the index of the last
-    /// request.
+    /// Names of the live members, whose network coordinates are fetched round-robin. `next` is the index of the member
+    /// that was fetched last.
     names: Vec<Text>,
     next: usize,
     list_due: Instant,

@@ -34,8 +34,8 @@ pub(super) enum Style {
 }
 
 impl Style {
-    /// Returns the SGR parameters that select this style. They are appended to the escape sequence that resets the
-    /// style.
+    /// Returns the ANSI (SGR) codes for this style, such as `;32` for green. The caller appends them to `ESC [0`, which
+    /// resets the previous style.
     fn escape_codes(self, colour: bool) -> &'static str {
         match (self, colour) {
             (Style::Plain, _) | (Style::Good | Style::Notice | Style::Accent, false) => "",

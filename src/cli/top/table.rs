@@ -13,8 +13,8 @@ const MIN_LINE: usize = 8;
 const MIN_TAGS: usize = 12;
 /// Widest value expected in the column that shows how long a member has had its status.
 const MAX_AGE: &str = "9999d";
-/// Preferred width of the tags column. Only space beyond this width is used to show addresses or to widen the
-/// sparkline.
+/// Preferred width of the tags column. The address column appears, and the sparkline grows, only once the tags have
+/// this much room.
 const WIDE_TAGS: usize = 36;
 
 pub(super) fn status_style(status: Status) -> Style {
@@ -59,7 +59,7 @@ impl Columns {
         let longest = cluster.peers.values().map(|peer| peer.info.addr.0.to_string().len()).max();
         let needed = longest.unwrap_or(0).max("ADDRESS".len()) + GAP;
         let address_width = if needed <= spare { needed } else { 0 };
-        // The address column has priority. Only the space beyond its width can widen the sparkline.
+        // Spare width goes to the address column first. What is left over widens the sparkline.
         let spare = spare.saturating_sub(needed);
         let line_width = if room < MIN_LINE { 0 } else { MIN_LINE + (spare / 2).min(2 * MIN_LINE) };
         let agent = line + line_width + if line_width > 0 { GAP } else { 1 };

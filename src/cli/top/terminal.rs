@@ -83,8 +83,8 @@ pub(super) fn restore_terminal() {
     let mut before = SAVED_SETTINGS.lock();
     if let Some(before) = before.take() {
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &before);
-        // Resume the output, in case the user has paused it with Ctrl-S. `OOn` only undoes an `OOff`, not a Ctrl-S, so
-        // send `OOff` first.
+        // The user may have paused the terminal's output with Ctrl-S, so resume it. `tcflow` resumes (`OOn`) only
+        // output that it has paused itself (`OOff`), which is why both calls are needed.
         let _ = tcflow(io::stdout(), Action::OOff).and_then(|()| tcflow(io::stdout(), Action::OOn));
         let _ = io::stdout().write_all(LEAVE.as_bytes()).and_then(|()| io::stdout().flush());
     }

@@ -76,8 +76,8 @@ fn as_seen_by_service(path: &Path) -> PathBuf {
     Path::new(WORKING_FOLDER).join(path)
 }
 
-/// Deletes a file that a setting names. A device or a folder at that path is left alone, because the agent stores
-/// nothing in it.
+/// Deletes a file whose path comes from the configuration. Skips a device such as `/dev/null` or a directory, because
+/// the agent stores nothing there.
 fn delete_configured(path: &Path) -> io::Result<()> {
     if !fs::metadata(path)?.is_file() {
         return Ok(());
@@ -88,7 +88,7 @@ fn delete_configured(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Deletes a file or directory whose path the agent derives from a configured path.
+/// Deletes a file or directory that the agent has named itself, such as a temporary file next to the snapshot.
 fn delete_derived(path: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
 }

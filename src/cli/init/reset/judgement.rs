@@ -98,9 +98,10 @@ impl Membership<'_> {
         names
     }
 
-    /// Returns whether other hosts probably use this host's address, `addr`, as a seed. That is likely in two cases:
-    /// the address is among this host's own seeds, because hosts usually share one seed list; or the cluster was set up
-    /// with `serf init`, which can pick any member as a seed.
+    /// Returns whether other hosts probably use this host's address, `addr`, as a seed.
+    ///
+    /// Hosts usually share one seed list, so the answer is yes if `addr` is among this host's own seeds. It is also yes
+    /// in a cluster that was set up with `serf init`, because that command can pick any member as a seed.
     fn may_be_seed(&self, addr: SocketAddr) -> bool {
         let has_peers =
             self.agent.is_some_and(RunningAgent::has_other_members) || !self.former_peers.is_empty();
@@ -141,8 +142,8 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
             report(&effect, sources.place_of_election(&election.name).as_slice());
         }
     }
-    // Without the `rpc_users` setting, any local user can trigger event handlers. The reset may have removed that
-    // setting, because it deletes `init.json`.
+    // The reset deletes `init.json`, which may be the only file that sets `rpc_users`. Without that setting, any local
+    // user can send events, and thereby run the event handlers.
     if config.has_handlers_for_local_users() {
         report(
             "Without 'rpc_users', every user of this host could run scripts",
@@ -152,8 +153,8 @@ pub(super) fn find_opening_settings(config: &AgentConfig, sources: &ConfigSource
     findings
 }
 
-/// Returns a message if the command-line flags of the service are unknown, or could make the agent reachable after the
-/// reset. `startup` is the report of the agent that ran before the reset.
+/// Checks the service's command-line flags, which the reset cannot change. Returns a message if they are unknown, or
+/// could let other hosts connect to the agent. `startup` holds the flags as the agent reported them before the reset.
 pub(super) fn find_opening_flags(startup: Option<Startup>) -> Option<String> {
     let Some(startup) = startup else {
         return Some(
@@ -180,7 +181,8 @@ pub(super) fn has_key_outside_files(config: &AgentConfig, agent: &RunningAgent) 
     agent.info.is_encrypted != Some(false) && !has_keyring && !matches!(config.keys, KeySource::Key(_))
 }
 
-/// Returns whether an agent runs as after a new installation: on a loopback address, without a key and without seeds.
+/// Returns whether the agent is in the state of a fresh installation: bound to a loopback address, with no key and no
+/// seeds.
 pub(super) fn is_closed(agent: &RunningAgent) -> bool {
     agent.own_member().is_some_and(|own| own.gossip_addr().ip().is_loopback())
         && agent.info.is_encrypted == Some(false)
