@@ -72,7 +72,8 @@ fn labels(name: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Returns the labels before `parent`, or `None` if the name is neither `parent` nor below it.
 pub(super) fn strip_parent<'a>(name: &'a [u8], parent: &[u8]) -> Option<&'a [u8]> {
-    // The suffix has to start at a label boundary. Matching bytes are not enough, because a label can contain any byte.
+    // Matching bytes are not enough, because a label can contain bytes that look like the start of another label. So
+    // also check that the suffix begins at a real label boundary.
     name.strip_suffix(parent).filter(|_| suffixes(name).any(|suffix| suffix.len() == parent.len()))
 }
 

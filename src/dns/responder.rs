@@ -125,8 +125,9 @@ impl Responder {
             return self.resolve_reverse_name(name, query.record_type, reply);
         };
         let selection = self.zone.look_up_name(relative);
-        // Before the first join, the zone lacks the other members, so reply with SERVFAIL if nothing is found. A
-        // resolver would cache a negative reply, but after SERVFAIL it retries or queries another agent.
+        // Until the agent has joined its cluster, it does not know the other members, so "not found" may be wrong.
+        // Resolvers would cache that wrong answer. Reply with SERVFAIL instead, which makes them retry or ask another
+        // agent.
         let is_denial =
             |selection: &Selection| !selection.has_only_descendants() && selection.hosts().next().is_none();
         let wanted = selection.as_ref().map_or(Wanted::Selected, |found| match found.election {
@@ -139,9 +140,9 @@ impl Responder {
             return Code::ServerFailure;
         }
         if let Some(selection) = &selection {
-            // Check whether any selected member is known to be alive. If not, the reply lists the members that may have
-            // been declared failed by mistake while this agent was cut off. While the agent is isolated, the only
-            // member known to be alive is the agent itself.
+            // If any selected member is known to be alive, reply with live members only. If none is, also include the
+            // members that were marked as failed while this agent was cut off, because they may well be running. An
+            // isolated agent can be sure only that it is alive itself.
             let is_alive = |listed: &ListedHost| {
                 listed.is_current
                     && (self.contact != Contact::Isolated || listed.host.member.name == self.own_name)
@@ -161,14 +162,16 @@ impl Responder {
         if selection.is_some() { Code::NoError } else { Code::NoSuchName }
     }
 
-    /// Resolves a reverse lookup for the address of a member. A query for a network that contains a member gets an
-    /// empty reply instead of NXDOMAIN, because resolvers look up the parent names before the full address.
+    /// Resolves a reverse lookup for the address of a member.
+    ///
+    /// Resolvers may look up parent names first, such as `0.10.in-addr.arpa` for 10.0.0.5, and give up on NXDOMAIN. So
+    /// a network that contains a member gets an empty reply instead.
     fn resolve_reverse_name(&self, name: &[u8], record_type: u16, reply: &mut Reply<'_>) -> Code {
         let Some(range) = parse_reverse_name(name) else { return Code::Refused };
         let is_address = range.start() == range.end();
         let Some(members) = self.zone.members_at_first_address(range) else {
-            // Reply with NXDOMAIN if no member has the address, because some clients wait for seconds after other
-            // errors such as REFUSED.
+            // No member has this address. Reply with NXDOMAIN rather than REFUSED, because REFUSED makes some clients
+            // stall for seconds.
             let parent_offset = name.first().map_or(0, |length| 1 + usize::from(*length));
             self.add_soa(Section::Authority, parent_offset, reply);
             return if self.awaits_join { Code::ServerFailure } else { Code::NoSuchName };
@@ -196,9 +199,9 @@ impl Responder {
         reply.add_record(section, &zone, SOA, &[&zone, b"\x0ahostmaster", &zone, numbers.as_flattened()]);
     }
 
-    /// Returns the leader of an election, as `serf leader` does. A voter uses the result of the vote. Any other agent
-    /// reads the leader from the members' tags, but returns `None` while it may be cut off, because the tags may be
-    /// stale.
+    /// Returns the leader of an election, as `serf leader` does. If this agent votes in the election, it uses the
+    /// result of the vote. If not, it reads the leader from the members' tags. Those tags may be stale while the agent
+    /// is cut off from the cluster, so it then returns `None`.
     fn find_leader<'a>(
         &self,
         election: &[u8],
@@ -303,7 +306,8 @@ fn add_srv_records(members: &mut dyn Iterator<Item = &ListedHost>, reply: &mut R
     let mut last = None;
     for ListedHost { host, ip, port, .. } in members {
         let Some(target) = host.target.as_deref() else { continue };
-        // Members whose names differ only in case share a record (RFC 2181 §5).
+        // DNS ignores case, so members named `Web` and `web` can produce the same SRV record. Add it only once, because
+        // RFC 2181 §5 forbids duplicates.
         let data = match last {
             Some((record, data)) if record == (target, port) => Some(data),
             // The target must not be compressed (RFC 2782).

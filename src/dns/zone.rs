@@ -19,8 +19,9 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 /// Maximum memory of the zone, in bytes. This is enough for the largest supported cluster with a dozen tags per member.
-/// Without a limit, members with hundreds of tiny tags could exhaust the memory, because the DNS names for such a tag
-/// take a hundred times the size of the tag.
+///
+/// Every tag creates several DNS names, which can take a hundred times as much memory as the tag itself. Without a
+/// limit, members with hundreds of tiny tags could exhaust the memory.
 const MAX_ZONE_BYTES: usize = 256 << 20;
 /// Estimated memory of a name in the zone, in bytes.
 const NAME_MEMORY: usize = 256;
@@ -50,7 +51,8 @@ const KINDS: [(NameKind, &[u8]); 4] = [
 pub(super) struct Host {
     pub member: Member,
     pub is_suspect: bool,
-    /// Whether the member has failed while this agent may have been cut off.
+    /// Whether the member was marked as failed while this agent may have been cut off from the cluster. Such a member
+    /// may in fact still be running.
     is_unconfirmed: bool,
     /// Fully qualified DNS name of the member, for SRV and PTR records. `None` if the member's name is not a valid DNS
     /// name.
@@ -68,8 +70,8 @@ pub(super) struct ListedHost {
     pub ip: IpAddr,
     /// Port for the SRV record, or 0 if there is none.
     pub port: u16,
-    /// Whether the member is alive and, under an election's name, also has the role `active`. Under the member's own
-    /// node name, the flag is always true.
+    /// Whether the member is alive. For a leader name (`<election>.leader`), the member must also have the role
+    /// `active`. For a node name (`<member>.node`), the flag is always true, so that even a failed member resolves.
     pub is_current: bool,
 }
 
@@ -90,8 +92,8 @@ struct NameEntry {
     /// Number of times that a member has registered this name or a name below it. The name exists while the count is
     /// above zero.
     references: u32,
-    /// Whether this is a service name that stays in the zone even if no member provides the service. Setting the flag
-    /// adds one to `owners`, so that the name is never removed.
+    /// Whether this is a service name that stays in the zone even if no member provides the service. Such a name gets
+    /// one extra count in `owners`, so that the count never drops to zero.
     is_kept: bool,
     /// Members for each [`ListKind`], ordered by name. The order makes truncated SRV replies the same on all agents.
     lists: [Vec<ListedHost>; 3],
@@ -101,7 +103,7 @@ struct OwnedName {
     kind: NameKind,
     /// Labels to the left of the kind's label, such as `web` in `web.service.serf`.
     name: Vec<u8>,
-    /// Whether the name resolves to the member. If so, the inner value is copied to [`ListedHost::is_current`].
+    /// `None` if queries for this name never return the member. Otherwise the value for [`ListedHost::is_current`].
     listing: Option<bool>,
     port: u16,
 }
@@ -275,8 +277,8 @@ impl Zone {
                     Some(([b'_', label @ ..], parent)) => {
                         select(&[&[label.len() as u8], label, parent].concat())
                     }
-                    // Names without a leading underscore exist only as parents of other names. For example, the service
-                    // `a.b` has the name `_a.b._tcp`, so `b._tcp` must exist too.
+                    // An SRV name starts with an underscore, so this name has no records. It may still be the parent of
+                    // an SRV name, and must then exist. For example, `b._tcp` is the parent of `_a.b._tcp`.
                     Some(_) => names
                         .get(name)
                         .filter(|entry| entry.references > entry.owners)
@@ -350,8 +352,9 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
             add(NameKind::Tag, [value, name.clone()].concat(), listing, default_port);
         }
         add(NameKind::Service, name.clone(), listing.filter(|_| *value == ResultTag::PASSING.as_str()), port);
-        // List every member that has an election role, even if it is not an alive leader. This agent can learn who has
-        // won the vote before gossip delivers the winner's `active` tag or alive message.
+        // Register every participant of the election under the leader name, not only the current leader. This agent may
+        // learn the result of a vote before gossip delivers the winner's `active` tag or alive message. The name must
+        // already resolve to the winner then.
         add(
             NameKind::Leader,
             name,
@@ -362,8 +365,10 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
     owned
 }
 
-/// Returns the port number from the tag `key`, or `None` if the member lacks the tag. An invalid value gives 0 (no
-/// port). With `None`, the caller would use the default port, which may belong to another service.
+/// Returns the port number from the tag `key`, or `None` if the member lacks the tag.
+///
+/// An invalid value yields `Some(0)`, which means "no port". Returning `None` would make the caller fall back to the
+/// member's default port, where a different service may be listening.
 fn port_from_tag(tags: &Tags, key: &[u8]) -> Option<u16> {
     tags.value(key).map(|value| value.to_lossy().parse().unwrap_or_default())
 }
