@@ -51,8 +51,8 @@ pub(crate) struct Topic {
     pub(crate) name: &'static str,
     /// Aliases of the topic: the names of earlier topics that were merged into it.
     pub(crate) others: &'static [&'static str],
-    /// Function that returns [`TEXTS`]. The indirection keeps the manual out of the `serf-ctl` binary: if the methods
-    /// referred to the static directly, the linker would include it.
+    /// Function that returns [`TEXTS`]. The methods of `Topic` are also linked into `serf-ctl`. If they used the static
+    /// directly, that binary would contain the whole manual.
     texts: fn() -> &'static str,
 }
 

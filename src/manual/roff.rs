@@ -4,7 +4,7 @@ use super::markdown::{Block, parse_blocks};
 use super::text::{NO_BREAK_SPACE, strip_markup, wrap_words};
 use std::fmt::Write;
 
-/// Maximum length of a line in bytes, not counting an escape sequence that may be prepended to it.
+/// Maximum length of a line of roff source, in bytes. A leading `\&` escape is not counted.
 const LINE: usize = 78;
 
 /// Converts Markdown to man page sections. Each level-1 heading starts a section, whose name is the heading's text

@@ -26,13 +26,13 @@ pub(crate) enum Place {
 pub(crate) struct Match {
     pub(crate) section: Section,
     pub(crate) place: Place,
-    /// Ranking score. Each search word is scored by its number of occurrences, with extra weight for the title. The
-    /// pair holds the lowest of these scores, and their sum as a tiebreaker.
+    /// Ranking score, as (lowest word score, sum of the word scores). A word's score is the number of times that it
+    /// occurs in the section, with extra weight for the title.
     score: (usize, usize),
 }
 
-/// Returns the sections that contain all the words, the most relevant first. If the first of several words is the name
-/// of a topic, the sections of that topic need to contain only the other words.
+/// Returns the sections that contain all the words, the most relevant first. If the search starts with the name of a
+/// topic, as in `security rotate`, the sections of that topic need to contain only the remaining words.
 pub(crate) fn search_sections(topics: &[Topic], words: &str) -> Vec<Match> {
     let mut found = Vec::new();
     for topic in topics {
@@ -46,8 +46,8 @@ pub(crate) fn search_sections(topics: &[Topic], words: &str) -> Vec<Match> {
     found
 }
 
-/// Splits sorted matches into the clear best match and the rest. There is no best match if the top two have the same
-/// `Place`, for example if both match only in the body text.
+/// Splits sorted matches into the best match and the rest. The first match is the best only if its `Place` beats all
+/// others, for example a match in a title against matches in body text. With a tie, there is no best match.
 pub(crate) fn split_answer(found: &[Match]) -> (Option<&Match>, &[Match]) {
     match found {
         [first, others @ ..] if others.iter().all(|other| other.place < first.place) => (Some(first), others),

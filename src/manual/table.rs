@@ -49,8 +49,8 @@ fn render_as_columns(rows: &[Vec<String>], widths: &[usize]) -> Vec<String> {
     let Some((head, body)) = wrapped.split_first() else { return Vec::new() };
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
     let rule = rule.join(&" ".repeat(GAP)).trim_end().to_string();
-    // If rows span several lines, the reader finds the start of each row by its first cell. That fails if a first cell
-    // is empty or wrapped, so the rows are then separated by blank lines.
+    // In a table with wrapped cells, text in the first column marks where a new row begins. That does not work if a
+    // first cell is empty or is itself wrapped. In that case, separate the rows with blank lines.
     let first_lines = |row: &Vec<String>| row.first().map_or(0, |cell| wrap_text(cell, widths[0]).len());
     let several = body.iter().any(|lines| lines.len() > 1);
     let apart = several && rows.iter().skip(1).any(|row| first_lines(row) != 1);
