@@ -9,8 +9,8 @@ use crate::wire::stream::StreamMessage;
 use std::net::{IpAddr, SocketAddr};
 use std::{fmt, io};
 
-/// Hint that follows any advice to open a firewall port. A timeout can also be caused by a slow link, and the check
-/// cannot tell the two apart. Suggesting a slower timing profile would not help, because the check uses fixed timeouts.
+/// Hint that follows any advice to open a firewall port, because a slow link causes the same timeout as a blocked port.
+/// The hint does not suggest changing the agent's timing profile, which has no effect on this check.
 pub(super) const SLOW_LINK_HINT: &str = "If the port is open, the link may be too slow.";
 
 /// Result of asking one seed.

@@ -84,11 +84,11 @@ impl Newcomer {
 
     /// Pings the seed over UDP. Returns whether an ack has arrived.
     fn responds_to_ping(&self, seed: SocketAddr, seed_name: NodeName) -> io::Result<bool> {
-        // Ping from a fresh port. On the gossip port, the seed's own earlier ping would have opened a stateful
-        // firewall, and hidden a blocked port.
+        // Send the ping from a new port instead of the gossip port. The seed has just pinged the gossip port. Its
+        // stateful firewall would let a packet from there through as a reply, even if the seed's port is blocked.
         //
-        // Also name the fresh port as the source inside the ping. Otherwise a seed that still lists this host as a
-        // member would send its ack to the gossip port.
+        // Also put the new port into the ping's source field. Otherwise a seed that still lists this host as a member
+        // would send its ack to the gossip port.
         let udp = UdpSocket::bind((self.bind.ip(), 0))?;
         udp.set_read_timeout(Some(POLL_INTERVAL))?;
         let source = Source { addr: udp.local_addr()?, ..self.source.clone() };
