@@ -52,9 +52,9 @@ impl Daemon {
     /// Returns the time of the next retry of a failed write: of the tags file, the drains file or the failed-stops
     /// file.
     pub(super) fn next_write(&self) -> Moment {
-        // The content of the drains file and the failed-stops file comes from the script results. While a reload makes
-        // the results unavailable, neither file can be written, so no retry is scheduled. New results wake the main
-        // thread.
+        // The drains file and the failed-stops file are written from the script results, which are briefly unavailable
+        // during a reload. A retry could do nothing at that time, so ignore the retry times of these two files. The
+        // main thread is woken when the results are available again.
         let results = self.services.executor.sender.status().results();
         let due = self.drain_file.retry.next_deadline().min(self.services.failed_stops.retry.next_deadline());
         results.map_or(Moment::NEVER, |_| due).min(self.tags_retry.next_deadline())

@@ -264,8 +264,8 @@ impl Actor for ExecutorActor {
         let mut busy = false;
         loop {
             let keep_running = self.wait_for_work(&mut polled, busy, Moment::NEVER) && !stop.is_raised();
-            // Fetch a pending `finish_user_events` request first, and read the event channel afterwards. In this order,
-            // the request covers every event that was sent before it.
+            // Take a pending `finish_user_events` request before reading the event channel. In the opposite order, an
+            // event sent just before the request could still be in the channel when the request is handled.
             let finish_request = self.sender.take_finish_request();
             // Collect completed launches before applying a new configuration. Otherwise a reload could cancel the
             // launch of a script that has in fact already started.
@@ -357,8 +357,8 @@ impl ExecutorActor {
 
     fn enqueue_events(&mut self) {
         if let Some(store) = self.settings.event_store.as_mut().filter(|store| !store.stored.is_empty()) {
-            // Until the member has started, new events stay in the channel, so that they do not overtake the events
-            // from the snapshot.
+            // Events stored in the snapshot must be delivered first, but they cannot be replayed until the local member
+            // has started. Until then, leave new events in the channel.
             if !self.sender.shared.has_member_started.load(Ordering::Acquire) {
                 return;
             }
@@ -374,8 +374,9 @@ impl ExecutorActor {
                 );
             }
         }
-        // Limit the number of events per call, so that a flood cannot stall the thread. Any events beyond the limit
-        // arrived during this call and have triggered a new wake-up, so the next iteration of the main loop reads them.
+        // Limit the number of events per call, so that a flood cannot stall the thread. No event is forgotten: the
+        // limit exceeds the channel's capacity, so any event that is left over was sent during this call. Sending it
+        // has woken the poll, so this function runs again.
         for _ in 0..2 * EVENTS_CAPACITY {
             let Ok(input) = self.events.try_recv() else { return };
             // Check for a new configuration first, so that an event sent after a reload goes to the new scripts.
@@ -435,9 +436,9 @@ impl ExecutorActor {
             }
         }
         if !is_busy {
-            // An election's `start` script is launched in a blocked state. Unblock it only when `tick` has returned no
-            // actions. This proves that this member is still the leader, because `tick` would otherwise have
-            // interrupted the script.
+            // An election's `start` script is launched in a blocked state, and may proceed only if this member is still
+            // the leader. If leadership had been lost, `tick` would have returned an action to interrupt the script. It
+            // has returned no actions, so the script can be unblocked.
             self.running.release_guarded_scripts();
         }
         let reports = self.scripts.take_progress(self.clock.now());

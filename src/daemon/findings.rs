@@ -64,8 +64,8 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
         else {
             continue;
         };
-        // Refuse a reload that changes an election's addresses to unusable ones. The cause is probably a typo, and
-        // every host that reloaded would drop the working addresses.
+        // The addresses are unusable. If a reload has just changed them, the cause is probably a typo, so refuse the
+        // reload. Accepting it would make this host drop the old, working addresses.
         let is_changed =
             running.iter().any(|old| old.name == election.name && old.address != election.address);
         let kind = if is_changed { FindingKind::LossOfService } else { FindingKind::Remark };
@@ -74,8 +74,8 @@ fn examine_floating_addresses(config: &AgentConfig, sources: &ConfigSources, fin
     }
 }
 
-/// Fails if a reload adds a floating address that is already a running member's own IP address. Because of this
-/// conflict, no candidate would take over any of the election's addresses.
+/// Fails if a reload adds a floating address that is already the IP address of a running member. One such conflict
+/// would disable the whole election: no candidate would take over any of its addresses.
 fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(), Problem> {
     let Some(running) = entrance.running_config() else { return Ok(()) };
     let known = list_duties(running.config);
@@ -89,11 +89,12 @@ fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(),
     Ok(())
 }
 
-/// Rejects a reload if a typo, such as an extra closing brace, seems to have made the parser skip part of a file. Only
-/// text that the previous load did not skip is considered.
+/// Rejects a reload if a new typo, such as an extra closing brace, has made the parser skip an important part of a
+/// file. Text that was already skipped in the running configuration is not considered.
 ///
-/// The reload is rejected if it would also remove an election, a check or a floating address. It is also rejected if
-/// the skipped text follows the JSON object and contains a setting, because losing `rpc_auth` would leave RPC open.
+/// Newly skipped text is an error in two cases. In the first, the reload would remove an election, a check or a
+/// floating address. In the second, the text comes after the end of the JSON object and contains a setting. That
+/// setting could be `rpc_auth`, and losing it would leave RPC open.
 fn check_nothing_is_dropped(
     config: &AgentConfig,
     sources: &ConfigSources,
@@ -118,8 +119,8 @@ fn check_nothing_is_dropped(
     Ok(())
 }
 
-/// An election, health check or floating address in the configuration. If a reload removed one by accident, the clients
-/// of the service behind it would be affected.
+/// An election, health check or floating address in the configuration. A reload must not remove any of these by
+/// accident, because that would disrupt the service that depends on it.
 #[derive(PartialEq)]
 enum Duty<'a> {
     Election(&'a Text),

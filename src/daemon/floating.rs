@@ -206,9 +206,9 @@ impl FloatingAddresses {
             self.routes.remove(election, config, &all, netlink);
             return Ok(AddressResult::Done);
         }
-        // Check for address conflicts first, because an agent without the privileges to add addresses must detect them
-        // too. In a two-host election, it must not vote for its peer while another program has put the address on this
-        // host.
+        // Check for address conflicts before checking privileges, because an unprivileged agent must detect conflicts
+        // too. For example, another program may have put the address on this host. In a two-host election, this agent
+        // must then not vote for its peer, or both hosts would have the address.
         if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
             return Ok(AddressResult::Unfit(obstacle));
         }
@@ -244,9 +244,9 @@ impl FloatingAddresses {
         };
         let was_missing = !placements.iter().all(is_present);
         if was_missing {
-            // An address is missing and has to be added. That decision must not rest on a cached address list, so start
-            // over if the list came from the cache. Discard the cache even if the list is fresh, because adding the
-            // address will make it stale.
+            // The address list is about to change, so discard the cache. If `listed < now`, the list came from that
+            // cache, and the address may only seem to be missing. In that case, start over with a fresh list before
+            // adding anything.
             self.address_list.discard();
             if listed < now {
                 return self.try_execute(task, is_member_address);
@@ -345,8 +345,9 @@ fn find_obstacle(
     present: &[&InterfaceAddress],
     is_member_address: &IsMemberAddress,
 ) -> Option<AddressObstacle> {
-    // Refuse an address that the agent did not add itself. The user may have configured the host's own address by
-    // mistake. Taking it over would give it a limited lifetime, and the host would be cut off when it expired.
+    // Refuse an address that this host has but that the agent did not add. The user may have configured the host's own
+    // address as a floating address by mistake. The agent would give that address a limited lifetime, and the host
+    // would lose its network connection when the lifetime expired.
     if present.iter().any(|found| !found.is_floating) {
         return Some(AddressObstacle::TakenByProgram);
     }

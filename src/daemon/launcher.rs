@@ -1,12 +1,13 @@
-//! The `serf-launch` threads, which spawn processes on behalf of `serf-handlers`, because `execve` can block on the
-//! disk.
+//! The `serf-launch` threads, which spawn processes for the script thread (`serf-handlers`). That thread must not
+//! block, and `execve` can block on the disk.
 //!
-//! Normally a single thread runs the tasks in order. It is started as soon as a script is configured. Creating it on
-//! demand could fail on a host that is close to its process limit. If a task hangs, extra threads take over the queued
-//! tasks. The queue needs no limit, because each caller has at most one unfinished task per script.
+//! Normally a single thread runs the tasks in order. It is started as soon as a script is configured, because starting
+//! it later could fail on a host that is close to its process limit. If a task hangs, extra threads take over the
+//! queued tasks. The queue needs no limit, because each caller has at most one unfinished task per script.
 //!
-//! A further thread stays, asleep between its tasks, until all its child processes have ended. If the thread ended
-//! earlier, Linux would send the children their parent-death signal (`setpriv --pdeathsig`, `bwrap --die-with-parent`).
+//! An extra thread does not exit until all the processes that it has spawned have ended. A process can ask Linux for a
+//! signal when its parent dies (`setpriv --pdeathsig`, `bwrap --die-with-parent`), and Linux sends that signal as soon
+//! as the spawning thread exits.
 
 use crate::model::{Lock, Moment};
 use crate::system::clock::Clock;
@@ -26,14 +27,16 @@ const SCRIPT_NAME: &str = "serf-script";
 
 /// Maximum time that a task stays queued before an extra thread takes it over.
 ///
-/// Launches normally run one at a time. A forked child holds copies of all the agent's file descriptors until its
-/// `execve` succeeds. With parallel launches, a child that hangs there would often keep another script's pipes open.
+/// The wait is not zero, because parallel launches are best avoided. A forked child holds copies of all the agent's
+/// file descriptors until its `execve` succeeds. If it hangs in `execve`, it keeps open the pipes of any script that
+/// was being launched at the same time.
 const MAX_WAIT: Duration = Duration::from_millis(10);
 
 /// Delay before retrying after an extra thread could not be started.
 const THREAD_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Interval at which a sleeping thread checks whether it can end. Idle threads count against the limit on processes.
+/// Interval at which an idle extra thread checks whether its child processes have ended, so that it can exit. Idle
+/// threads should not linger, because each counts against the process limit.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 type Task = Box<dyn FnOnce() + Send>;
@@ -138,8 +141,10 @@ impl Launcher {
     }
 
     /// Kills the script processes that are still blocked in `execve`. They are found by name, because their process ids
-    /// are not known until `execve` returns. Helper processes are not killed: a script that outlives the agent may need
-    /// such a helper to read its output.
+    /// are not known until `execve` returns.
+    ///
+    /// Other pending launches are left alone. One of them may be a `cat` process that reads the output of a script, and
+    /// that script may keep running after the agent has exited.
     pub(super) fn kill_unlaunched_scripts(&self) {
         if !self.is_idle() {
             kill_children_named(SCRIPT_NAME);
@@ -186,7 +191,8 @@ impl Launcher {
     }
 }
 
-/// Waits for a wake-up. Returns `None` instead as soon as the calling thread can end.
+/// Sleeps until the calling thread is woken for more work. Returns `None` if the thread can exit, because it has no
+/// child processes left or the launcher has been dropped.
 fn sleep_until_needed(wake_ups: &Receiver<()>) -> Option<()> {
     while current_thread_has_children() {
         match wake_ups.recv_timeout(IDLE_CHECK_INTERVAL) {

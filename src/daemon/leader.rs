@@ -31,8 +31,8 @@ impl Daemon {
             self.announce_result_tags();
             while let Ok(message) = self.messages.try_recv() {
                 match message {
-                    // Handle tag changes immediately. The request may come from a `stop` script that is blocked on the
-                    // reply, while this loop is waiting for that script.
+                    // Do not postpone tag changes. The `stop` script that this loop waits for may itself run
+                    // `serf tags`, and would then be blocked until it gets the reply.
                     ToMain::ChangeTags(call, call_id) => self.change_tags(call, call_id),
                     message => postponed.push(message),
                 }

@@ -11,8 +11,8 @@ use crate::rpc::server::CallId;
 pub(super) enum ToMain {
     /// The initial join (`start_join`) has finished.
     StartJoinFinished(Result<usize, JoinError>),
-    /// A signal that the main thread must handle as if it had just arrived. This is used for signals that were
-    /// postponed while an election's `stop` script was running, and for RPC requests that have the same effect as a
+    /// A signal that the main thread must handle as if it had just arrived. Signals that arrive while the agent waits
+    /// for an election's `stop` script are queued this way. Some RPC requests also use this message to simulate a
     /// signal.
     Signal(Signal),
     Ended(EndReason),

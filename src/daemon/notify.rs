@@ -120,8 +120,8 @@ fn open_from_env<T>(variable: &str, open: impl FnOnce(&OsStr) -> io::Result<T>) 
 fn open_inherited_fd(number: &OsStr) -> io::Result<File> {
     let number = number.to_str().and_then(|text| text.parse::<i32>().ok());
     let number = number.ok_or_else(|| io::Error::other("not the number of a descriptor"))?;
-    // Prefer duplicating the descriptor. Opening it through `/dev/fd` fails if the pipe was created by another user,
-    // such as the service manager's.
+    // Prefer duplicating the descriptor. Opening it through `/dev/fd` fails if the pipe belongs to another user, for
+    // example if a service manager running as root has created it.
     #[cfg(target_os = "linux")]
     if let Ok(copy) = duplicate_fd(number) {
         return Ok(copy);

@@ -48,8 +48,9 @@ pub(super) enum NotReady {
     NoVote(Text),
 }
 
-/// A condition that is reported as a warning, while the agent still counts as ready. Such a condition is normal when a
-/// whole cluster starts, but indicates a fault during a rolling restart. The agent cannot tell these cases apart.
+/// A condition that causes a warning but does not make the agent unready. For example, having no live peers is a fault
+/// during a rolling restart, but is normal while a whole cluster starts. The agent cannot tell which of the two is
+/// happening.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ReadinessWarning {
     #[error("This agent lists all other members as failed")]
@@ -128,8 +129,9 @@ impl Facts<'_> {
         {
             return Err(NotReady::AddressTaken(other.name.clone()));
         }
-        // The agent is not ready until another member has reached it. A join needs only an outgoing connection, so it
-        // succeeds even with a wrong advertised address or a closed firewall.
+        // The agent is not ready until another member has contacted it. A successful join does not prove that this is
+        // possible: the join uses an outgoing connection, which works even if the advertised address is wrong or a
+        // firewall blocks incoming traffic.
         if seeks_cluster {
             return Err(NotReady::Unreached(own.addr));
         }
@@ -144,8 +146,8 @@ impl Facts<'_> {
         if self.members.num_failed() > 0 && !self.members.has_alive_peers() {
             return Some(ReadinessWarning::AllOthersFailed);
         }
-        // Use the `is_isolated` flag rather than the role `isolated`. A member reports only one role, so an isolated
-        // member may report `failed` or `maintenance` instead.
+        // Check the `is_isolated` flag, not the role. A member has only one role at a time, so the role of an isolated
+        // member may be `failed` or `maintenance` rather than `isolated`.
         let is_isolated = |result: &&ElectionResult| {
             result.reach.is_some_and(|reach| reach.is_isolated) && !result.role.claims_leadership()
         };
@@ -153,15 +155,17 @@ impl Facts<'_> {
         isolated.map(|result| ReadinessWarning::Isolated(result.name.clone()))
     }
 
-    /// Returns whether the agent has begun to vote in the election. The role alone does not show this: an agent that is
-    /// still starting may report the role `failed` or `maintenance` instead of `starting`.
+    /// Returns whether the agent has begun to vote in the election. Checking for the role `starting` is not enough,
+    /// because an agent that is still starting may have the role `failed` or `maintenance` instead.
     fn votes_in(&self, election: &Text) -> bool {
         let result = self.results.iter().find(|result| result.name == *election);
         result.is_some_and(|result| result.grants_votes && result.role != Role::Starting)
     }
 
     /// Returns an election in which this agent is a witness (a voter that never leads) but has not begun to vote yet.
-    /// Covers witnesses that are declared only by a tag, without an election in their configuration.
+    ///
+    /// An agent can be made a witness by a tag alone. The election is then missing from its configuration, so this
+    /// function searches the agent's tags.
     fn find_starting_witness_tag(&self) -> Option<Text> {
         let own = self.members.local_row();
         if self.now.since(own.known_since) >= TAG_WITNESS_DELAY {

@@ -99,12 +99,13 @@ impl Daemon {
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
-        // `Reloaded` makes the executor forget earlier failures of election scripts. Send it before the new
-        // configuration. In the opposite order, a `stop` script could fail in between, and that new failure would be
-        // forgotten too.
+        // Send `Reloaded` before the new configuration. The message clears the recorded failures of election scripts.
+        // If it came second, a `stop` script could already have failed under the new configuration, and that failure
+        // would be cleared too.
         self.services.executor.sender.send_input(ScriptInput::Reloaded);
-        // Update the scripts before the RPC access settings. If the reload lets more users send events over RPC, event
-        // handlers must lose the right to use `serf as-root` before the first such event can arrive.
+        // Update the scripts before the RPC access settings. A reload may open RPC to untrusted clients, and event
+        // handlers may then no longer use `serf as-root`. That restriction must be in place before such a client can
+        // send an event.
         self.configure_scripts();
         // Reapply the access rules even if the settings are unchanged, because a Unix group in `rpc_users` may have
         // different members now.
@@ -130,11 +131,12 @@ impl Daemon {
         Ok((outcome, reply))
     }
 
-    /// Returns the files that the agent reads only at its start, and that somebody else has changed since. Each comes
-    /// with the key of its setting.
+    /// Returns the state files (keyring and tags) that have been edited externally since the agent started, each with
+    /// the name of its setting. A reload does not apply such edits, because these files are read only at startup.
     fn find_edited_files(&self) -> impl Iterator<Item = (&'static str, &Path)> {
         let keyring = self.keys.as_ref().and_then(KeyringStore::find_edited_file);
-        // After a failed write, the tags file differs although nobody has edited it.
+        // Skip the tags file if the agent's last write to it has failed. The file is then out of date, which would look
+        // like an external edit.
         let tags = self.config.tags_file.as_deref().filter(|_| !self.tags_retry.is_pending());
         let tags = tags.filter(|path| is_tags_file_edited(path, &self.tags.tags_to_store()));
         [("keyring_file", keyring), ("tags_file", tags)]

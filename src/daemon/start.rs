@@ -109,9 +109,11 @@ pub(super) fn start(
     Ok(daemon)
 }
 
-/// Returns the callback for changes of election results. Normally the callback wakes only `serf-handlers`, which passes
-/// the new roles on to the main thread. While `serf-handlers` is blocked, and once after it has recovered, the callback
-/// also wakes the main thread directly.
+/// Returns the callback that runs when election results change. The callback wakes the script thread (`serf-handlers`),
+/// which passes the new roles on to the main thread.
+///
+/// A blocked script thread cannot pass anything on, so the callback then wakes the main thread directly. It also does
+/// so on the first call after the script thread has recovered.
 fn forward_election_results(
     handlers: ExecutorSender,
     elections: SharedElections,

@@ -147,8 +147,8 @@ impl StatsSource {
         out.end_group("tags");
         self.settings.handlers.iter().for_each(|(filter, script)| out.add_text(filter, shown(script)));
         out.end_group("event_handlers");
-        // Hide the checksums from read-only users, who could use them to verify guesses of `rpc_auth` or an encryption
-        // key.
+        // Hide the checksums from read-only users. The checksums cover `rpc_auth` and the encryption keys, so they
+        // would allow an offline brute-force attack on these secrets.
         if may_command != Some(false) {
             self.write_checksums(keyring.as_deref().map(Keyring::checksum), &mut out);
             self.startup.iter().for_each(|(key, value)| out.add_text(key, value));
@@ -264,8 +264,10 @@ impl StatsSource {
     }
 }
 
-/// Writes the statistics that HashiCorp's Serf does not have. A new key must not end with one of HashiCorp's keys, such
-/// as `members`. Existing scripts that run `serf info | grep 'members = '` expect a single match.
+/// Writes the statistics that HashiCorp's Serf does not have.
+///
+/// When you add a key, make sure that its name does not end with the name of a HashiCorp key. For example, a key
+/// `old_members` would break scripts that run `serf info | grep 'members = '` and expect one match.
 fn write_native_stats(
     members: &Members,
     handle: &Handle,
@@ -283,8 +285,8 @@ fn write_native_stats(
     }
     out.add_formatted("keyring_size", keyring_size);
     out.add_formatted("incarnation", members.local_row().incarnation);
-    // Report the join error only until another member has reached this one. After that the error is stale, and would be
-    // a misleading explanation if the agent later becomes isolated.
+    // Report the join error only if no other member has ever contacted this agent. After such a contact, the agent has
+    // been part of the cluster. If it is isolated later, the old join error would point to the wrong cause.
     if !handle.gauges().has_been_reached.load(Relaxed)
         && let Some(why) = explain_failed_join(members)
     {
@@ -302,8 +304,8 @@ fn write_native_stats(
     out.end_group("native");
 }
 
-/// Returns why this agent has not joined any other member. A name conflict is checked separately, because it causes no
-/// join error: the join to a seed with the same name succeeds, but neither agent adds the other as a member.
+/// Returns why this agent has not joined any other member. One possible reason is not recorded in `join_error`: the
+/// seed may have the same name as this agent. That join succeeds, but neither agent adds the other as a member.
 fn explain_failed_join(members: &Members) -> Option<String> {
     if members.is_name_contested() && members.num_active() <= 1 {
         let name = members.local_name();
@@ -342,9 +344,9 @@ fn write_counters(out: &mut StatsWriter) {
 fn write_election_stats(members: &Members, handle: &Handle, config: &ScriptConfig, out: &mut StatsWriter) {
     let now = handle.now();
     let mut statuses = handle.elections().lock().statuses(now);
-    // Warn if an election's health check targets the election's own floating address. Once no host has the address, the
-    // check fails everywhere, and no host can become the leader. Elections with `last_resort` need no warning, because
-    // they elect a leader even if all checks fail.
+    // Warn if an election's health check connects to the election's own floating address. This can deadlock: while no
+    // host has the address, the check fails everywhere, so no host can become the leader and add the address. Elections
+    // with `last_resort` are skipped, because they elect a leader even if all checks fail.
     for election in config.elections.iter().filter(|it| it.if_check_fails == IfCheckFails::Withdraw) {
         if let Some(status) = statuses.iter_mut().find(|status| status.name == election.name) {
             status.warnings.extend(election.find_circular_check(&config.checks));

@@ -54,8 +54,9 @@ impl Connection {
         now < self.deadline
     }
 
-    /// Performs one step: sends pending output if there is any, or else handles a buffered query, or else reads from
-    /// the socket. Reading comes last, so that a client that half-closes the connection early still gets all replies.
+    /// Does the first of these steps that is possible: send pending output, handle a buffered query, read from the
+    /// socket. A client may half-close the connection right after its last query. Because reading comes last, all
+    /// replies are sent before the end of file is noticed.
     fn advance_one_step(&mut self, server: &mut Server, now: Moment) -> io::Result<()> {
         if !self.output.is_empty() {
             let sent = self.stream.write(&self.output)?;

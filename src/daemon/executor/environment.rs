@@ -14,16 +14,18 @@ const TAG_PREFIX: &str = "SERF_TAG_";
 /// may be a keeper process rather than the agent.
 pub(super) const AGENT_PID: &str = "SERF_AGENT_PID";
 pub(super) const LEASE_MS: &str = "SERF_LEASE_MS";
-/// Environment variable that tells a script whether its event can be trusted. It is 1 if outsiders cannot send events
-/// to the agent (gossip needs a key, and RPC is not open to other hosts), and this has been so since the event arrived.
-/// Otherwise it is 0.
+/// Environment variable that tells a script whether its event can be trusted. The value is 1 if outsiders cannot send
+/// events to the agent, which means that gossip requires a key and RPC is not open to other hosts. The value is 0 if
+/// the agent is open to outsiders, or has been at any time since the event arrived.
 pub(super) const PROTECTED: &str = "SERF_PROTECTED";
 
 /// Value of `SERF_EVENT` for health checks and the scripts of elections.
 const CHECK: &str = "check";
 
-/// Returns whether `name` is one of the variables that the agent sets for its scripts. `serf as-root` passes exactly
-/// these variables to programs that run as root, so none of them may affect a shell or the dynamic loader.
+/// Returns whether `name` is one of the variables that the agent sets for its scripts.
+///
+/// `serf as-root` uses this as an allowlist for the environment of programs that it runs as root. Never add a variable
+/// that affects a shell or the dynamic loader.
 pub(crate) fn is_script_variable(name: &[u8]) -> bool {
     const NAMES: [&str; 10] = [
         EVENT,
@@ -50,11 +52,11 @@ pub(crate) fn is_unprotected_handler(variables: &[(Text, Text)]) -> bool {
         && !variables.iter().any(|(name, value)| *name == PROTECTED && *value == "1")
 }
 
-/// Removes the tag variables from a script's environment if `SERF_PROTECTED` is 0. That value means that outsiders can
-/// reach the agent, so they could have set its tags.
+/// Removes the tag variables from a script's environment if `SERF_PROTECTED` is 0. The value 0 means that the agent
+/// accepts input from outsiders, so an attacker could have set its tags.
 ///
-/// The tags are kept if `SERF_PROTECTED` is missing. An agent of release 1.3.0 does not set the variable, and its
-/// `stop` script may need the tags during an upgrade.
+/// If `SERF_PROTECTED` is missing, the tags are kept. This happens during an upgrade from release 1.3.0: the old agent
+/// does not set the variable, but its `stop` script may still need the tags.
 pub(crate) fn remove_untrusted_tags(variables: &mut Vec<(Text, Text)>) {
     if variables.iter().any(|(name, value)| *name == PROTECTED && *value == "0") {
         variables.retain(|(name, _)| *name != SELF_ROLE && !name.starts_with(TAG_PREFIX));

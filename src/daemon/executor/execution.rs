@@ -73,8 +73,8 @@ pub(super) enum ExecutionProgress {
     Busy,
     /// There is nothing to do until the next event or deadline.
     Waiting,
-    /// The script has finished, and its process has normally been reaped. The process may still exist if it is a
-    /// `timeout` command that was allowed to keep running, or if it has survived SIGKILL ([`IfHanging::GiveUp`]).
+    /// The script has finished, and its process has been reaped, with two exceptions: a `timeout` command may have been
+    /// allowed to keep running, and a process may have survived SIGKILL ([`IfHanging::GiveUp`]).
     Finished,
 }
 
@@ -154,8 +154,8 @@ impl Execution {
         }
     }
 
-    /// Logs a warning, once, if a `serf run` script is running although its job file could not be written. The warning
-    /// cannot wait until the script ends, because the script may stop the agent first.
+    /// Logs a warning, once, if a `serf run` script has started although its job file could not be written. The warning
+    /// is logged right away: if the script restarts the agent, this process never sees the script end.
     fn log_missing_record(&mut self) {
         if self.rules.outcome == OutcomeSource::KeeperOutput
             && !self.is_missing_record_logged
@@ -239,9 +239,9 @@ impl Execution {
             Reporting::Summary => summary = summarize_end(&outcome, &self.process),
             Reporting::OutcomeOnly => {}
         }
-        // A missing start marker (`JobFiles::STARTED`) proves that the script never ran only if its supervisor, the
-        // keeper process, exited normally. A killed keeper may have started the script just before it could print the
-        // marker.
+        // A `serf run` script runs under a helper process (the keeper), which prints a marker once the script has
+        // started. If the keeper exited normally without the marker, the script never ran. If the keeper was killed,
+        // this is unknown: it may have died between starting the script and printing the marker.
         let has_exited = self.process.exit_status().is_some_and(|status| status.success());
         let lack = if outcome.result == JobResult::Failed { find_lack(&outcome.output) } else { None };
         ExecutionEnd { outcome, summary, lack, has_not_started: has_exited && !self.has_script_started() }
@@ -269,8 +269,9 @@ impl Execution {
     /// Takes the output pipe of a finished or detached execution. Returns `None` if the pipe needs no further reader,
     /// for example because all processes of the script have closed it.
     pub(super) fn take_open_output(&mut self, registry: &Registry) -> Option<OpenOutput> {
-        // A script could die of SIGPIPE if its pipe were closed. The helper process that supervises a `serf run` script
-        // ignores write errors, so its pipe can simply be closed.
+        // Return the pipe only if the child is the script itself, whose processes could die of SIGPIPE if the pipe were
+        // closed. Any other child is one of the agent's helper processes. These ignore write errors, so their pipe can
+        // simply be closed.
         let pipe =
             self.pipes.take_output(registry).filter(|_| self.rules.outcome == OutcomeSource::ExitStatus)?;
         Some(OpenOutput { pipe, script: self.script.clone(), rule: self.rules.late_output })
@@ -296,8 +297,9 @@ impl Execution {
         self.rules.at_exit
     }
 
-    /// Returns whether the agent must wait for this execution before it exits. A keeper process outlives the agent, so
-    /// it delays the exit only until all of its input has been written.
+    /// Returns whether the agent must wait for this execution before it exits. The helper process that supervises a
+    /// `serf run` script can continue without the agent, so the agent only needs to finish writing that helper's
+    /// standard input.
     pub(super) fn delays_exit(&self) -> bool {
         self.rules.at_exit != AtExit::HandOver || self.pipes.has_unwritten_input()
     }

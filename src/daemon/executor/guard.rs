@@ -1,5 +1,5 @@
-//! The guard is a watchdog process that kills an election's `start` script if the agent dies. Without a guard, the
-//! orphaned `start` script could keep running and start the service after the restarted agent has run `stop`.
+//! The guard is a watchdog process that kills an election's `start` script if the agent dies. After a crash, the
+//! restarted agent runs the `stop` script. A `start` script that was still running could then start the service again.
 
 use super::script_command::{IfMultiline, script_command};
 use crate::model::Text;
@@ -34,10 +34,12 @@ impl Guard {
     /// Starts the guard, a small shell script that kills `script` if the agent dies. It runs in the process group of
     /// `script`.
     ///
-    /// The guard blocks in `read` on a pipe from the agent. If the agent dies, `read` fails, and the guard runs the
-    /// Serf executable with `KILLER_FLAG` to kill all process groups of the script. An upgrade may have replaced the
-    /// executable by then, so the guard keeps it open as file descriptor 1. If it cannot be run, the guard kills just
-    /// its own process group.
+    /// The guard blocks in `read` on a pipe from the agent, and the read fails when the agent dies. The guard then runs
+    /// the Serf executable with `KILLER_FLAG`, which kills all process groups of the script. As a fallback, the guard
+    /// also kills its own process group.
+    ///
+    /// An upgrade may replace the executable on disk. The guard therefore keeps the file open as descriptor 1, and runs
+    /// it through `/proc/self/fd/1`.
     pub(super) fn spawn(script: &mut ShellProcess) -> io::Result<Guard> {
         let text = format!("trap '' TERM; read -r _ || {{ /proc/self/fd/1 {KILLER_FLAG}; kill -KILL 0; }}");
         let mut command = script_command("", &text.into(), IfMultiline::Evaluate);

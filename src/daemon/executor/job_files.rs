@@ -116,9 +116,9 @@ impl JobFiles {
             bytes.strip_prefix(JobFiles::STARTED_WITHOUT_RECORD).or(bytes.strip_prefix(JobFiles::STARTED));
         match JobState::decode(encoded.unwrap_or(bytes)) {
             Some(JobState::Ended { outcome, .. }) => outcome,
-            // There is neither an outcome nor a start marker, so the script never ran. Report `failed` rather than
-            // `lost`, because `serf run -reboot` assumes that a `lost` script was killed by its own reboot and reports
-            // success.
+            // There is neither an outcome nor a start marker, so the script never ran. Report this as `failed`. The
+            // result `lost` would hide the failure: `serf run -reboot` counts `lost` as success, because a script that
+            // reboots the host is expected to be killed.
             _ if !bytes.starts_with(JobFiles::STARTED) => {
                 JobResult::Failed.with_message("the script has not started")
             }
@@ -148,8 +148,10 @@ impl JobFiles {
         jobs.into_values().collect()
     }
 
-    /// Returns the path of the empty marker file that shows that a job's result has been logged. The name starts with
-    /// the job id, like the job's other files. This way, even release 1.2.0 deletes the marker when it removes the job.
+    /// Returns the path of the empty marker file that shows that a job's result has been logged.
+    ///
+    /// Release 1.2.0 does not know about this file, but removes an old job by deleting all files whose names start with
+    /// the job id. The marker's name starts with the id too, so that it is still cleaned up after a downgrade.
     fn logged_mark(&self, job: JobId) -> PathBuf {
         self.folder.join(format!("{:08x}-logged", job.0))
     }
@@ -194,8 +196,9 @@ impl JobFiles {
         drains.unwrap_or_default()
     }
 
-    /// Saves the list of drained checks (health checks that `serf run -drain` has taken out of service). An empty list
-    /// removes the file, and an unchanged list is not rewritten, so both cases succeed even on a full disk.
+    /// Saves the list of drained checks (health checks that `serf run -drain` has taken out of service). If the list is
+    /// empty, the file is removed. If the list is unchanged, nothing is written. Neither case needs disk space, so both
+    /// succeed on a full disk.
     pub(crate) fn write_drains(&self, drains: &DrainMap) -> io::Result<()> {
         let path = self.folder.join(DRAINS);
         let content = serde_json::to_vec(drains)?;
@@ -283,8 +286,8 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
 /// Appends the outcome to a job file. If the write fails, as on a full disk, retries without the script's output. The
 /// shorter entry fits into the disk block that is already allocated to the file.
 ///
-/// The outcome must not be lost: `serf run -reboot` reports a job with no stored outcome as successful, which would
-/// hide a failure.
+/// The retry matters for `serf run -reboot`. If no outcome is stored, that command assumes that the reboot killed the
+/// script, and reports success even if the script failed.
 pub(super) fn append_outcome(mut file: &File, outcome: JobOutcome) -> io::Result<()> {
     let length = file.metadata()?.len();
     if file.write_all(&JobState::ended(outcome.clone()).encode()).is_err() {

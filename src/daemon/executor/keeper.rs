@@ -35,8 +35,9 @@ use std::time::Duration;
 /// Maximum time to wait for a write to the job file. After this timeout, the job continues even though it is not on
 /// disk. A hanging disk must not block the job, because its script may be meant to repair that disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for the first write to the job file, if the script may start only after that write has succeeded. A timeout
-/// fails the job and can abort a rollout, so this value is more generous than [`DISK_TIMEOUT`].
+/// Maximum time to wait for the first write to the job file, for a job that must be on disk before its script starts.
+/// If the write takes longer, the job fails, which can abort a whole rollout. The limit is therefore higher than
+/// [`DISK_TIMEOUT`].
 const REQUIRED_RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of a keeper that runs a script.
@@ -181,17 +182,17 @@ fn write_job_file(
     }
 }
 
-/// Returns shell code that makes `kill $PPID` in a script signal the agent, although the script's real parent is the
-/// keeper process.
+/// Returns shell code that makes `kill $PPID` in a script signal the agent. Without this code, the signal would go to
+/// the script's real parent, the keeper (the helper process that supervises the script).
 ///
-/// In most shells, the code simply overwrites `PPID`. In bash, `PPID` is read-only, so the code falls back to a wrapper
-/// function for `kill`, which replaces the keeper's process id with the agent's. (`command` keeps the failed assignment
-/// from exiting the shell.)
+/// In most shells, the code simply overwrites `PPID`. In bash, that assignment fails because `PPID` is read-only
+/// (`command` keeps the failure from ending the shell). The code then defines a wrapper function for `kill`, which
+/// replaces the keeper's process id with the agent's.
 ///
-/// The wrapper signals the agent only once, even if it is given both ids, as in `kill $(pidof /usr/bin/serf)`. A second
-/// signal would abort a graceful leave.
+/// A command such as `kill $(pidof /usr/bin/serf)` passes both ids. The wrapper still signals the agent only once,
+/// because a second signal would abort a graceful leave.
 ///
-/// Having the keeper forward signals would not work: it cannot catch SIGKILL, and it cannot tell whether the agent has
+/// The keeper cannot simply forward signals: it cannot catch SIGKILL, and it cannot tell whether the agent has already
 /// received the same signal.
 fn ppid_prefix(agent: u32) -> String {
     // The commands are on one line, so that they do not shift the line numbers in the shell's error messages.
@@ -237,8 +238,9 @@ fn run_script(script: &Text, time: Duration, agent: u32, mark: &[u8]) -> io::Res
         match execution.poll(clock.now(), Children::MayHaveEnded) {
             ExecutionProgress::Finished => {
                 if let Some(output) = execution.take_open_output(poll.registry()) {
-                    // Errors are ignored, because the keeper process has no log. The keeper is about to exit, so PID 1
-                    // will reap the reader process.
+                    // Background processes of the script still hold the output pipe, so start a process that discards
+                    // their output. PID 1 reaps that process after this one has exited. An error is ignored, because
+                    // there is no log to report it in.
                     let _ = spawn_reader(output.pipe);
                 }
                 return Ok(execution.finish(clock.now()).outcome);

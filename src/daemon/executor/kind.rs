@@ -23,8 +23,8 @@ pub(super) enum Kind {
     Job,
     /// Keeper: a helper process that runs a `serf run` script on behalf of the agent, and prints the outcome.
     Keeper,
-    /// A `serf run` script as seen by the helper process that supervises it (`Keeper`). The agent itself never uses
-    /// this kind.
+    /// `serf run` script that a `Keeper` process runs as its child. Keepers use the same execution code as the agent,
+    /// and this kind occurs only inside them.
     KeptJob,
     /// Helper that a restarted agent uses to get the outcome of a `serf run` script that is still running. It waits for
     /// the script's `Keeper` to exit, and then prints the outcome from the job file.
@@ -49,10 +49,11 @@ pub(super) struct Rules {
     /// Whether the execution is counted in the metric of event handler runs, and logged if it is slow.
     pub(super) starts_handler: bool,
     pub(super) reporting: Reporting,
-    /// Whether the script's time limit also kills programs that the script has wrapped in the `timeout` command.
+    /// Whether programs that the script runs under the `timeout` command are also killed when the script exceeds its
+    /// own time limit.
     ///
-    /// For query handlers and `stop` scripts, such programs keep running. These scripts get only a few seconds by
-    /// default and are never retried, so an author who writes `timeout 60 ...` should get the full 60 seconds.
+    /// Query handlers and `stop` scripts get only a few seconds by default, and are never retried. If such a script
+    /// runs `timeout 60 ...`, the program is therefore left running for its full 60 seconds.
     pub(super) at_time_limit: TimeoutGroups,
     pub(super) if_hanging: IfHanging,
     pub(super) at_exit: AtExit,
@@ -81,8 +82,9 @@ impl OutputLimit {
 pub(super) enum LateOutput {
     /// The output is read and dropped.
     Discarded,
-    /// The output is discarded, but the number of reader processes per script is limited. This is for scripts that the
-    /// agent runs repeatedly, such as health checks, where each run could leave another reader behind.
+    /// The output is discarded, but only a limited number of discarding processes may run per script. Each run of a
+    /// script can leave one such process behind. Without a limit, they would pile up for scripts that run repeatedly,
+    /// such as health checks.
     DiscardedUpToLimit,
 }
 
@@ -104,7 +106,8 @@ pub(super) enum Reporting {
     Log(&'static str),
     /// The result is summarized in one line, which is shown in the status of the check or the election.
     Summary,
-    /// The execution logs nothing. The agent logs the outcome when it receives it from the keeper process.
+    /// Nothing is logged. This is used inside the helper process that supervises a `serf run` script. The helper passes
+    /// the outcome to the agent, which logs it.
     OutcomeOnly,
 }
 

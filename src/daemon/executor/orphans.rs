@@ -41,9 +41,9 @@ fn is_subreaper() -> bool {
 /// Reaps all child processes that have ended. If a child is one of the scripts in `scripts`, records its exit status.
 /// Returns whether any script was reaped.
 ///
-/// Reaping is suspended while any script is between SIGTERM and SIGKILL. Reaping that script would free its process
-/// group id, and the SIGKILL could then hit an unrelated group. The script cannot just be skipped, because no safe API
-/// reveals which child has exited without also reaping it.
+/// Nothing is reaped while a script has been sent SIGTERM and its SIGKILL is still pending. Reaping that script would
+/// free its process group id for reuse, so the SIGKILL could hit an unrelated group. The other children have to wait
+/// too, because the safe API can only reap whichever child has exited.
 pub(super) fn reap_children<'a>(scripts: impl Iterator<Item = &'a mut ShellProcess>) -> bool {
     let mut scripts: Vec<&mut ShellProcess> = scripts.collect();
     let mut has_reaped_script = false;

@@ -60,8 +60,8 @@ pub(super) fn log_end(
             log::warn!(target: "agent", "Script '{script}' was ended because the agent stops")
         }
         None if has_failed => {
-            // If a `serf run` script has timed out without `stop_reason` being set, its supervising helper process (the
-            // keeper) has ended it. `log_timeout` was not called in this case, so count the timeout here.
+            // The time limit of a `serf run` script is enforced by a helper process (the keeper), not by the agent. The
+            // agent has therefore not called `log_timeout`, so count the timeout here.
             if outcome.result == JobResult::Timeout {
                 counters::HANDLERS_TIMED_OUT.inc();
             }

@@ -24,12 +24,13 @@ use std::time::Duration;
 
 pub(super) const SIGCHLD_TOKEN: Token = Token(PIPES.0 + 1);
 
-/// Polling interval for a `timeout` command that keeps running after the `stop` script that started it has been killed.
-/// The command may be a grandchild of the agent, so its exit raises no SIGCHLD.
+/// Interval at which the agent checks whether a leftover `timeout` command has exited. An election's `stop` script can
+/// leave such a command running when the script itself is killed. The command may not be a direct child of the agent,
+/// so the agent cannot rely on SIGCHLD.
 const SPARED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A program that an election's `stop` script has run under the `timeout` command, and that was allowed to keep running
-/// when the script itself timed out.
+/// A `timeout` command that an election's `stop` script has left running. If the script runs `timeout 60 ...` and then
+/// exceeds its own time limit, the agent kills the script but lets that command finish.
 struct SparedStop {
     election: Text,
     process: Pid,
@@ -40,8 +41,8 @@ struct SparedStop {
 struct Entry {
     id: ScriptId,
     execution: Execution,
-    /// Id of the script's `serf run` job, as long as the scheduler ([`Scripts`]) has not been notified that the script
-    /// has started. `None` afterwards, and for all other scripts.
+    /// Id of the `serf run` job that this script belongs to. It is cleared once the scheduler ([`Scripts`]) has been
+    /// notified that the script has started. Always `None` for scripts that are not part of a job.
     unconfirmed_job: Option<JobId>,
 }
 

@@ -1,9 +1,9 @@
-//! Builds the shell command that runs a script. The script text is kept out of the shell's arguments. Otherwise
-//! `pgrep -f nginx` in a script would match the script's own shell, and `pkill -f` would kill it.
+//! Builds the shell command that runs a script, without putting the script text into the shell's arguments. If the text
+//! were an argument, `pgrep -f nginx` in a script would match the script's own shell, and `pkill -f` would kill it.
 //!
-//! The text is passed in an environment variable and run as an alias, which the shell parses just like the argument of
-//! `-c`. With `eval`, bash and BusyBox would not `exec` the last command, which changes the behaviour of programs such
-//! as `setsid` and `timeout`.
+//! The text is passed in an environment variable instead, and the shell runs it as an alias. An alias behaves like
+//! `sh -c TEXT`, but `eval` does not: with `eval`, bash and BusyBox fork for the last command instead of calling
+//! `exec`. Programs such as `setsid` and `timeout` would then behave differently.
 
 use crate::model::Text;
 use crate::system::shell::shell_command;
@@ -13,14 +13,18 @@ use std::process::Command;
 /// runs, so the script's programs do not inherit it.
 pub(super) const TEXT_VARIABLE: &str = "_text";
 
-/// Argument for `sh -c`. The first line evaluates the variable `_0_`, which defines the script as the alias `_1_`. The
-/// second line runs the alias; shells expand a new alias only from the next line on. The odd names ensure that no
-/// `pgrep -f` pattern matches this command line by accident.
+/// Argument for `sh -c`. Its first line evaluates the shell code in the variable `_0_`, and that code defines the
+/// user's script as the alias `_1_`. The second line runs the alias. Two lines are needed, because a shell does not
+/// expand an alias on the line that defines it.
+///
+/// The names are deliberately odd, so that no `pgrep -f` pattern matches this command line by accident.
 const RUN_ALIAS: &str = "eval \"$_0_\"\n_1_";
 
-/// Shell code that defines the script text as the alias `_1_`. It also defines a function `_1_` as a fallback, because
-/// some shells have no aliases, and others parse the call before the alias exists. The trailing space in the alias
-/// avoids a crash of bash 5.2 on scripts that end with `x=(a b)`.
+/// Shell code that defines the script text as the alias `_1_`.
+///
+/// The alias does not work in every shell: some have no aliases, and some parse the call to `_1_` before the alias is
+/// defined. For these shells, the code also defines a function with the same name. The alias ends with a space, because
+/// bash 5.2 crashes on an alias that ends with `x=(a b)`.
 const DEFINE_ALIAS: &str =
     r#"_1_=$_text; unset _0_ _text; _1_() { eval "$_1_"; }; alias _1_="$_1_ " 2> /dev/null"#;
 

@@ -86,9 +86,10 @@ impl ExecutorSender {
         std::mem::take(&mut self.shared.refused_events.lock())
     }
 
-    /// Sends a control message to `serf-handlers`, even if the channel is full, because such messages must not be lost.
-    /// They cannot pile up, because the number of jobs is limited. Only `WatchCheck` is dropped if the channel is full,
-    /// because its sender repeats it anyway.
+    /// Sends a control message to `serf-handlers`. Such messages must not be lost, so they are queued even if the
+    /// channel is full. They cannot pile up, because the number of `serf run` jobs is limited.
+    ///
+    /// The exception is `WatchCheck`. It is sent repeatedly, so it can be dropped if the channel is full.
     pub(crate) fn send_input(&self, input: ScriptInput) {
         match input {
             // Without job files, the thread has nothing to do for this event, so do not wake it.
@@ -115,7 +116,8 @@ impl ExecutorSender {
     }
 
     /// Tells `serf-handlers` that the local member has started, so that it can replay the events stored in the
-    /// snapshot. Replaying them earlier would be too soon for the snapshot to record that their handlers have started.
+    /// snapshot. The replay has to wait for this, because the snapshot cannot record an event as delivered until the
+    /// member is running.
     pub(crate) fn notify_member_started(&self) {
         self.shared.has_member_started.store(true, Ordering::Release);
         self.events.wake();

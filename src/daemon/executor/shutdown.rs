@@ -7,8 +7,10 @@ use crate::tasks::Scripts;
 use mio::Events;
 use std::time::Duration;
 
-/// Minimum time that scripts get to finish after the agent has replied to `serf leave`. A handler that runs `serf
-/// leave` itself is blocked until that reply, and may have used up all of [`STOP_TIMEOUT`] by then.
+/// Minimum time that scripts get to finish after the agent has replied to `serf leave`.
+///
+/// A handler may itself run `serf leave`, and is then blocked until the reply arrives. The agent may spend all of
+/// [`STOP_TIMEOUT`] before it replies, which would leave that handler no time to finish.
 const LEAVE_REPLY_GRACE: Duration = Duration::from_millis(500);
 
 /// Maximum time to wait at shutdown for launches that are in progress. Abandoning them immediately could kill a script
@@ -102,8 +104,9 @@ impl ExecutorActor {
         let mut busy = true;
         while !self.running.is_empty() || !self.launcher.is_idle() {
             if self.clock.now() >= give_up || !self.wait_for_work(polled, busy, give_up) {
-                // Kill the scripts that are still blocked in `execve`. A restarted agent replays their events from the
-                // snapshot, so a script that started after all would run twice for the same event.
+                // Kill the scripts that are still blocked in `execve`. Their events count as undelivered, so the next
+                // agent replays them from the snapshot. If a blocked script started later, its event would be handled
+                // twice.
                 self.launcher.kill_unlaunched_scripts();
                 self.finish_launches();
                 return log::error!(target: "agent", "Scripts could not be ended; leaving them behind");

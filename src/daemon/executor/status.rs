@@ -55,8 +55,8 @@ pub(crate) struct ScriptResults {
 pub(crate) struct Diagnosis {
     /// State and last output of each check, as text.
     pub(crate) checks: BTreeMap<Text, Text>,
-    /// Names of the checks that `serf run -drain` has taken out of service. `ScriptResults` has the same list, but is
-    /// unavailable while a new configuration is being applied.
+    /// Names of the checks that `serf run -drain` has taken out of service. This duplicates `ScriptResults::drains`,
+    /// which cannot be read while a reload is in progress.
     pub(crate) drained_checks: Vec<Text>,
     /// Elections whose `start` script has failed.
     pub(crate) failed_starts: Vec<Text>,

@@ -26,8 +26,8 @@ pub(super) fn examine_files(config: &AgentConfig, findings: &mut Findings<'_>) {
         findings
             .add_error(kind_of_failure(&path), KeyringStore::read(&config.keys, |text| remarks.push(text)));
     }
-    // Skip the snapshot that the running agent has open. Only the snapshot thread accesses that file, so that a slow
-    // disk cannot block other threads.
+    // During a reload, do not check the snapshot file that this agent already has open. All access to that file is left
+    // to the snapshot thread, so that a slow disk cannot block other threads.
     let open_snapshot = running.and_then(|running| running.config.snapshot_path.as_ref());
     if let Some(path) = snapshot.filter(|path| Some(path) != open_snapshot) {
         findings.add_error(kind_of_failure(&path), Snapshot::check_path(&path));

@@ -15,11 +15,11 @@ use std::net::SocketAddr;
 /// What the caller knows about the ports on this host. With the default value, no port is reported as unavailable.
 #[derive(Default)]
 pub(crate) struct Ports {
-    /// Addresses on which the running agent listens, and which are therefore free after a restart. Empty if no agent is
-    /// running, and `None` if unknown.
+    /// Addresses on which the running agent listens. They are not conflicts, because a restart frees them. Empty if no
+    /// agent is running, and `None` if unknown.
     pub(crate) held: Option<Vec<SocketAddr>>,
-    /// Process of the running agent, if it may still be starting up. Such an agent may open ports that are not in
-    /// `held` yet, and these must not be reported as used by another program.
+    /// Process of the running agent, if it may still be starting up. It may open more ports after `held` was collected,
+    /// and those ports must not be blamed on another program.
     pub(crate) starting_agent: Option<Process>,
     /// Lowest port at which the new agent may listen.
     pub(crate) lowest_allowed: u16,
@@ -47,7 +47,9 @@ pub(super) fn examine_listeners(
     match (endpoints, unknown_interface) {
         (Ok(endpoints), _) => {
             wanted.push(("bind", endpoints.bind));
-            // This is no error, because a tunnel can forward the port. A reload warns only if it changes `advertise`.
+            // Warn if the agent binds to loopback but advertises another address, so that other hosts cannot reach it.
+            // This is not an error, because a tunnel may forward the port. On a reload, warn only if `advertise` has
+            // changed.
             let is_hidden = endpoints.bind.ip().is_loopback() && !endpoints.advertise.ip().is_loopback();
             let running = findings.entrance.running_config();
             if is_hidden && running.is_none_or(|running| running.config.advertise != config.advertise) {
@@ -87,9 +89,10 @@ pub(super) fn examine_listeners(
 }
 
 impl Ports {
-    /// Returns whether this host no longer has the IP address that the running agent uses for gossip. If the agent is
-    /// bound to the wildcard address, this is inferred from `error`, the result of selecting an address for a new
-    /// agent.
+    /// Returns whether this host has lost the IP address that the running agent uses for gossip.
+    ///
+    /// An agent that is bound to the wildcard address has no specific address to test. In that case, the address counts
+    /// as lost if `error` says that a new agent would find no private address to advertise.
     fn has_lost_gossip_address(&self, config: &AgentConfig, error: Option<&io::Error>) -> bool {
         let needed = error.and_then(|why| why.get_ref()?.downcast_ref());
         let has_no_choice = matches!(needed, Some(AddressNeeded::NoneIsPrivate { .. }));

@@ -25,8 +25,8 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
     let mut stored = StoredFiles::from_config(config).configured_paths();
     let snapshot = config.snapshot_path.as_ref().map(|path| Path::new(WORKING_FOLDER).join(path));
     stored.extend(snapshot.as_deref().map(|path| BesideSnapshot::HISTORY.path(path)));
-    // Reject symbolic links that the agent's user could have planted. The error below advises running `chown`, which
-    // would follow such a link and give that user ownership of its target.
+    // Reject symbolic links that the agent's user could have planted. The error message below tells the administrator
+    // to run `chown` on these files. `chown` follows links, so that user could gain ownership of any file.
     stored.iter().try_for_each(|path| links::resolve(path).map(drop)).map_err(Problem::new)?;
     let mut paths = [&[PathBuf::from(CONFIG_FOLDER)], sources.files(), &stored].concat();
     let name = accounts.user_name(user.uid);
@@ -143,7 +143,7 @@ fn find_user_by_files(config: &AgentConfig) -> Option<u32> {
     let agent = config.snapshot_path.as_deref().and_then(read_agent_rights);
     // Also try the default snapshot, because `snapshot_path` may have been changed since the agent started.
     let agent = agent.or_else(|| read_agent_rights(&service::state_folder().join("snapshot")));
-    // Fall back to the owner of the state folder, unless that is root. The folder belongs to root until the service's
-    // first start, so root as the owner says nothing about the service's user.
+    // If no agent is running, assume that the service's user is the owner of the state folder. Ignore root as the
+    // owner, because the folder always belongs to root until the service has started for the first time.
     agent.map(|rights| rights.uid).or_else(|| read_owner(service::state_folder()).filter(|uid| *uid != 0))
 }

@@ -22,8 +22,9 @@ pub(crate) enum FindingKind {
     /// A configured IP address or interface does not exist on this host, and the agent would wait for it to appear
     /// instead of exiting.
     AwaitedAddress,
-    /// A required address or interface is missing, and the running agent is affected by the same outage. A restart is
-    /// allowed, because the agent is already offline, and the service will start once the network is back.
+    /// The host has lost the address or interface that the running agent uses. A new agent could not start either, but
+    /// a restart is still allowed: the running agent is already offline, and the service will start once the network is
+    /// back.
     LostNetwork,
     /// A reload would drop a floating address, an election, a check or a setting, probably because of a typo.
     LossOfService,
@@ -58,8 +59,9 @@ pub(crate) enum Entrance<'a> {
     InitWithRestart,
     /// A script or `serf leader -allow-addresses` is about to restart the running agent.
     Restart,
-    /// A restart through systemd, where the unit may give the agent other flags, files or privileges than this process
-    /// has. The validation may then be wrong about the host, so only invalid settings or file contents are errors.
+    /// A restart through systemd, where the unit file may give the agent different flags, files or privileges than the
+    /// validating process has. A file or port that is unavailable to this process may then be available to the agent.
+    /// Only invalid settings and invalid file contents are therefore errors.
     UncertainRestart,
     /// A start from an init script, which does not restart the agent if it exits.
     Start,
@@ -113,9 +115,8 @@ impl<'a> Findings<'a> {
     }
 
     fn is_refused(&self, kind: FindingKind) -> bool {
-        // The agent will wait for a missing IP address (`wait_for_address`), which suggests that the host is still
-        // booting. Tolerate missing or inaccessible files in this case, because they may become available during the
-        // wait.
+        // If the agent is going to wait for a missing IP address (`wait_for_address`), the host is probably still
+        // booting. Files that are missing or inaccessible now may appear during that wait, so they are not errors.
         let will_wait = matches!(self.entrance, Entrance::Start)
             && self.list.iter().any(|(kind, _)| *kind == FindingKind::AwaitedAddress);
         let may_come = will_wait && matches!(kind, FindingKind::MissingInput | FindingKind::NoAccess);
@@ -139,8 +140,8 @@ impl<'a> Findings<'a> {
         accepted.map(describe).collect()
     }
 
-    /// Returns whether any finding would prevent an agent from starting. `LostNetwork` does not count, because it is a
-    /// network outage that affects the running agent just as much.
+    /// Returns whether any finding would prevent an agent from starting. `LostNetwork` is ignored: it is a network
+    /// outage, not a fault in the configuration.
     pub(crate) fn prevent_start(&self) -> bool {
         self.list.iter().any(|(kind, _)| Entrance::Restart.refuses(*kind))
     }

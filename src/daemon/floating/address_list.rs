@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum time between two uses of the cache before it is considered stale. The cache is normally used about once a
-/// second, so a longer gap means that the agent or the whole host was suspended.
+/// Maximum time between two uses of the cache. After a longer gap, the cache is discarded. It is normally used about
+/// once a second, so such a gap means that the agent or the whole host was suspended.
 const MAX_GAP: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -29,8 +29,8 @@ pub(super) struct AddressList {
 }
 
 impl AddressList {
-    /// Returns this host's addresses, from the cache if possible. Adding a floating address does not trigger a change
-    /// notification, so floating addresses that are newer than [`Listing::listed`] may be missing.
+    /// Returns this host's addresses, from the cache if possible. The cache is not invalidated when a floating address
+    /// is added, so the list may lack floating addresses that were added after [`Listing::listed`].
     pub(super) fn read(&mut self, netlink: &mut Netlink, now: Moment) -> io::Result<Listing> {
         let has_stalled = now.since(std::mem::replace(&mut self.last_use, now)) > MAX_GAP;
         if self.reports.as_ref().is_none_or(ChangeReports::drain) || has_stalled {

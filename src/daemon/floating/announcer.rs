@@ -13,12 +13,12 @@ use std::net::IpAddr;
 pub(super) struct Announcer {
     #[cfg(target_os = "linux")]
     socket: std::os::fd::OwnedFd,
-    /// Link-layer socket addresses of the interfaces. They are cached, because reading them needs a free file
-    /// descriptor.
+    /// Link-layer socket addresses of the interfaces. Reading them needs a file descriptor, so they are cached. This
+    /// keeps announcements working if the process runs out of descriptors.
     #[cfg(target_os = "linux")]
     links: Vec<nix::sys::socket::LinkAddr>,
-    /// Version of this host's IP address list (`Listing::listed`) at the time when `links` was read. `links` is read
-    /// again when the version changes.
+    /// Value of `Listing::listed` when `links` was last read. That value changes whenever an interface changes, so a
+    /// different value means that `links` is stale.
     #[cfg(target_os = "linux")]
     links_read: Option<Moment>,
     /// Interfaces for which `links` has been read.
@@ -53,9 +53,10 @@ impl Announcer {
         Ok(())
     }
 
-    /// Reads the hardware addresses of all interfaces. `listed` identifies the current version of this host's IP
-    /// address list. If it has not changed since the last read, the cached values are still valid and nothing is read.
-    /// On error, the cached values are kept.
+    /// Refreshes the cached hardware addresses of all interfaces. On error, the cached values are kept.
+    ///
+    /// `listed` acts as a version number that changes whenever an interface changes. If it is the same as at the last
+    /// refresh, nothing is read.
     pub(super) fn read_links(&mut self, listed: Moment) -> io::Result<()> {
         if self.links_read == Some(listed) {
             return Ok(());

@@ -23,8 +23,10 @@ pub(super) enum Routing {
     /// The agent adds a route to the subnet. Outgoing traffic uses one of the host's permanent addresses as its source.
     AddedRoute,
     /// The address is added with its full prefix length, such as /24. The kernel then creates the route, and uses the
-    /// floating address as the source of outgoing traffic. A NAT router needs this for its public address, because
-    /// masquerading ignores the preferred source (`src`) of a route.
+    /// floating address as the source of outgoing traffic.
+    ///
+    /// A NAT router needs this to masquerade with a floating public address. Adding a route with that address as its
+    /// preferred source (`src`) would not work, because masquerading ignores `src`.
     Prefix,
 }
 
@@ -169,8 +171,8 @@ pub(super) fn place_addresses(
     config.addresses.iter().map(place).collect()
 }
 
-/// Returns the interface through which the kernel routes traffic to the addresses adjacent to `ip`. The route to `ip`
-/// itself cannot be used, because it points to the loopback interface while this host holds the address.
+/// Returns the interface through which the kernel would route traffic to `ip`. While this host holds `ip`, a route
+/// lookup for `ip` returns the loopback interface. This function therefore looks up nearby addresses instead.
 fn find_routed_interface(ip: IpAddr, netlink: &mut Netlink) -> Option<u32> {
     let neighbour = |bits: u8| match ip {
         IpAddr::V4(ip) => IpAddr::from(Ipv4Addr::from_bits(ip.to_bits() ^ u32::from(bits))),

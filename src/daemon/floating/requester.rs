@@ -1,8 +1,10 @@
-//! Probes whether a floating address is in use, by sending ARP requests (IPv4) or neighbour solicitations (IPv6).
-//! Receives the replies, and also the probes of other election candidates. `tasks/floating/requests.rs` evaluates them.
+//! Checks whether a floating address is in use, by sending ARP requests (IPv4) or neighbour solicitations (IPv6). This
+//! module receives the replies, and also the requests that other election candidates send. `tasks/floating/requests.rs`
+//! evaluates both.
 //!
-//! The sockets are not registered with the poll, so unrelated traffic never wakes the thread. They are drained before
-//! each request, so that the reply fits into the socket buffer even in a busy network.
+//! The sockets are not registered with the poll, so unrelated traffic never wakes the thread. In a busy network, that
+//! traffic can fill a socket's buffer and leave no room for a reply. The sockets are therefore emptied before each
+//! request.
 
 use super::address_list::Listing;
 use super::announcer::Announcer;
@@ -153,8 +155,8 @@ impl ArpRequester {
             let packets =
                 std::iter::repeat_with(|| read_packet(socket)).take(MAX_READS).map_while(Result::ok);
             for (interface, packet) in packets.flatten() {
-                // Keep replies only for addresses that this host has probed, but keep all requests. Requests are rare
-                // here, because the parser has already dropped those that do not come from a Serf election candidate.
+                // Keep a reply only if this host has asked for that address. Keep every request: the parser passes on
+                // only the requests of other election candidates, and those are rare.
                 let matters =
                     packet.kind == PacketKind::Request || self.watched.contains(&(interface, packet.address));
                 if matters && !self.arrived.contains(&(interface, packet)) {

@@ -99,9 +99,9 @@ impl Sweeper {
     }
 }
 
-/// Returns whether the sweeper process is running. The sweeper never writes to the socket, so a read returns
-/// `WouldBlock` while it runs. After it has exited, the read returns the end of the file, or another error if input was
-/// left unread.
+/// Returns whether the sweeper process is running, by reading from its socket. The sweeper never writes to the socket,
+/// so the read returns `WouldBlock` as long as the process is alive. End of file or any other error means that it has
+/// exited.
 fn is_connected(mut socket: &UnixStream) -> bool {
     socket.read(&mut [0]).is_err_and(|why| why.kind() == io::ErrorKind::WouldBlock)
 }

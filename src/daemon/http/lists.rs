@@ -178,8 +178,8 @@ struct StatusRow<'a> {
     /// Tags to highlight, because they show that a check is failing or that the member is a leader.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     highlights: BTreeMap<Text, Highlight>,
-    /// Names of the tags that the page hides as stale. These are the tags of a failed or left member that still show a
-    /// passing check or the leader role.
+    /// Names of the tags that the page hides as stale. For example, the last tags of a failed or left member may still
+    /// say that a check passes or that the member is the leader.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     outdated: Vec<Text>,
     status: &'a str,

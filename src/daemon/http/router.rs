@@ -104,8 +104,8 @@ impl Router {
     /// Returns an error response if the client may not read the path.
     fn access_error(&self, access: &Access, request: &Request) -> Option<Response> {
         if let Access::AuthKey(auth_key) = access {
-            // The status page itself contains no data and asks for the auth key. Health checks of load balancers
-            // usually cannot send an auth key.
+            // Three paths need no auth key. `/` is only the HTML of the status page, which contains no data and prompts
+            // the user for the key. The other two are for load balancers, which usually cannot send a key.
             let is_open = ["/", "/healthz", "/readyz"].contains(&request.path.as_str());
             let bearer_token = request.bearer_token.as_deref().unwrap_or_default();
             // The comparison takes the same time for all wrong auth keys of the same length, so that the auth key
@@ -140,8 +140,8 @@ impl Router {
         } else if !self.http_state.is_serving() {
             Some("This agent has not joined the cluster yet, or it is stopping".into())
         } else if members.contact() == Contact::Isolated {
-            // `Isolated` requires at least two unreachable members. In a two-host cluster, the survivor therefore stays
-            // healthy when its peer fails, and a load balancer still has one server left.
+            // The agent counts as `Isolated` only if at least two other members are unreachable. If one host of a
+            // two-host cluster fails, the other thus keeps reporting healthy, and a load balancer keeps using it.
             let others = members.len() - members.num_left() - 1;
             let others = if others > 1 { format!("any of {others}") } else { "the".into() };
             Some(format!("This agent is isolated: it cannot reach {others} other members"))

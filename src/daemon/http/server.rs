@@ -19,9 +19,9 @@ use std::time::Duration;
 /// Maximum number of connections. If there are more, the connection that has been idle for the longest time is
 /// closed, so that idle clients cannot block others.
 const MAX_CLIENTS: usize = 8;
-/// Worst-case memory use for buffered requests and responses, in bytes. The estimate per client has two parts: the
-/// metrics page, which is the largest buffered response, and the table in which the status page sorts tags into checks
-/// and elections.
+/// Worst-case memory use for buffered requests and responses, in bytes. Each client may need 24 KiB for the largest
+/// buffered response (the metrics page). Building the status page additionally needs a lookup table of the tags that
+/// represent health checks and elections.
 #[cfg(test)]
 pub(crate) const MAX_BUFFERED_BYTES: usize =
     MAX_CLIENTS * (24 * 1024 + crate::rpc::attention::MAX_CLASSIFIED_BYTES);
@@ -159,8 +159,8 @@ impl Client {
         }
     }
 
-    /// Sends the response, then waits until the client closes the connection. If the agent closed the connection with
-    /// unread bytes, the connection would be reset, and the client could lose the response.
+    /// Sends the response, then waits until the client closes the connection. The agent does not close first: closing a
+    /// socket with unread input sends a TCP reset, and the client could then lose the response.
     fn write_response(&mut self, now: Moment) -> io::Result<()> {
         let Some(Outgoing { piece, sent, more }) = &mut self.outgoing else { return Ok(()) };
         loop {

@@ -13,8 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const MAX_EVENTS: usize = 64;
 /// Maximum length of a name in an event on the status page, in characters.
 const MAX_NAME_LEN: usize = 128;
-/// Maximum number of member names, and of changed tags, that are stored for an event. A list of members that is too
-/// long is cut to `MAX_NAMES - 1` names, so that the status page never shows "and 1 more" in place of a single name.
+/// Maximum number of member names, and of changed tags, that are stored for an event. With five members, the status
+/// page shows three names and "and 2 more". It never shows "and 1 more", because the name itself would fit just as
+/// well.
 const MAX_NAMES: usize = 4;
 
 /// Handle to the published state. Each thread has a clone.

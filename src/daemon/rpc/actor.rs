@@ -67,8 +67,9 @@ pub(crate) trait RequestExecutor: Send {
     /// Cancels a `serf run` job because its client has requested the cancellation or has disconnected.
     fn cancel_run(&mut self, id: JobId);
 
-    /// Sets the combined event filters of all streaming clients. The filters tell the agent whether a client may
-    /// respond to an incoming query. They also affect how soon user events are delivered.
+    /// Sets the event filters of all clients that stream events. The agent uses them to decide whether any client might
+    /// respond to an incoming query. It also delays user events to process them in batches, unless a client or an event
+    /// handler subscribes to them.
     fn set_stream_filters(&mut self, filters: Vec<EventFilter>);
 
     /// Sets the most verbose level of the log lines that are sent as [`RpcMessage::Log`], or `Off` if no client
@@ -283,8 +284,8 @@ impl RpcActor {
                     Some(client) => {
                         client.flush_if_large(now);
                         client.connection.deliver_query_progress(call_id.seq, &progress, now);
-                        // Update the dropped-records counter before anything more is sent, so that a client that
-                        // notices a gap also sees the gap in the counter.
+                        // Update the counter of dropped records now, before anything more is sent. A client that
+                        // notices a missing record and then reads the metrics must find the drop already counted.
                         self.sender.count_dropped(std::mem::take(&mut client.connection.dropped_records));
                     }
                     None => {

@@ -169,8 +169,8 @@ impl RpcReceiver {
         self.shared.woken.store(true, Ordering::SeqCst);
     }
 
-    /// Clears the wake flag, so that the next message wakes the thread. After this call, the thread must check the
-    /// channel once more before it sleeps, because messages that were sent earlier triggered no wake-up.
+    /// Clears the wake flag, so that the next message wakes the thread. Messages that were sent while the flag was set
+    /// have triggered no wake-up. The thread must therefore check the channel once more before it sleeps.
     pub(super) fn reset_wake_flag(&self) {
         self.shared.woken.store(false, Ordering::SeqCst);
     }
@@ -192,8 +192,10 @@ impl RpcReceiver {
 /// Message from another thread of the agent to `serf-rpc`.
 #[derive(Clone, Debug)]
 pub(crate) enum RpcMessage {
-    /// Reply to a request that could not be completed immediately. For a query, a `QueryProgress` message can overtake
-    /// this one. In that case the client is sent its success reply as soon as the progress message arrives.
+    /// Reply to a request that could not be completed immediately.
+    ///
+    /// For a query, the first `QueryProgress` message may arrive before this one. Progress implies that the query has
+    /// started, so the RPC thread then sends the client a success reply without waiting for this message.
     Reply { call_id: CallId, reply: RpcReply },
     /// Event for the event streams.
     Event(Arc<Event>),
@@ -204,8 +206,8 @@ pub(crate) enum RpcMessage {
     RunProgress { call_id: CallId, progress: RunProgress },
     /// Log line for the clients that monitor the log.
     Log(Arc<LogLine>),
-    /// New values of `rpc_auth` (empty if unset) and `rpc_users`. They are sent in one message, so that RPC is never
-    /// left unprotected while a reload switches from one setting to the other.
+    /// New values of `rpc_auth` (empty if unset) and `rpc_users`. A reload may remove one of these settings and add the
+    /// other. With two separate messages, RPC would be unprotected in between.
     Access { auth_key: String, users: Option<Vec<String>> },
     /// Settings for the reply to `stats`.
     Settings(Box<ReportedSettings>),

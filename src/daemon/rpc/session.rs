@@ -67,8 +67,8 @@ impl Session {
         }
     }
 
-    /// Writes the output to the socket if at least [`FLUSH_THRESHOLD`] bytes are unsent. Otherwise a burst of records
-    /// could overflow the connection's buffer even though the socket has room for them.
+    /// Writes the buffered output to the socket if it has grown to [`FLUSH_THRESHOLD`] bytes. Without this early write,
+    /// a burst of events or log lines could overflow the buffer, even for a client that reads fast enough.
     pub(super) fn flush_if_large(&mut self, now: Moment) {
         if self.connection.unsent_output().len() >= FLUSH_THRESHOLD {
             self.write(now);
@@ -94,8 +94,8 @@ impl Session {
                 Err(e) => self.writable = self.handle_io_error(&e),
             }
         }
-        // Report zero bytes sent, so that the connection updates its state even if nothing was written. This is how it
-        // detects that its output is complete, or that the client has stopped reading.
+        // Call `handle_sent` even if nothing was written. That call is where the connection notices that all output has
+        // been sent, or that the client has stopped reading.
         self.connection.handle_sent(0, now);
         has_written
     }

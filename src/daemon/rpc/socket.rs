@@ -118,9 +118,9 @@ pub(super) trait SessionSocket: Source + Read + Write + Send {
 
 impl SessionSocket for TcpStream {
     fn owner(&self, owners: &mut TcpOwners) -> Option<u32> {
-        // The owner is looked up by the connection's address pair. If the connection was reset meanwhile, another
-        // user's connection may have reused that pair. Trust the result only if the socket is still connected after the
-        // lookup.
+        // The kernel finds the owner by the connection's source and destination address. If the client has reset the
+        // connection, another user may already have reused these addresses. So check after the lookup that the socket
+        // is still connected.
         owners.find(self.peer_addr().ok()?, self.local_addr().ok()?).filter(|_| self.peer_addr().is_ok())
     }
 }
