@@ -95,8 +95,8 @@ pub struct ScriptConfig {
 }
 
 impl ScriptConfig {
-    /// Returns whether the agent may have to spawn processes with this configuration. Any election may require that,
-    /// even one that has no scripts.
+    /// Returns whether the agent may have to spawn processes with this configuration. Every election is assumed to need
+    /// processes, whether or not it has scripts.
     pub fn needs_processes(&self) -> bool {
         !self.handlers.is_empty()
             || self.checks.iter().any(|check| matches!(check.method, CheckMethod::Script(_)))
@@ -125,8 +125,8 @@ pub struct Scripts {
     jobs: ScriptJobs,
     checks: BTreeMap<Text, CheckSchedule>,
     elections: BTreeMap<Text, ElectionSchedule>,
-    /// Elections whose `stop` script has failed, but which have no entry in `elections` to record that. Either a reload
-    /// has removed the election, or the failure dates from before a restart and the election is not configured yet. See
+    /// Elections whose `stop` script has failed, and which are missing from `elections`. This happens when a reload
+    /// removes such an election, and after a restart until the election is configured. See
     /// [`Scripts::stuck_elections`].
     stuck_without_schedule: BTreeSet<Text>,
     arp_budget: ArpBudget,
@@ -370,8 +370,9 @@ impl Scripts {
         }
     }
 
-    /// Records that a process left behind by a `stop` script has exited. If this member has become the leader in the
-    /// meantime, that process may have undone the work of `start`, so `start` runs again.
+    /// Records that a background process of an election's `stop` script has exited, after the script itself. This
+    /// member may have become the leader again by now, and the process may have undone the work of `start`. A leader
+    /// therefore runs `start` again.
     pub fn finish_late_stop(&mut self, election: &Text, now: Moment) {
         if let Some(election) = self.elections.get_mut(election) {
             election.repeat_start(now);
@@ -396,8 +397,8 @@ impl Scripts {
     /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
     pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
         let mut actions = std::mem::take(&mut self.actions);
-        // Tick the handlers before the jobs, to remove expired queries that would block a job. The handlers are ticked
-        // again at the end of this function, because a job that is abandoned in between unblocks the events behind it.
+        // Tick the handlers first, because that removes expired queries, which would block a job. Ticking the jobs can
+        // in turn unblock events, so the handlers are ticked again at the end of this function.
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
         self.jobs.tick(&self.handlers, now, &mut actions);
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
@@ -506,9 +507,9 @@ impl Scripts {
         failed.map(|(name, _)| name).chain(&self.stuck_without_schedule).cloned().collect()
     }
 
-    /// Returns the elections whose `stop` script has failed to undo a `start`. This list is stored across restarts.
-    /// Without it, the next agent process would ignore a failure of its initial `stop`, assuming that there was nothing
-    /// to undo.
+    /// Returns the elections whose `stop` script has failed to undo a `start`. This list is stored across restarts. A
+    /// new agent process runs `stop` at startup, and normally ignores a failure because there is nothing to undo. For
+    /// the elections in this list, it reports the failure.
     pub fn stuck_elections(&self) -> Vec<Text> {
         let stuck = self.elections.iter().filter(|(_, election)| election.is_stuck());
         stuck.map(|(name, _)| name).chain(&self.stuck_without_schedule).cloned().collect()

@@ -7,8 +7,8 @@ use fastrand::Rng;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Minimum pause after an execution has timed out. The killed processes may need some time to exit, and would otherwise
-/// be reported as hanging.
+/// Minimum pause between a check that has timed out and its next execution. The killed processes need some time to
+/// exit. Without the pause, the next execution would find them and report them as hanging.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum interval between two runs of a health check while `serf run -check` waits for the check or monitors it.
@@ -91,8 +91,9 @@ impl CheckSchedule {
 
     /// Applies a new configuration. A changed check runs at once, and keeps its state until enough new results agree.
     pub(super) fn configure(&mut self, config: Option<&Check>) {
-        // Discard the old output when the check's method changes. Read-only clients may see the output of HTTP and TCP
-        // checks but not that of scripts, so a leftover script output could leak.
+        // Discard the old output when the check's method changes. Read-only clients may see the output of an HTTP or
+        // TCP check, but not that of a script. If a script check became an HTTP check, they could read the script's
+        // last output.
         if self.config.as_ref().map(|it| &it.method) != config.map(|it| &it.method) {
             self.output.clear();
         }

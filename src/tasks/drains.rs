@@ -16,8 +16,8 @@ pub struct Drain {
     /// Job whose success ends the drain.
     job: JobId,
     awaits: Awaits,
-    /// Time within which the health check must pass, as requested by the member that started the job. If the agent
-    /// restarts, the timer starts over, unless that member sends its request again.
+    /// Timeout for the health check to pass, as requested by the member that started the job. After a restart of this
+    /// agent, the timeout starts over, or is replaced if that member repeats its request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     check_time: Option<Duration>,
 }
@@ -30,8 +30,8 @@ enum Awaits {
     Job,
     /// The job has succeeded. The check now has to pass as often as its setting `successes` requires.
     Check,
-    /// The check has not passed in time, and the caller has reported a failure. Only a later job or an operator can end
-    /// the drain.
+    /// The health check has not passed in time, so the job was reported as failed. The host stays out of service until
+    /// a later job succeeds or an operator ends the drain.
     Repair,
 }
 
@@ -93,8 +93,8 @@ pub(super) struct Drains {
     /// Current drains. The agent announces them as tags, and stores them for the next agent process.
     current: DrainMap,
     preparations: Vec<Preparation>,
-    /// Latest successful job for each drained check, keyed by check name. An entry is kept after the check is back in
-    /// service, because the job's request to wait for the check can arrive later than that.
+    /// Latest successful job for each drained check, by check name. After the job, its caller asks this member to wait
+    /// for the check. That request may arrive when the drain has already ended, so entries outlive their drains.
     successes: BTreeMap<Text, Success>,
     /// Jobs that drained this host before the agent restarted. A job is removed from the list when the member that
     /// started it asks the restarted agent to wait for the health check.
@@ -115,8 +115,8 @@ impl Drains {
         &self.current
     }
 
-    /// Returns whether a check is drained. A new drain takes effect only after it has been stored, so that a job that
-    /// is refused because of a write error never takes its host out of service.
+    /// Returns whether a check is drained, which takes the host out of service. A new drain takes effect only after it
+    /// has been written to disk. If the write fails, the job is refused, and the host stays in service throughout.
     pub(super) fn is_in_effect(&self, check: &Text) -> bool {
         let is_new =
             |it: &Preparation| it.request.check == *check && it.until.is_none() && it.previous.is_none();
@@ -248,8 +248,9 @@ impl Drains {
         }
     }
 
-    /// Applies the health check timeout to drains that were restored after a restart. After the timeout, the host stays
-    /// out of service even if the check passes, because the job has already been reported as failed.
+    /// Enforces the health check timeout for drains that date from before the agent restarted. When the timeout
+    /// expires, the job's caller has reported a failure. The host therefore stays out of service even if the check
+    /// passes later.
     pub(super) fn fail_inherited_checks(&mut self, now: Moment) {
         let waited = now.since(*self.resumed_at.get_or_insert(now));
         for drain in self.current.values_mut().filter(|drain| self.inherited.contains(&drain.job)) {

@@ -106,9 +106,9 @@ pub(super) struct ElectionSchedule {
     poll_at: Moment,
     /// Time since which the `start` script or the floating address has been waiting for a renewal of the lease.
     postponed_since: Option<Moment>,
-    /// Whether the `start` script may run even if little of the lease remains. Set when this member is re-elected soon
-    /// after it stepped down because its lease renewals were too slow: no other member has taken over, so stepping down
-    /// again would not help.
+    /// Whether the `start` script may run even if little of the lease remains. A leader whose lease renewals are too
+    /// slow normally steps down. If it is then re-elected, no other member has taken over, and stepping down again
+    /// would not help. This flag is set in that case.
     accepts_late_votes: bool,
     /// Time of the first failed attempt to launch the periodic `start` script. `None` once a launch has succeeded.
     start_blocked_since: Option<Moment>,
@@ -228,14 +228,14 @@ impl ElectionSchedule {
             || self.effect == StartEffect::Present && self.phase == TermPhase::LateStop
     }
 
-    /// Records an earlier failure of the `stop` script, for example from before the agent restarted. The next failure
-    /// of `stop` is then reported. Normally it would be ignored if no `start` had run, as there is nothing to undo.
+    /// Records that an earlier `stop` script has failed, for example before the agent restarted. The service may thus
+    /// still be running, so the next failure of `stop` is reported even if no `start` has run since.
     pub(super) fn mark_stuck(&mut self) {
         self.effect = StartEffect::Stuck;
     }
 
-    /// Returns the voting rules that currently apply. After a reload, the previous `stop` script may still have to run.
-    /// Until it has, the previous `timeout` applies, and `stop_time` is the larger of the old and new values.
+    /// Returns the voting rules that currently apply. If a reload has replaced the scripts, the old `stop` script may
+    /// still have to run. In that case, the rules keep the old `timeout` and the longer `stop_time`.
     fn rules(&self) -> VotingRules {
         let new = self.config.rules;
         let old = self.old_stop.as_ref().map(|(_, rules)| rules);
@@ -264,9 +264,9 @@ impl ElectionSchedule {
         }
     }
 
-    /// Returns how long the leader waits for a lease renewal before it steps down, when it needs that renewal to run
-    /// `start` or to add the floating address. The wait is at least one lease period, so that the leader does not give
-    /// up a lease that is still valid.
+    /// Returns how long the leader waits for a lease renewal before it steps down. The leader has to wait if too little
+    /// of its lease remains to run `start` or to add the floating address. The limit is at least one lease period, so
+    /// that a valid lease is not given up.
     fn max_postponement(&self) -> Duration {
         match self.term_limit() {
             TermLimit::Lease => self.election_result.lease,
@@ -320,8 +320,9 @@ impl ElectionSchedule {
         };
         let is_taken = self.address.is_taken_by_other_program();
         match (self.phase, reason_to_stop) {
-            // Postpone the initial `stop` while another program, such as keepalived, has the floating address on this
-            // host. Clients still use this host, and the script would stop their service.
+            // The agent normally runs `stop` at startup. But another program, such as keepalived, holds the floating
+            // address on this host, so clients are still using the service here. Postpone `stop`, which would cut them
+            // off.
             (TermPhase::Stopping(reason @ (Reason::AgentStarted | Reason::ConfigChanged)), _)
                 if is_taken && self.execution == ExecutionState::None && self.old_stop.is_none() =>
             {
@@ -369,9 +370,9 @@ impl ElectionSchedule {
                 self.phase = TermPhase::Stopping(Reason::LateVotes);
                 self.failure = Some((now, Reason::LateVotes));
             }
-            // Another program on this host, such as keepalived, manages the same address. When this member removes the
-            // address, that program takes a moment to add it back. Keep the lease until then. Otherwise the peer in a
-            // two-host election could see the address as free and take it too.
+            // This member has removed the floating address, but another program on this host, such as keepalived, may
+            // add it back in a moment. In a two-host election, the peer could find the address free during that gap and
+            // take it, so both hosts would have it. Keep the lease until the gap is over.
             (TermPhase::Clearing(Reason::Address(_)), _) if self.address.awaits_other_program(now) => {}
             (TermPhase::Clearing(_), _) if self.address.has_no_addresses() => {
                 let owes_stop = self.unlaunched_stop.is_some() || self.execution != ExecutionState::None;

@@ -89,8 +89,8 @@ fn check_characters(text: &str) -> Result<(), Problem> {
 
 fn parse_server(text: &str, default_port: u16) -> Result<HostPort, Problem> {
     let mut server = HostPort::parse_destination(text, default_port)?;
-    // In a URL, the percent sign before an IPv6 zone is encoded as `%25` (RFC 6874). Do not decode it if only digits
-    // follow, because the whole number is then an interface index.
+    // In a URL, the `%` before an IPv6 zone is written as `%25` (RFC 6874), as in `fe80::1%25eth0`. If only digits
+    // follow, as in `fe80::1%251`, leave the text unchanged: the zone is then the interface index 251.
     if let Some((ip, zone)) =
         server.host.split_once("%25").filter(|(_, zone)| zone.contains(|c: char| !c.is_ascii_digit()))
     {
@@ -111,8 +111,8 @@ fn encode_path(path: &str) -> String {
     path.bytes().map(encode).collect()
 }
 
-/// Returns an error that suggests a `curl` script for an unsupported URL. The message includes the URL only if it has
-/// no special characters, because such a URL could contain a password or need shell quoting.
+/// Returns an error that suggests a `curl` script for an unsupported URL. A URL with special characters could contain a
+/// password or need shell quoting, so the message shows a placeholder instead of such a URL.
 fn advise_curl(feature: &str, url: &str) -> Problem {
     let is_plain = url.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/._-".contains(&byte));
     let url = if is_plain { url } else { "'URL'" };

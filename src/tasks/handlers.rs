@@ -39,16 +39,18 @@ pub(super) struct HandlerQueues {
     pub(super) turns: Turns,
     responses: Responses,
     unreported: UnreportedEvents,
-    /// Reports for the snapshot that were still pending when the agent began to stop. `postpone_user_events` saves them
-    /// here before it removes the user events from the queues, and `take_progress` returns them first.
+    /// Reports that were not yet passed to the snapshot when the agent began to stop. They are saved here because
+    /// stopping removes the user events from the queues. `take_progress` returns them first.
     early_reports: Vec<EventProgress>,
     pub(super) drop_log: DropLog,
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
     last_position: u64,
-    /// Sequence number of the last event that may have come from outside the cluster, because the agent was
-    /// [`Protection::Unprotected`]. Handlers must not use `serf as-root` for events up to this number. If the current
-    /// process has ever been unprotected, the value is `u64::MAX`, because such events may still be in transit.
+    /// Sequence number of the last event that an outsider could have sent. Handlers may use `serf as-root` only for
+    /// later events.
+    ///
+    /// Once the agent has been [`Protection::Unprotected`], the value stays `u64::MAX` until a restart. Events from the
+    /// unprotected period may still be in transit, so no event can be trusted.
     pub(super) last_unprotected: u64,
     timeout: Option<Duration>,
     /// Number of events that handlers have missed. An event counts once for each script that has missed it.
@@ -75,8 +77,8 @@ impl HandlerQueues {
         }
     }
 
-    /// Replaces the handlers. Unchanged handlers keep their queued events. The queued events of removed handlers are
-    /// dropped. Their scripts may finish. A launch is not cancelled either, because its script may already have begun.
+    /// Replaces the handlers after a reload. Unchanged handlers keep their queued events, and removed handlers lose
+    /// theirs. If the script of a removed handler is running or being launched, it is allowed to finish.
     pub(super) fn configure(&mut self, scripts: &[EventScript], actions: &mut Vec<Action>) {
         let mut before = std::mem::take(&mut self.queues);
         for script in scripts {
@@ -162,8 +164,8 @@ impl HandlerQueues {
         self.queues.iter().flat_map(Queue::unstarted_events).any(QueuedEvent::is_user_event)
     }
 
-    /// Removes the user events from the queues when the agent stops. The removal is not reported to the snapshot, so
-    /// the snapshot keeps the events for the next agent process.
+    /// Removes the user events from the queues when the agent stops. The snapshot still lists these events as pending,
+    /// so the next agent process will run their handlers.
     pub(super) fn postpone_user_events(&mut self, actions: &mut Vec<Action>) {
         self.early_reports = self.take_progress(Moment::NEVER);
         let mut names = EventNames::default();
@@ -278,9 +280,10 @@ impl HandlerQueues {
         queues.map(|queue| queue.script.script.clone()).collect()
     }
 
-    /// Returns whether the job with the sequence number `position` can start. Every handler for `name` must be idle and
-    /// have no earlier event or job queued. This includes handlers that a reload has replaced. `first_job` returns the
-    /// sequence number of a handler's oldest job.
+    /// Returns whether a job of `serf run` can start. All handlers for `name` must be idle, and must have nothing
+    /// queued ahead of the job. A handler that a reload has replaced also blocks the job while its script runs.
+    ///
+    /// `position` is the job's sequence number. `first_job` returns the sequence number of a handler's oldest job.
     pub(super) fn is_free_for_job(
         &self,
         name: &Text,

@@ -16,8 +16,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum time by which a script may start late after the wait for `-drain` has ended. A longer delay means that the
-/// agent was frozen, and the member that requested the job may have given up on it.
+/// Maximum time by which a script may start late. With `-drain`, the script is due a fixed time after the host was
+/// taken out of service. If it is later than this limit, the agent must have been frozen, and the member that requested
+/// the job may have given up on it.
 const MAX_START_DELAY: Duration = Duration::from_secs(3);
 
 /// Job whose handlers have not started.
@@ -43,8 +44,8 @@ enum NextStep {
 enum LaunchStage {
     /// No handler of the job has a process yet.
     Launching,
-    /// A process has been created for a handler. The field is the time that was added to the deadline to make up for
-    /// the launch.
+    /// A process has been created for a handler. The field is the time by which the job's deadline was extended, so
+    /// that a slow process creation does not count against the script.
     Launched(Duration),
 }
 
@@ -143,13 +144,14 @@ impl ScriptJobs {
     }
 
     pub(super) fn await_check(&mut self, id: JobId, check: Text, deadline: Moment, now: Moment) {
-        // This request implies that the script and any reboot have succeeded, so record the success. This member may
-        // not have done so yet: it may have lost its record of the job, or may still be waiting for a reboot
-        // (`AwaitsBoot`) although the requester has accepted a restart of the agent.
+        // The caller asks for the health check only after it has accepted the script and any reboot as successful, so
+        // record the success. This member may not know of it yet. For example, it may have lost its record of the job,
+        // or may still expect a reboot although the caller has settled for a restart of the agent.
         self.drains.record_success(id.run_id(), now);
         self.drains.set_check_timeout(id.run_id(), deadline.since(now));
-        // Both this job and the drain (the `drained` tag) end when the check passes. Use the same start time for both,
-        // so that they see the same check results. Otherwise the host could return to service although the job fails.
+        // When the check passes, this job succeeds and the host returns to service. Both decisions must count the
+        // check's results from the same start time. If they did not, the host could return to service while the job is
+        // reported as failed.
         let since = self.drains.time_of_success(&check, id.run_id()).unwrap_or(now);
         self.check_jobs.push(CheckJob { id, check, since, deadline });
     }

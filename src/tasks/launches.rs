@@ -81,8 +81,8 @@ impl<T> Default for Launches<T> {
 }
 
 impl<T> Launches<T> {
-    /// Starts a launch by calling `begin`. Fails if an earlier launch of the same script has timed out and is still
-    /// pending, because hanging launches would pile up.
+    /// Starts to create the process of a script, by calling `begin`. Fails if an earlier attempt for the same script
+    /// has timed out and is still hanging. This keeps hanging attempts from piling up.
     pub fn begin(
         &mut self,
         launch: &Launch,

@@ -91,8 +91,9 @@ impl DrainFile {
         self.retry.record(&write.result, now);
     }
 
-    /// Sets the tag of each check in the drain file to `drained`. `Scripts::tags` lags behind the file, because it
-    /// includes a new drain only after `Scripts` has received the result of the write.
+    /// Sets the tag of each check in the drain file to `drained`. The tags are announced right after the file is
+    /// written. At that point, `Scripts::tags` does not include a new drain yet, because `Scripts` learns of the write
+    /// only afterwards.
     pub fn add_stored_drains(&self, tags: &mut BTreeMap<Text, ResultTag>) {
         if !self.retry.is_pending() {
             for check in self.drains.iter().flat_map(DrainMap::keys) {

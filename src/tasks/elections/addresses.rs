@@ -19,8 +19,8 @@ impl ElectionSchedule {
         );
         let is_final = match self.phase {
             TermPhase::Idle | TermPhase::LateStop => has_withdrawn || self.election_result.has_other_leader,
-            // A reload has removed addresses from the leader's configuration. The removal is final once the leader
-            // holds exactly the new set.
+            // This member still leads, but a reload may have removed some of its addresses. Close their connections
+            // once the member holds exactly the addresses in the new configuration.
             TermPhase::Active => self.address.holds_addresses(self.config.address.as_ref()),
             TermPhase::Starting | TermPhase::Stopping(_) | TermPhase::Clearing(_) => false,
         };
@@ -36,8 +36,8 @@ impl ElectionSchedule {
             {
                 (self.address.present.clone(), true)
             }
-            // After a reload, add addresses only once the previous `stop` script has run. The previous scripts may have
-            // managed the same address themselves, in which case `stop` would remove it again.
+            // A reload has replaced the scripts, and the old `stop` script still has to run. That script may remove the
+            // very address that the agent is about to add, so add no addresses until it has run.
             _ if self.old_stop.is_some() => (None, false),
             phase => (self.config.address.clone(), matches!(phase, TermPhase::Starting | TermPhase::Active)),
         };
@@ -87,8 +87,8 @@ impl ElectionSchedule {
         Loss { at: self.address.expires.map_or(now, |at| at.min(now)), cause }
     }
 
-    /// Updates and returns the schedule of the ARP requests for the floating addresses. A member sends these requests
-    /// even if it cannot lead, because the leader needs its results.
+    /// Updates and returns the schedule of the ARP requests that test the floating addresses. Even a member that cannot
+    /// lead sends these requests, because the leader uses the results of all candidates.
     pub(in crate::tasks) fn update_arp_requests(
         &mut self,
         budget: &ArpBudget,

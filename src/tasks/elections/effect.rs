@@ -26,9 +26,9 @@ impl From<&ExecutionEnd> for StopOutcome {
     }
 }
 
-/// State of the initial `stop` script, which a candidate runs before its first term. If the managed service is still
-/// starting at that time, the script fails, and the service may then come up in the leader's role. The script is
-/// therefore retried once the health check passes.
+/// State of the `stop` script that a candidate runs at agent startup, to ensure that its service does not act as the
+/// leader. At boot, the script can fail because the service is not up yet. The service may then come up as a leader, so
+/// the script is retried once the health check passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FirstStop {
     /// The `stop` script that runs at agent startup has not finished yet. It was launched before the health check
@@ -62,13 +62,15 @@ pub(super) enum StartEffect {
     /// The `stop` script has failed after a successful `start`, so this host may still act as the leader while another
     /// member leads.
     Stuck,
-    /// The `stop` script could not do its work (`StopOutcome::Broken`), and no earlier `start` is on record.
+    /// The `stop` script has timed out or could not run properly (`StopOutcome::Broken`). No `start` is known to have
+    /// run before, so the state of the service is unknown.
     Unknown,
 }
 
 impl StartEffect {
-    /// Returns the state after a `stop` script has ended. An ordinary failure is ignored if no `start` came before,
-    /// because many scripts fail when they have nothing to undo. `StopOutcome::Broken` is never ignored.
+    /// Returns the state after a `stop` script has ended. Many scripts fail when they have nothing to undo, so a
+    /// failure is ignored if `start` has not run. A script that has timed out or could not run properly
+    /// (`StopOutcome::Broken`) is always reported.
     pub(super) fn after_stop(self, outcome: StopOutcome) -> StartEffect {
         match (outcome, self) {
             (StopOutcome::Succeeded, _) => StartEffect::Absent,

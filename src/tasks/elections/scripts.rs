@@ -53,8 +53,9 @@ impl ElectionSchedule {
             return;
         }
         if self.first_stop == FirstStop::Owed {
-            // With `last_resort`, this member can win the election before its check passes. Do not retry `stop` in that
-            // case, because `start` will put the service into the leader's role anyway.
+            // The `stop` script failed at startup, and is due for a retry. But this member may have won the election in
+            // the meantime (`last_resort` allows that before its check passes). Skip the retry then, because the
+            // service is about to be started as the leader anyway.
             let has_won = self.election_result.term > self.finished_term;
             if self.phase != TermPhase::Idle || has_won || self.is_removed || host.is_stopping {
                 return;
@@ -71,8 +72,9 @@ impl ElectionSchedule {
         let votes = &self.election_result;
         let leads = matches!(self.phase, TermPhase::Starting | TermPhase::Active);
         let is_due = leads && self.execution == ExecutionState::None && now >= self.due;
-        // Run `start` only if enough of the lease remains. If the agent is killed, whatever the script has set up must
-        // have time to expire before another member can become the leader.
+        // Run `start` only if enough of the lease remains. The script may set up something that expires by itself, such
+        // as an address with a lifetime. If the agent is killed, that has to expire before the lease does, or it would
+        // overlap with the next leader.
         let has_time = votes.held_until.since(now) >= self.config.rules.stop_time + votes.lease * 3 / 4;
         let has_time = has_time || self.accepts_late_votes || self.config.start.is_empty();
         let has_address = self.address.holds_addresses(self.config.address.as_ref());

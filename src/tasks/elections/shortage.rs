@@ -83,9 +83,9 @@ impl ElectionSchedule {
         self.unlaunched_stop?.retry
     }
 
-    /// Returns the time at which the leader of a pair hands over even though its `stop` script has not been launched.
-    /// Returns `None` unless the other host is ready to lead, because stepping down without a successor would only take
-    /// the address away from a service that may still work.
+    /// In a two-host election, returns the time at which the leader stops waiting for its `stop` script to launch, and
+    /// hands over anyway. Returns `None` if the other host is not ready to lead. The service on this host may still
+    /// work, so it is better to keep the address than to leave it to nobody.
     pub(super) fn forced_handover_time(&self) -> Option<Moment> {
         let may_hand_over =
             matches!(self.phase, TermPhase::Stopping(_)) && self.election_result.has_ready_partner;

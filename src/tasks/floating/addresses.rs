@@ -19,23 +19,24 @@ use std::time::Duration;
 
 /// Interval at which the leader checks the addresses, in order to detect a lost link or a missing address.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval at which the leader renews addresses with a long lifetime. It is longer than two seconds, because ntpd
-/// picks up new addresses only after two seconds without any address change.
+/// Interval at which the leader renews addresses with a long lifetime. ntpd sees each renewal as an address change, and
+/// starts to use a new address only after two seconds without a change. The interval is therefore longer than two
+/// seconds.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 /// Remaining lifetime below which the leader renews the addresses at every check, so that they survive a short stall of
 /// the agent.
 const LIFETIME_RESERVE: Duration = Duration::from_secs(2);
-/// Maximum lifetime of an address. A Linux timer can fire late by an eighth of its duration, so a longer lifetime could
-/// make the kernel overshoot the expiry by more than [`ADDRESS_EXPIRY_DELAY`].
+/// Maximum lifetime of an address. The longer a Linux timer runs, the later it can fire (by up to an eighth of its
+/// duration). With a longer lifetime, the kernel could remove the address more than [`ADDRESS_EXPIRY_DELAY`] too late.
 pub(crate) const MAX_ADDRESS_LIFETIME: Duration = Duration::from_secs(10);
-/// Safety margin for a renewal of the addresses to reach the kernel. The last renewal within a lease is scheduled this
-/// long before the latest possible moment.
+/// Time that a renewal of the addresses may need to reach the kernel. The last renewal before the lease ends is
+/// scheduled earlier by this margin.
 const LAST_RENEWAL_MARGIN: Duration = Duration::from_millis(25);
 /// Interval at which a member that is not the leader checks whether it could hold the addresses.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before the agent looks again whether another program holds an address, after the agent has removed that
-/// address itself. keepalived reacts to the removal by giving up the address for almost a second, so an earlier look
-/// would wrongly find it free.
+/// Delay between removing an address and checking whether another program has added it back. If keepalived manages the
+/// address, it adds the address back only after almost a second. An earlier check would wrongly conclude that no other
+/// program uses the address.
 const OTHER_PROGRAM_DELAY: Duration = Duration::from_secs(2);
 /// Maximum interval between two announcements (gratuitous ARP). After a takeover, the interval doubles until it reaches
 /// this value.
@@ -54,9 +55,9 @@ const EARLY_EXPIRY: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Safeguard {
     Votes,
-    /// In a two-host election (`pair`), ARP protects the addresses in addition to the lease: the peer does not take
-    /// over while this host answers its ARP requests. The addresses may therefore outlive the lease. A lifetime of one
-    /// second is extended to two, so that they survive a longer stall of the agent.
+    /// In a two-host election (`pair`), the peer does not take over while this host answers ARP requests for the
+    /// addresses. It is therefore safe to keep the addresses slightly beyond the lease. If the lease allows a lifetime
+    /// of only one second, they get two, so that they survive if the agent briefly freezes.
     VotesAndArp,
 }
 
@@ -135,9 +136,9 @@ pub enum AddressStep {
         announces: bool,
     },
     Remove,
-    /// Close the local connections that have one of the addresses at both ends, unless this host still has that
-    /// address. Such a connection cannot send once its source address is gone, so the program that uses it would hang
-    /// for about 15 minutes.
+    /// Close the connections from this host to a floating address that it no longer has, if they also use that address
+    /// as their source. Such a connection can no longer send, and the program that uses it would hang for about 15
+    /// minutes.
     Disconnect,
 }
 
@@ -166,14 +167,15 @@ pub enum AddressResult {
     Refused,
 }
 
-/// Returns the longest lifetime, in whole seconds, with which an address is gone by `gone_by`. Zero means that the
-/// address must not be added.
+/// Returns the longest lifetime that can be given to an address so that the kernel removes it by `gone_by`. The
+/// lifetime is in whole seconds. If it is zero, the address must not be added.
 pub fn address_lifetime(gone_by: Moment, now: Moment) -> Duration {
     MAX_ADDRESS_LIFETIME.min(Duration::from_secs(gone_by.since(now + ADDRESS_EXPIRY_DELAY).as_secs()))
 }
 
-/// Returns the latest time at which the addresses can be renewed, for a lease that ends at `held_until`. The kernel
-/// accepts lifetimes only in whole seconds, so an earlier renewal is rounded down and wastes part of the lease.
+/// Returns the latest time at which the addresses can be renewed, for a lease that ends at `held_until`. Renewing at
+/// this time makes the best use of the lease. The kernel accepts only whole seconds, so at other times the lifetime has
+/// to be rounded down.
 fn last_renewal_time(held_until: Moment) -> Moment {
     let needed = MIN_ADDRESS_LIFETIME + ADDRESS_EXPIRY_DELAY + LAST_RENEWAL_MARGIN;
     Moment::from_start(held_until.since_start().saturating_sub(needed))
@@ -233,8 +235,8 @@ impl AddressSchedule {
         self.obstacle == Some(AddressObstacle::TakenByProgram)
     }
 
-    /// Returns whether another program that manages the same addresses, such as keepalived, may still be about to add
-    /// them back after the agent has removed them.
+    /// Returns whether the agent is waiting to see if another program, such as keepalived, adds back the addresses that
+    /// the agent has just removed.
     pub(crate) fn awaits_other_program(&self, now: Moment) -> bool {
         self.is_taken_by_other_program() && !self.due.is_open(now)
     }
@@ -257,9 +259,9 @@ impl AddressSchedule {
         self.stalled_until.is_some_and(|at| now < at + STALL_AFTERMATH)
     }
 
-    /// Returns when and why an address was lost, after an [`AddressStep::Hold`] has found it missing. Either another
-    /// program removed the address, or it expired while the agent was stalled. A late lease renewal cannot be the
-    /// cause, because the agent would then have removed the address itself.
+    /// Returns when and why an address was lost, after an [`AddressStep::Hold`] has found it missing. If the address
+    /// had not expired yet, another program has removed it. If it had expired, the agent must have been frozen: a
+    /// running agent renews or removes an address before it expires.
     pub(crate) fn explain_missing_address(&self, now: Moment) -> Loss {
         let expires = self.expires.unwrap_or(now);
         if now + EARLY_EXPIRY < expires {

@@ -9,8 +9,8 @@ use crate::model::Moment;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Maximum number of ARP packets per second, for up to eight floating addresses. Switches with ARP inspection allow 15,
-/// which leaves one for the kernel's own requests.
+/// Maximum number of ARP packets per second. Switches with ARP inspection allow 15, and one is left for the kernel's
+/// own requests. The agent can keep to this limit for up to eight floating addresses.
 const MAX_PACKETS: u32 = 14;
 
 /// Priority of an ARP request within the rate limit.
@@ -31,8 +31,9 @@ pub(crate) struct ArpBudget {
 }
 
 impl ArpBudget {
-    /// Returns the minimum interval between two gratuitous ARP announcements of the same address. Up to six addresses
-    /// together send at most six announcements per second. With more addresses, the limit is one per second for each.
+    /// Returns the minimum interval between two gratuitous ARP announcements of the same address. The interval grows
+    /// with the number of addresses, up to one second. This keeps the total within six announcements per second, unless
+    /// there are more than six addresses.
     pub(crate) fn announcement_interval(&self) -> Duration {
         SECOND.min(SECOND * self.addresses / 4)
     }

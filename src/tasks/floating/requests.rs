@@ -17,9 +17,10 @@ use std::time::Duration;
 
 /// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for the leader's reply to a regular ARP request. It is generous, because the network can span distant sites
-/// and false timeouts are harmful: the candidate would be passed over as the next leader or, in a two-host election,
-/// would take the address while the leader still has it.
+/// Timeout for the leader's reply to a regular ARP request. It is long, because the network can span distant sites.
+///
+/// A timeout that is too short does harm. The candidate would seem to have a broken network, and would be passed over
+/// as the next leader. In a two-host election, it would take the address while the leader still has it.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for the reply to an ARP request that is not a regular test of the leader. It is shorter than
 /// `LEADER_REPLY_TIMEOUT`, because a takeover has to wait for several of these timeouts in a row.
@@ -33,9 +34,9 @@ const STEADY_ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArpStep {
-    /// Listen for other candidates' ARP requests for the addresses of the segment, discard earlier replies for this
-    /// address, and send a request for it. If `rejoins` is set, first leave and rejoin the multicast groups to which
-    /// the requests are sent.
+    /// Send an ARP request for this address, after discarding any earlier replies. Also listen for the requests of the
+    /// other candidates. If `rejoins` is set, first leave and rejoin the multicast groups on which their requests
+    /// arrive.
     Request { rejoins: bool },
     /// Report the replies and the other candidates' requests that have arrived.
     Collect,
@@ -175,8 +176,8 @@ impl ArpSchedule {
     }
 
     /// Returns the urgency of the next ARP request, or `None` if the next step only collects replies. Requests are
-    /// urgent before a takeover, and when the leader stops replying. A leader that has never replied is not urgent,
-    /// because the network may simply filter its replies.
+    /// urgent before a takeover, and when the leader has just stopped replying. If the leader has never replied, they
+    /// are not urgent, because the network may simply filter its replies.
     pub(super) fn urgency(&self) -> Option<Urgency> {
         let urgency = if self.is_in_doubt() { Urgency::Repetition } else { Urgency::Regular };
         self.open_since.is_none().then_some(urgency)
@@ -202,9 +203,9 @@ impl ArpSchedule {
     /// Returns the next step and its address.
     pub(super) fn begin_step(&mut self, now: Moment) -> Option<(Network, ArpStep)> {
         self.due = now + REQUEST_INTERVAL;
-        // An interface that is briefly removed silently loses its multicast groups, so rejoin them now and then. Do so
-        // rarely, because switches have to process each rejoin, and only while the leader is not replying. Only then
-        // does this host need the groups, through which it receives the other candidates' requests.
+        // The other candidates' requests arrive by multicast. An interface that is briefly removed silently loses its
+        // multicast groups, so rejoin them now and then. Each rejoin is work for the switches, so rejoin rarely, and
+        // only while the leader does not reply. The requests matter only in that situation.
         let rejoins = self.misses % RECENT_REQUESTS == 2;
         let step = if self.open_since.is_some() { ArpStep::Collect } else { ArpStep::Request { rejoins } };
         Some((*self.addresses.get(self.position)?, step))
@@ -229,8 +230,8 @@ impl ArpSchedule {
                     self.rounds.clear();
                     self.answers.clear();
                 }
-                // Publish a summary even though this host cannot send ARP requests. A leader needs its own summary in
-                // order to evaluate those of the other candidates.
+                // This host cannot send ARP requests, but publish a summary of the results anyway. If this member is
+                // the leader, it cannot evaluate the other candidates' summaries without one of its own.
                 self.summarize(now);
             }
             (ArpResult::Collected(arrivals), Some(asked)) => {
@@ -262,7 +263,8 @@ impl ArpSchedule {
         }
         let replier = repliers.iter().copied().find(|it| self.counts_as_reply(*it, leader));
         if self.purpose.held_since().is_some() {
-            // Forget another host's reply for this address once that host has not replied for several rounds.
+            // This host holds the address, so any reply indicates a conflict. Forget such replies once they are several
+            // rounds old.
             let recent =
                 self.rounds.iter().rev().nth(STEADY_ROUNDS).map_or(Moment::ZERO, |round| round.asked);
             self.answers.retain(|answer| answer.claim.address != address || answer.asked > recent);
@@ -291,14 +293,15 @@ impl ArpSchedule {
     fn counts_as_reply(&self, hardware: HardwareAddress, leader: &LeaderHardware) -> bool {
         match self.purpose {
             Purpose::TestLeader => leader.accepts(hardware),
-            // Once the hardware address of the other host is known, ignore replies from all other hosts. Otherwise a
-            // router with proxy ARP could block the takeover.
+            // A reply means that the address is in use, and blocks the takeover. But a router with proxy ARP can also
+            // reply. So once the peer's hardware address is known, count only replies from the peer.
             Purpose::Takeover => {
                 let is_unknown = self.candidates.is_empty() && *leader == LeaderHardware::default();
                 is_unknown || self.candidates.contains(&hardware) || leader.accepts(hardware)
             }
-            // An ARP reply alone does not prove a conflict, because a switch may reply on behalf of a failed host. So
-            // require that the host has recently sent ARP requests too, which a switch would not do for it.
+            // A reply suggests that another host also has the address. But a switch may reply on behalf of a host that
+            // has failed. A switch does not send requests for that host, so count the reply only if the same hardware
+            // address has recently sent ARP requests too.
             Purpose::DetectConflict(_) => self.recent_requesters().any(|it| it == hardware),
         }
     }
@@ -321,8 +324,8 @@ impl ArpSchedule {
     pub(super) fn arp_evidence(&self) -> ArpEvidence {
         let recent = || self.rounds.iter().rev().take(STEADY_ROUNDS);
         let replier = recent().find_map(|round| round.replier);
-        // Timestamp the result with the time at which the request timed out, not the time at which the replies were
-        // collected. If the agent stalled in between, a stale result would look fresh.
+        // Date the result from when the ARP request was sent, plus its timeout. The replies may have been collected
+        // much later if the agent was frozen, and that time would make an old result look fresh.
         let tested = recent().next().map_or(Moment::ZERO, |round| round.asked + REPLY_TIMEOUT);
         let holder = match (self.purpose, replier) {
             _ if self.unsent >= self.addresses.len() || self.failures >= STEADY_ROUNDS => Holder::Untestable,
@@ -337,8 +340,9 @@ impl ArpSchedule {
             }
             _ => Holder::Untested,
         };
-        // The exact arrival time of the other host's packets is unknown: they may have arrived at any time since this
-        // host sent its previous ARP request. Use that earliest possible time as `other_seen`.
+        // `other_seen` is the time at which a packet from the other host last arrived. Packets are collected once per
+        // round, so the exact time is unknown. Use the earliest possible time, which is the start of the previous
+        // round.
         let previous = self.rounds.iter().rev().skip(1);
         let sign =
             recent().zip(previous).find(|(round, _)| round.replier.is_some() || !round.requesters.is_empty());
@@ -374,9 +378,9 @@ impl ArpSchedule {
         }));
     }
 
-    /// Returns the other candidates from which ARP requests have arrived. A list that is too long is cut down to the
-    /// lowest hardware addresses. All candidates cut their lists in the same way, so even in a large group, some hosts
-    /// appear in each other's lists.
+    /// Returns the other candidates from which ARP requests have arrived. If there are too many, only those with the
+    /// lowest hardware addresses are kept. Every candidate applies this rule, so the hosts with the lowest addresses
+    /// still list each other in a large group.
     fn neighbours(&self) -> Vec<Neighbour> {
         let mut neighbours: Vec<Neighbour> = Vec::new();
         for &hardware in self.rounds.iter().flat_map(|round| &round.requesters) {

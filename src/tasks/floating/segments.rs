@@ -109,8 +109,8 @@ impl Segments {
                 _ => Holder::Untested,
             },
             other_seen: first.other_seen.max(next.other_seen),
-            // `other_goes_first` is a tie-breaker that compares the hardware addresses of the two hosts. The result can
-            // differ between interfaces, so always use that of the first interface.
+            // Take `other_goes_first` from the first interface. This tie-breaker compares the hardware addresses of the
+            // two hosts, so each interface could give a different result.
             ..first
         };
         let testable = evidence.filter(|arp_evidence| arp_evidence.holder != Holder::Untestable);

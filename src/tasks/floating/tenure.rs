@@ -43,9 +43,8 @@ impl Tenure {
         }
     }
 
-    /// Records that this host has lost the floating addresses. The loss is ignored if the configured addresses
-    /// (`wanted`) differ from those that the host had, because a missing address may then just have been added by a
-    /// reload.
+    /// Records that this host has lost the floating addresses. Nothing is recorded if a reload has changed the
+    /// configured addresses (`wanted`). An address that is new in the configuration is missing too, but was never lost.
     pub(crate) fn record_loss(&mut self, election: &Text, wanted: Option<&Arc<AddressConfig>>, loss: Loss) {
         if self.held.take().is_some_and(|(held, _)| Some(&held) == wanted) {
             ADDRESS_LAPSES.inc(&election.to_lossy());

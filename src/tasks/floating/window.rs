@@ -4,8 +4,8 @@
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Slack at the end of a window. Other periodic work with the same interval always runs slightly late, because of timer
-/// and network latency. The slack lets the step wait for that wake-up instead of needing its own.
+/// Extra time at the end of a window. The thread often has other work with the same interval, which arrives slightly
+/// late because of timer and network latency. Waiting a little longer lets the step share the wake-up for that work.
 const GRACE: Duration = Duration::from_millis(5);
 
 /// Time span in which a step has to run. The step runs as soon as its thread wakes up within the span. A timer is set
@@ -21,9 +21,9 @@ impl Window {
         Window { start: time, end: time }
     }
 
-    /// Returns the time span for the next run of a periodic step that last ran at `last`. The span starts later than
-    /// half an interval after `last`. If it started earlier, a thread that wakes up twice per interval would run the
-    /// step each time.
+    /// Returns the time span for the next run of a periodic step that last ran at `last`. The span starts after more
+    /// than half of the interval. This keeps the step from running twice per interval if the thread wakes up that
+    /// often.
     pub(super) fn around(last: Moment, interval: Duration) -> Window {
         Window { start: last + interval * 5 / 8, end: last + interval + GRACE }
     }

@@ -83,9 +83,9 @@ pub(super) struct Queue {
     /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
     bytes: usize,
     pub(super) activity: Activity,
-    /// Time at which the handler became busy, used to limit how long it blocks other handlers. It is reset for each
-    /// member event, but not between back-to-back user events, queries and jobs. `None` if the handler is idle, is
-    /// blocked by another handler, or cannot be launched.
+    /// Time since which the handler has been busy. Other handlers stop waiting for it after a timeout that counts from
+    /// this time. Each member event restarts the timer, while back-to-back user events, queries and jobs share one
+    /// timer. `None` if the handler is idle, is blocked by another handler, or cannot be launched.
     pub(super) busy_since: Option<Moment>,
     /// Sequence number of the latest event for which the script could not start. It is kept so that the failure is
     /// counted only once, however often the launch is retried.
@@ -232,9 +232,9 @@ impl Queue {
         self.busy_since = is_busy.then(|| self.busy_since.unwrap_or(now));
     }
 
-    /// Returns the earliest time at which the event at `position` should be written to the snapshot as pending. The
-    /// write is delayed while this handler's script is being launched for the event. In all other cases, returns
-    /// `Moment::ZERO`.
+    /// Returns the earliest time at which the event at `position` should be written to the snapshot as pending. If the
+    /// script for this event is just being launched, the write is delayed, because it will probably be unnecessary. In
+    /// all other cases, returns `Moment::ZERO` (no delay).
     pub(super) fn report_time(&self, position: u64) -> Moment {
         match &self.activity {
             Activity::Launching { queued, since } if queued.position == position => *since + MAX_REPORT_DELAY,

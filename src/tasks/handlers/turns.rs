@@ -14,16 +14,17 @@ use crate::model::Moment;
 use std::fmt;
 use std::time::Duration;
 
-/// Maximum time for which a handler may block other handlers. A back-to-back series of user events, queries and jobs is
-/// timed as a whole, so that a long backlog in one handler cannot delay alerts about failed members.
+/// Maximum time for which a handler may block other handlers. If the handler runs several user events, queries or jobs
+/// back to back, they share this limit. A long backlog in one handler thus cannot delay an alert about a failed member.
 const MAX_HOLD: Duration = Duration::from_secs(30);
 
-/// Shorter replacement for `MAX_HOLD` while a queued event reports that a rollout is taking a member out of service
-/// (draining it). Quick scripts, such as those that edit a load balancer's pool, still run in order.
+/// Limit that replaces `MAX_HOLD` when a rollout is about to stop a member, and the event that announces this is still
+/// queued. Handlers have to see that event soon. The limit is long enough for quick scripts, such as those that edit a
+/// load balancer's pool, to run in order.
 const MAX_HOLD_BEFORE_DRAIN: Duration = Duration::from_millis(500);
 
-/// Maximum total time for which other handlers may delay an event that reports a member as drained (taken out of
-/// service by a rollout). The limit also applies to the events that are queued ahead of that event.
+/// Maximum total time that a drain event waits for other handlers. A drain event announces that a rollout is taking a
+/// member out of service. Events that are queued ahead of it stop waiting at the same time.
 const MAX_DRAIN_DELAY: Duration = Duration::from_secs(1);
 
 /// Maximum time for which handlers wait for each other once the agent begins to exit. This is half of the time that
@@ -98,11 +99,11 @@ impl Turns {
 
     /// Returns the time at which a wait for another handler times out, and the reason.
     ///
-    /// A rollout announces that it is draining a host, and stops that host after a fixed delay. Handlers must see the
-    /// announcement before then, so the timeout is shorter while such an event is queued.
+    /// A rollout announces in an event that it is draining a host, and stops that host after a fixed delay. Handlers
+    /// must see the event before then, so the timeout is shorter while the event is queued.
     ///
-    /// All earlier events get the shorter timeout too, which preserves their order. For example, a handler must put the
-    /// rollout's previous host back into a load balancer's pool before it removes the next one.
+    /// The events ahead of it also get the shorter timeout, so that they still run first. For example, a handler must
+    /// put the previous host back into a load balancer's pool before it removes the next host.
     fn first_release(&self, queues: &[Queue], hold: &Hold<'_>) -> (Moment, Release) {
         let later = queues.iter().flat_map(Queue::waiting).filter(|queued| queued.position >= hold.position);
         let release = match later.filter_map(|queued| queued.drained_at).min() {
@@ -165,11 +166,11 @@ fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Op
     let num_ahead = earlier.position(comes_first)?;
     match (other.busy_since, &other.activity) {
         (Some(since), _) => Some(since),
-        // The handler `other` has this user event queued too, but is stuck on an earlier event that waits for a third
-        // handler. Do not wait, because that unrelated handler would then delay the user event.
+        // The handler `other` would normally run this user event first. But `other` has an earlier event in its queue,
+        // which is waiting for a third handler. That handler has nothing to do with the user event, so do not wait.
         (None, Activity::Idle) if num_ahead > 0 && next.is_user_event() => None,
-        // Wait without a timeout. Either `other` is waiting for a third handler, and that wait has its own timeout, or
-        // the host lacks the resources to start any handler.
+        // The handler `other` cannot start yet, so wait for it without a timeout. If it is waiting for a third handler,
+        // that wait will time out. If the host is out of resources, no handler can start anyway.
         (None, _) => Some(Moment::NEVER),
     }
 }
