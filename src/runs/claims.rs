@@ -34,7 +34,8 @@ struct Claim {
     caller: Text,
     until: Moment,
     is_released: bool,
-    /// Caller of another run that has reserved or run the handler since this reservation began.
+    /// Set if another run has reserved or started the same handler since this reservation began. Contains the name of
+    /// the member that started the other run.
     overtaken_by: Option<Text>,
 }
 
@@ -42,8 +43,9 @@ struct Claim {
 pub(super) struct Claims(VecDeque<Claim>);
 
 impl Claims {
-    /// Returns the name of the member that started a run that conflicts with `run`. Another run conflicts if it
-    /// currently reserves the same handler or check, or has reserved or used either since `run` made its reservation.
+    /// Looks for another run that conflicts with `run`, and returns the name of the member that started it. Two runs
+    /// conflict if they need the same handler or check. The other run counts while its reservation is active. It also
+    /// counts if it has reserved or used the handler or check at any time since `run` reserved them.
     pub(super) fn find_conflicting_caller(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
         self.0.iter().filter(|claim| claim.needs.overlaps(needs)).find_map(|claim| {
             if claim.run == run {
@@ -96,8 +98,8 @@ impl Claims {
     /// Records that `run` has reserved or started a handler that other rollouts had reserved. This can happen because a
     /// run without batches ignores reservations, and because reservations expire.
     ///
-    /// Those rollouts must stop. `run` may have taken hosts out of service, and continuing would leave the hosts with a
-    /// mix of the changes from both runs.
+    /// The other rollouts must then stop, for two reasons. `run` may have taken hosts out of service, and the hosts
+    /// would end up with a mix of the changes from both runs.
     pub(super) fn mark_others_as_overtaken(&mut self, run: JobId, needs: &Needs, caller: &Text) {
         for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.needs.overlaps(needs)) {
             claim.overtaken_by = Some(caller.clone());

@@ -172,8 +172,8 @@ impl Targets {
             if let Some(election) =
                 find_missing_successor(&name, voter_states.unwrap_or_default(), batch, members)
             {
-                // Once removed from the batch, this member stays in service. Later iterations can therefore pick it as
-                // the successor in another election.
+                // No member can replace this leader, so remove it from the batch. It then stays in service, and can be
+                // the successor for the leader of another election in this batch.
                 batch.retain(|other| *other != name);
                 first.get_or_insert(HeldLeader { name, election: election.clone() });
             }
@@ -234,8 +234,8 @@ impl Targets {
         let check = params.check.clone().unwrap_or_default();
         let facts = answer.check.unwrap_or_default();
         match target.stage {
-            // The run was cancelled when the client lost its connection, and the client has then resumed it. The target
-            // has already released this run's reservation of the handler, so the run cannot continue.
+            // The client lost its connection, which cancelled the run, and is now trying to resume it. That is
+            // impossible, because the cancellation has released the run's reservation on this target.
             TargetStage::Waiting if answer.is_released => {
                 return Some(Objection::Stop("the connection to the local agent was interrupted".into()));
             }
@@ -251,8 +251,9 @@ impl Targets {
                 if params.check.is_some() && answer.check.is_none() {
                     return Some(Objection::Stop(problem!("'{name}' has no check '{check}'")));
                 }
-                // Wait for evidence that the target has voted in its elections after the script ended. Evidence from
-                // gossiped tags lags behind, and may still be older than that.
+                // The target must be known to have voted in its elections after its script ended. If that knowledge
+                // comes from gossiped tags, it may date from before the script ended. In that case, wait for a later
+                // response.
                 if target.may_be_voter() && target.voted.is_some_and(|voted| voted <= at) {
                     return None;
                 }
@@ -285,8 +286,9 @@ impl Targets {
             return None;
         }
         target.confirmed = Some(answer.sent);
-        // `is_out` determines the order of the targets. Just after a restart of the target's agent, its check has no
-        // result yet. Keep the old value in that case, so that the order stays the same.
+        // Targets that are out of service (`is_out`) run the script first. Just after a target's agent restarts, its
+        // check has no result, which would look like being out of service. Keep the old value then, so that the order
+        // of the targets does not change.
         if facts.is_passing.is_some() || target.is_out.is_none() {
             let is_unhealthy = params.check.is_some() && (facts.is_out || facts.is_passing != Some(true));
             target.is_out = Some(is_unhealthy || target.was_isolated());
@@ -297,9 +299,9 @@ impl Targets {
         None
     }
 
-    /// Returns a reason to stop the rollout for each target that is down and is not just restarting. `deadline` is the
-    /// end of the current round of status queries, if one is in progress. In that case, a target that has not confirmed
-    /// the round in time is also a reason to stop.
+    /// Finds the targets that stop the rollout, and returns the reason for each. A target stops the rollout if it is
+    /// down, unless it is just restarting. During a round of status queries, `deadline` is set, and a target also stops
+    /// the rollout if it has not confirmed in time.
     pub(super) fn find_down_targets(
         &mut self,
         members: &Members,
@@ -361,8 +363,9 @@ fn describe_failing_check(name: &NodeName, target: &Target, params: &RunParams) 
     problem!("check '{check}' no longer passes on '{name}' {}", target.describe_past())
 }
 
-/// Builds a response from the tags of a member whose release does not support status queries. The member is assumed to
-/// have the handler and the check, because only its job can show whether it does.
+/// Builds a status response from the tags of a member whose release does not support status queries. Tags do not show
+/// whether the member has the handler and the check, so both are assumed to exist. If they do not, the member's job
+/// will report that.
 fn answer_from_tags(row: &Row, params: &RunParams, now: Moment) -> Answer {
     let tags = row.meta.tags();
     let value = params.check.as_ref().and_then(|check| tags.0.get(check)).and_then(ResultTag::parse);

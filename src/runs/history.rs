@@ -49,8 +49,8 @@ const MAX_OUTPUT_BYTES: usize = 2048;
 /// Maximum delay before the progress of a run is written to the history file. Writes are batched, because each write
 /// replaces the whole file and wears out flash memory. A short run therefore causes only one write, when it ends.
 const STORE_DELAY: Duration = Duration::from_secs(1);
-/// Time for which a repeated request is ignored after its response was sent over TCP, because the TCP transfer has its
-/// own retries.
+/// Time during which repetitions of a request are ignored, once its response has been sent over TCP. The TCP transfer
+/// has its own retries, so a second response is not needed.
 const STREAM_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of responses sent over TCP within [`STREAM_PAUSE`]. Requests above this rate limit are ignored, and
 /// their senders retry.
@@ -100,8 +100,9 @@ impl History {
         }
     }
 
-    /// Records the fingerprint of the primary key, so that the next agent process does not mistake a key rotation for a
-    /// move to another cluster.
+    /// Records the fingerprint of the primary encryption key in the history file. At startup, the agent discards a
+    /// history with an unknown key, assuming that it belongs to another cluster. The file must therefore be updated
+    /// after each key rotation.
     pub fn set_primary_key(&mut self, key: Option<u32>) {
         if std::mem::replace(&mut self.own.key, key) != key && !self.own.entries.is_empty() {
             self.schedule_write(Moment::ZERO);
@@ -170,8 +171,8 @@ impl History {
     }
 
     fn end_script(&mut self, id: JobId, mut outcome: JobOutcome, now: Moment) {
-        // A restarted agent reports the end of each recovered job a second time. Ignore that duplicate, because the
-        // entry may already have advanced to a later step.
+        // After a restart, the agent reports the end of a job again, even if the history has already recorded it.
+        // Ignore the duplicate, because it could move the entry back to an earlier step.
         if !self.own.entries.iter().any(|entry| is_target_of(entry, id) && entry.is_running) {
             return;
         }
@@ -219,8 +220,9 @@ impl History {
             return self.schedule_write(Moment::ZERO);
         }
         if params.resume.is_some() {
-            // The history has no entry for this resumed rollout. Do not create one, because `params` may list only some
-            // of the original targets. Without the entry, `serf jobs` correctly treats the run's record as incomplete.
+            // The rollout is being resumed, but its history entry is missing. A new entry could lack some of the
+            // original targets, and would still look complete. So create none; `serf jobs` then shows the record as
+            // incomplete.
             return;
         }
         if params.batch_size().is_some() {
@@ -351,8 +353,8 @@ impl History {
 
     fn encode_selection(&self, request: &HistoryRequest) -> Vec<u8> {
         let storage = match self.own.storage {
-            // Only one storage problem can be reported. A failed write has the lowest priority, because the other
-            // problems mean that entries have been lost.
+            // The response can report only one storage problem. Report a failed write only if there is no other
+            // problem, because the others are worse: they mean that entries are already lost.
             HistoryStorage::File if self.is_unwritten => HistoryStorage::Unwritten,
             storage => storage,
         };

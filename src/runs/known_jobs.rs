@@ -198,8 +198,9 @@ pub struct Jobs {
     own: OwnState,
     jobs: VecDeque<KnownJob>,
     claims: Claims,
-    /// Issue time of the newest ticket (permission to start a job) whose job was evicted from `jobs`. Requests with a
-    /// ticket of this age or older are refused, so that an evicted job cannot run a second time.
+    /// Issue time of the newest ticket (permission to start a job) among the jobs that were evicted from `jobs`. A
+    /// repeated request for an evicted job would look new, and run the job again. Tickets that were issued at or before
+    /// this time are therefore refused.
     forgotten: Option<Moment>,
 }
 
@@ -227,8 +228,9 @@ impl Jobs {
             // A stopping agent no longer runs health checks, so do not respond. The caller retries, and gets the result
             // from the restarted agent.
             Some(RunMessage::Job(JobRequest { kind: JobKind::Check(_), .. })) if self.is_stopping => None,
-            // The caller is waiting for this host to reboot, and the shutdown is scheduled but has not happened yet. Do
-            // not respond, because the caller could mistake a mere restart of the agent for the reboot.
+            // The caller is waiting for this host to reboot, and asks which agent process is running. The shutdown is
+            // scheduled, but has not happened yet. If the agent has restarted meanwhile, a response could be mistaken
+            // for a completed reboot, so send none.
             Some(RunMessage::TicketRequest)
                 if self.is_shutdown_scheduled && Subject::from_query_id(query.id) == Subject::Reboot =>
             {
@@ -287,8 +289,9 @@ impl Jobs {
         if purpose == Purpose::Watch && check_facts.is_some() {
             out.events.extend(check.map(JobEvent::WatchCheck));
         }
-        // The next batch must not start until this restarted member votes in its elections again. A caller that runs
-        // release 1.2.0 does not check that, so hold it back by not responding yet.
+        // This member has just restarted and does not vote in its elections yet, so the rollout must not start its next
+        // batch. A caller that runs release 1.2.0 would not notice that. Send no response, which makes such a caller
+        // wait.
         if purpose == Purpose::Watch && !wants_facts && self.own.is_starting() {
             return None;
         }
@@ -309,10 +312,9 @@ impl Jobs {
         let id = JobId(query.id);
         let ticket = request.ticket;
         if let Some(job) = self.jobs.iter_mut().find(|job| job.id == id) {
-            // Compatibility with callers that run release 1.1.0, for a job that started before this agent restarted.
-            // With `-reboot`, such a caller waits for `Restarted`. Without it, the caller waits for the script's
-            // outcome. The request does not say which applies, so after a successful script send both, the outcome
-            // first.
+            // The caller runs release 1.1.0, and this agent has restarted since the job began. Such a caller expects
+            // the response `Restarted` if the run has `-reboot`, and the script's outcome if not. The request does not
+            // reveal the flag. So if the script has succeeded, send the outcome and then `Restarted`.
             let mut restarted = None;
             if let JobStage::Ended { outcome, .. } = &job.stage
                 && let JobOrigin::EarlierProcess { boot, .. } = job.origin

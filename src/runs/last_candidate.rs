@@ -17,8 +17,9 @@ pub(super) struct LastCandidate {
     pub(super) election: Text,
 }
 
-/// Keeps one healthy candidate out of `batch` for each election in which the rollout has already failed on another
-/// candidate. Returns the first candidate that was removed from the batch.
+/// Ensures that `batch` does not contain all healthy candidates of an election, by removing one of them. This applies
+/// only to elections in which the rollout has already failed on a candidate. Returns the first candidate that was
+/// removed.
 pub(super) fn remove_last_candidates(
     batch: &mut Vec<NodeName>,
     check: &Text,
@@ -54,7 +55,8 @@ fn is_healthy_candidate(row: &Row, election: &Text, check: &Text, group: &Target
     };
     let is_fit = match target.turn_end() {
         None | Some(TurnEnd::Spared) => can_lead(role),
-        // `role` dates from before the script. If it was `Failed`, the successful script may have repaired the member.
+        // `role` was recorded before the script ran. The script has since succeeded, and may have repaired a member
+        // whose role was `Failed`.
         Some(TurnEnd::Success) => can_lead(role) || role == Role::Failed,
         Some(TurnEnd::ToleratedFailure) => false,
     };

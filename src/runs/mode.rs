@@ -27,8 +27,8 @@ enum Rank {
     /// breaks a host that serves traffic.
     OutOfService,
     LocalOutOfService,
-    /// The target is out of service, but still leads an election (setting `last_resort`). The other out-of-service
-    /// targets go first, because the script may repair one of them, which can then take over as the leader.
+    /// The target is out of service, but still leads an election, which the setting `last_resort` allows. It goes after
+    /// the other out-of-service targets. The script may repair one of those, which can then take over as the leader.
     LeaderOutOfService,
     Ordinary,
     /// The target is the member that coordinates the run. It goes last, because the results of other targets would be
@@ -91,8 +91,9 @@ impl Mode {
         {
             return Err(Blocker::LastCandidate(last));
         }
-        // Once the script has failed on a target (`-max-failures`), run it on a leader only if a successor is ready.
-        // The script may have broken the standby already, and breaking the leader too would leave no working host.
+        // `-max-failures` lets a rollout continue after the script has failed on a target. That target may have been
+        // the standby of an election, and breaking the leader too would leave no working host. So after any failure,
+        // run the script on a leader only if a successor is ready.
         let needs_successors = params.needs_successors() || group.num_tolerated_failures() > 0;
         if rollout_size.is_some()
             && needs_successors

@@ -70,8 +70,9 @@ impl RunParams {
         self.drains() || self.reboot
     }
 
-    /// Returns the batch size if the run is a rollout. A run with `-drain` is always treated as a rollout, because only
-    /// a rollout checks in advance that all targets support draining.
+    /// Returns the batch size, or `None` if the run is not a rollout (a run in batches). With `-drain` but no batch
+    /// size, the run is a rollout with a single batch. It needs a rollout's initial status queries, which verify that
+    /// all targets support draining.
     pub(super) fn batch_size(&self) -> Option<BatchSize> {
         self.batch.or(self.drains().then_some(BatchSize::Percent(100)))
     }

@@ -91,9 +91,9 @@ pub struct JobRequest {
     pub is_legacy: bool,
 }
 
-/// Status query that asks a target whether it can take part in a run. Release 1.1.0 does not support this message, so
-/// it is encoded as a job request with an invalid ticket. That release then runs nothing, and responds with
-/// [`JobState::Restarted`].
+/// Status query that asks a target whether it can take part in a run. For compatibility with release 1.1.0, which has
+/// no status queries, it is encoded as a job request with an invalid ticket (permission to start a job). A target with
+/// that release refuses the job, and responds with [`JobState::Restarted`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub purpose: Purpose,

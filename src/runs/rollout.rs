@@ -25,11 +25,12 @@ const MAX_INTERVAL: Duration = Duration::from_millis(400);
 /// Interval at which a rollout sends a status query to all targets. The query also renews the reservation of each
 /// target's handler.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time per target by which the intervals between repeated queries grow. This limits a run to 5,000 queries per second,
-/// however many targets it has.
+/// Time that each target adds to the interval between repeated queries. This limits a run to 5,000 queries per second,
+/// for up to 10,000 targets (see `MAX_ADDED_INTERVAL`).
 const INTERVAL_PER_TARGET: Duration = Duration::from_micros(200);
-/// Upper limit for the total time that [`INTERVAL_PER_TARGET`] adds to an interval. The queries renew the run's
-/// reservation on each target, so several of them must be sent before it expires after [`CLAIM_TIME`].
+/// Maximum total time that [`INTERVAL_PER_TARGET`] adds to the interval between queries. Each query renews the run's
+/// reservation on its target, which expires after [`CLAIM_TIME`]. The interval must be short enough for several
+/// attempts within that time.
 const MAX_ADDED_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time to wait at the end of a run for the targets to confirm that they have withdrawn their jobs and released
 /// their reservations.
@@ -399,8 +400,8 @@ impl Rollout {
         if !is_closing && ctx.now >= self.next_renewal {
             recipients = Recipients::All;
             self.next_renewal = ctx.now + RENEWAL_INTERVAL + extra_poll_interval(self.group.len());
-            // Check for targets that are down during a batch too, not only between batches. If this stops the rollout,
-            // targets that are still draining do not run the script.
+            // Look for targets that are down even in the middle of a batch. With `-drain`, the targets of the batch
+            // wait before they run the script, so stopping the rollout now can still keep it from running there.
             self.handle_absent_targets(None, ctx);
         }
         for name in self.group.names(recipients) {

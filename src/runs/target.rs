@@ -12,8 +12,9 @@ use std::time::Duration;
 /// Expected maximum time for a change of a target's tags to reach the caller by gossip.
 const TAG_DELAY: Duration = Duration::from_secs(1);
 
-/// Number of consecutive agent processes with an uptime below `SHORT_LIFE` that indicates a crash loop. The failure
-/// detector misses such a loop, because a service manager restarts the agent before other members declare it failed.
+/// Threshold for detecting a crash loop: the number of times in a row that a target's agent exits within `SHORT_LIFE`
+/// of its start. The failure detector misses such a loop, because the service manager restarts the agent before it is
+/// declared failed.
 const MAX_SHORT_LIVES: u32 = 3;
 const SHORT_LIFE: Duration = Duration::from_secs(30);
 
@@ -49,8 +50,7 @@ pub(super) struct Target {
     pub(super) stage: TargetStage,
     /// Send time of the latest status query to which the target has responded.
     pub(super) answered: Moment,
-    /// Send time of the latest status query in response to which this target reported that it is ready for the next
-    /// batch.
+    /// Send time of the latest status query that the target has answered with "ready for the next batch".
     pub(super) confirmed: Option<Moment>,
     /// Reason why the target blocks the next batch, apart from a missing response.
     pub(super) wait: Option<Wait>,
@@ -103,8 +103,8 @@ impl Target {
         Some(find_voter_state(self.voter_states_before.as_ref()?, election)?.role)
     }
 
-    /// Returns whether the target may be a voter. Returns false only if its last response before its batch listed no
-    /// elections.
+    /// Returns whether the target may vote in an election. This is assumed unless the target reported before its batch
+    /// that it has no elections.
     pub(super) fn may_be_voter(&self) -> bool {
         self.voter_states_before.as_ref().is_none_or(|voter_states| !voter_states.is_empty())
     }
@@ -155,12 +155,12 @@ impl Target {
     /// Records that the target is down. Returns true if its agent may just be restarting, in which case the rollout
     /// waits for it.
     ///
-    /// If the target went down without announcing a shutdown, a restart is assumed only shortly after its script has
-    /// finished. A later crash stops the rollout, so that a version that crashes after a while does not reach all
-    /// hosts.
+    /// A crash is treated as a restart only right after the target's script has finished. A later crash stops the
+    /// rollout, because the deployed version may be faulty and must not reach all hosts.
     pub(super) fn record_absence(&mut self, name: &NodeName, members: &Members, now: Moment) -> bool {
         let down_since = *self.down_since.get_or_insert(now);
-        // With `native_only`, agents do not announce their shutdown, so any failure may be a clean stop.
+        // An agent normally announces a clean shutdown, which distinguishes it from a crash. With the setting
+        // `native_only`, there is no such announcement, so assume a clean shutdown.
         let has_stopped = |row: &Row| {
             row.status() != Status::Failed
                 || row.versions == Versions::STOPPED

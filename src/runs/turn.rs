@@ -69,8 +69,9 @@ enum Step {
     ScriptTicket,
     /// The caller repeats the request to run the script, with this ticket, until the outcome arrives.
     Script(Ticket),
-    /// The caller's agent has restarted after it requested the script on its own host. The new process asks for the
-    /// outcome without a valid ticket, so that the script cannot start a second time.
+    /// The script ran on the caller's own host, and the caller's agent has restarted since. The new agent process asks
+    /// for the script's outcome. It uses an invalid ticket (permission to start a job), so that this request cannot
+    /// start the script again.
     Resumed,
     /// The target's agent has refused the job because it was stopping. The caller waits for the restarted agent, and
     /// asks it for a new ticket.
@@ -83,8 +84,8 @@ enum Step {
         /// Id of the agent process that has reported the outcome. A response with another id shows that the agent has
         /// restarted.
         reporter: Option<u64>,
-        /// Time at which the caller stops waiting for a full reboot, and accepts a restart of the target's agent
-        /// instead. Set only if that agent restarted while the script was running.
+        /// Set if the target's agent restarted while the script was running. The script may still reboot the host
+        /// afterwards, so the caller waits until this time. It then accepts the restart in place of a reboot.
         settled_at: Option<Moment>,
     },
     /// The caller asks the target for a [`Ticket`], which the request to wait for the health check has to contain.
@@ -298,8 +299,9 @@ impl Turn {
             Step::Reboot { .. } if is_late => Timeout.with_message("the agent has not restarted"),
             Step::CheckTicket if is_late => Timeout.with_message("the check has no result"),
             Step::Check(_) if is_over => Timeout.with_message("the check has no result"),
-            // The script has stopped the target's agent for good, so there is no vote to wait for. The rollout still
-            // notices that the member is down before it starts the next batch.
+            // The script has stopped the target's agent for good, so the target will never vote in its elections again.
+            // Stop waiting for that. The rollout separately checks for members that are down before it starts the next
+            // batch.
             Step::Votes { outcome, .. } if !is_up && !may_return => outcome.clone(),
             Step::Votes { outcome, .. } if is_over => {
                 let why = match self.current_wait(ctx) {
@@ -393,8 +395,8 @@ impl Turn {
                 self.running_at = ctx.now;
                 self.extend_deadline(time_left, ctx);
             }
-            // The first attempt ended with `Down`. Ignore another `Down` during the retry, because it may be a delayed
-            // duplicate.
+            // The job is being retried, because the first attempt ended with `Down`. Another `Down` may be a delayed
+            // copy of that first response, so ignore it.
             JobState::Ended { outcome, .. }
                 if outcome.result == JobResult::Down && self.is_second_attempt => {}
             JobState::Ended { outcome, .. }
@@ -426,8 +428,8 @@ impl Turn {
         None
     }
 
-    /// Returns whether the rollout may wait for the target's agent to restart and then retry the job. This applies when
-    /// a stopping agent has refused the job.
+    /// Returns whether a job may be retried after the target's agent has refused it because the agent was stopping. If
+    /// so, the rollout waits for the agent to restart.
     fn may_await_next_agent(&self, ctx: TurnContext) -> bool {
         ctx.target.is_some() && !ctx.is_local && self.keeps_jobs_across_restart() && !self.is_withdrawn
     }
@@ -474,8 +476,9 @@ impl Turn {
                 self.deadline += extension;
             }
             JobState::Ended { outcome, .. } => {
-                // This outcome belongs to the health check, which runs only after the script has succeeded. So report
-                // exit status 0, except with `-reboot`, where the shutdown may have killed the script.
+                // This is the outcome of the health check, so it lacks the script's exit status. The check is requested
+                // only after the script has succeeded, so fill in 0. With `-reboot`, leave the status empty, because
+                // the shutdown may have killed the script.
                 let exit_status = if ctx.params.reboot { None } else { Some(0) };
                 self.await_votes(JobOutcome { exit_status, output: Vec::new(), ..outcome }, ctx);
             }
@@ -497,8 +500,8 @@ impl Turn {
         Ticket { process, issued, deadline: issued + self.deadline.since(now) }
     }
 
-    /// Extends the deadline if the job had to wait on the target, because the script gets its full timeout from the
-    /// moment it starts.
+    /// Extends the deadline to match the `time_left` that the target reports. A job may first wait in the target's
+    /// queue, and the script's timeout begins only when the script starts.
     fn extend_deadline(&mut self, time_left: Duration, ctx: TurnContext) {
         let latest = self.began + 2 * ctx.params.timeout + ctx.params.drain + RESULT_GRACE;
         self.deadline = self.deadline.max(latest.min(ctx.now + time_left));
@@ -545,8 +548,8 @@ impl Turn {
         }
     }
 
-    /// Stops tracking this target after the run was cancelled. If the script may still be prevented from starting,
-    /// first waits until `deadline` for the target to confirm that the job is withdrawn.
+    /// Stops tracking this target after the run was cancelled. If it is unknown whether the script has started, first
+    /// waits until `deadline` for the target to confirm that the job is withdrawn.
     pub(super) fn abandon(&mut self, deadline: Moment, now: Moment) {
         let is_start_unknown = self.step.awaits_script() && self.has_started != Some(true);
         if is_start_unknown && now < deadline {

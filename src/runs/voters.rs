@@ -6,9 +6,9 @@ use crate::membership::{Members, Row};
 use crate::model::{NodeName, ResultTag, Role, Status, TagKind, TagTally, Text, Versions, VoterState};
 use std::time::Duration;
 
-/// Uptime after which a witness (a member that votes but never leads) is assumed to be voting. This is needed for a
-/// witness that is configured only by its tag, because such an agent does not report its role. With the default
-/// `stop_time`, a witness starts voting after a little more than three seconds.
+/// Uptime after which a witness (a member that votes but never leads) is assumed to be voting. A witness that is
+/// configured only by its tag does not report when it starts to vote, so the rollout has to estimate it. With the
+/// default `stop_time`, voting starts after a little more than three seconds.
 pub(crate) const TAG_WITNESS_DELAY: Duration = Duration::from_secs(4);
 
 /// Names of the tags whose values looked like election roles when the rollout began.
@@ -67,14 +67,14 @@ pub(super) fn find_voter_state<'a>(
     voter_states.iter().find(|voter_state| voter_state.election == *election)
 }
 
-/// Returns an election in which the target is not voting yet, and for which the rollout must wait.
+/// Returns an election in which the target does not vote yet, so that the rollout must wait.
+///
+/// The rollout always waits for a target that is `starting`. It waits for an `isolated` target, which cannot reach the
+/// other voters, only if the target was voting before the script ran. This lets a rollout repair an election that is
+/// already broken, or set up a new one host by host.
 ///
 /// `before` is the target's state in its elections before the script ran. It is empty if the script has not run yet,
-/// and `None` if the state was lost in a restart of the coordinating agent.
-///
-/// The role `starting` is temporary, so the rollout always waits for it to end. An `isolated` target cannot reach the
-/// other voters. The rollout does not wait for such a target if it had the same problem before the script. Waiting
-/// would make it impossible to repair a broken election, or to set up a new one host by host.
+/// and `None` if a restart of the coordinating agent has lost that state.
 pub(super) fn find_missing_vote<'a>(
     voter_states: &'a [VoterState],
     before: Option<&[VoterState]>,
@@ -125,7 +125,8 @@ fn can_leader_be_replaced(
             None => {}
         }
     }
-    // A stopped candidate has removed its tag, so the loop above misses it. Such a candidate exists if the setting
-    // `voters` is larger than the number of witnesses plus the leader.
+    // No candidate is on standby. Proceed only if the election has no other candidate at all. A stopped candidate has
+    // no tag, so the loop cannot see it. The setting `voters` reveals it: the setting is then larger than the leader
+    // plus the witnesses (members that only vote).
     !has_candidate && voter_state.voters.is_none_or(|voters| voters <= 1 + witnesses)
 }

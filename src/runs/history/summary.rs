@@ -152,8 +152,9 @@ struct OwnView<'a> {
     is_running: bool,
 }
 
-/// Returns whether the target reports success solely because its host has rebooted. Such a success is unreliable: the
-/// target does not record the run's timeout, so even an unrelated reboot days later looks like a success.
+/// Returns whether the target reports success only because its host has rebooted after the script. Such a report is
+/// unreliable. The target does not know when the run timed out, so it reports success even if the host rebooted days
+/// later for another reason.
 fn is_success_by_reboot(part: &TargetPart) -> bool {
     part.reboot && !part.has_check && part.outcome.result == JobResult::Ok
 }

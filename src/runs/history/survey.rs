@@ -25,9 +25,8 @@ const ATTEMPTS: u32 = 12;
 /// responses leave room for push/pull syncs and joins.
 const MAX_OPEN_QUERIES: usize = 96;
 
-/// Returns the timeout for a member's response, measured from the first query to that member. The timeout is a multiple
-/// of the probe timeout, which estimates the longest round trip, because a large response over TCP needs several round
-/// trips.
+/// Returns the timeout for a member's response, measured from the first query to that member. A large response over TCP
+/// needs several round trips. The probe timeout estimates one slow round trip, so the result is a multiple of it.
 pub(super) fn response_time(config: &Config) -> Duration {
     (config.probe_timeout * 6).clamp(MIN_RESPONSE_TIME, MAX_RESPONSE_TIME)
 }

@@ -11,8 +11,8 @@ use crate::runs::mode::{Blocker, Mode};
 use crate::runs::target::{TargetStage, TurnEnd};
 use std::time::Duration;
 
-/// Minimum timeout for the round of status queries that follows the wait for a leader's successor. That wait may have
-/// used up most of the original timeout.
+/// Minimum timeout for a round of status queries. A rollout may spend most of its timeout waiting for a member that can
+/// replace a leader. The round after that wait still gets at least this much time.
 const MIN_ROUND_TIME: Duration = Duration::from_secs(2);
 
 impl Rollout {
@@ -20,8 +20,8 @@ impl Rollout {
     pub(super) fn end_batch(&mut self, ctx: &mut RunContext) {
         // With `-check`, the targets of a rollout have to confirm once more after the last batch that they are healthy.
         let has_last_round = self.params.check.is_some() && self.mode != Mode::AllAtOnce;
-        // Stop after a failure, or when no target is left. This also applies to a `-reboot` run without batches, in
-        // which the local host reboots last: if another target has failed, the local host does not reboot.
+        // Stop after a failure, or when no target is left. Even a run without batches can have a target left here: with
+        // `-reboot`, the local host goes last. It is not rebooted if another target has failed.
         if self.has_to_stop() || self.waiting.is_empty() && !has_last_round {
             return self.skip_remaining_targets(ctx);
         }
@@ -51,8 +51,8 @@ impl Rollout {
 
     /// Starts a round of status queries, in which all targets have to confirm that the next batch may start.
     pub(super) fn begin_round(&mut self, deadline: Moment, now: Moment) {
-        // With many targets, status queries are rate-limited, and querying them all again would be slow. So also accept
-        // responses to queries that were sent shortly before this round.
+        // Status queries are rate-limited, so asking many targets again would take long. To save that time, backdate
+        // the start of the round, so that recent responses count for it.
         let age = extra_poll_interval(self.group.len()).min(now.since_start());
         self.group.begin_round(Moment::from_start(now.since_start() - age));
         self.phase = RolloutPhase::Asking(deadline);
@@ -107,8 +107,8 @@ impl Rollout {
             return self.skip_remaining_targets(ctx);
         }
         if ctx.now.since(self.group.round_start()) > CLAIM_TIME / 2 {
-            // Each status query also reserves the handler on its target for `CLAIM_TIME`. This round has taken so long
-            // that the first reservations may expire soon, so repeat it.
+            // Each status query reserves the handler on its target for `CLAIM_TIME`. This round was so slow that the
+            // earliest reservations are about to expire. Repeat the round to renew them before the batch starts.
             return self.group.begin_round(ctx.now);
         }
         if self.params.reboot && self.is_own_host_out_of_service(ctx.members) {

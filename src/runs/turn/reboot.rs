@@ -23,8 +23,8 @@ impl Turn {
             return;
         }
         if matches!(self.step, Step::Resumed) && successor.is_none() {
-            // A run is resumed in order to continue after this host's reboot. But the agent process that started the
-            // script is still running, so the client has merely lost its connection.
+            // The client has resumed the run, expecting that this host has rebooted. But the agent process that started
+            // the script is still running. So there was no reboot, and the client had merely lost its connection.
             self.step = Step::Done(JobResult::Lost.with_message("the agent has not restarted yet"));
             return;
         }
@@ -57,8 +57,8 @@ impl Turn {
         if judge_reboot(script, evidence) != RebootVerdict::Succeeded || !is_alive {
             return;
         }
-        // A resumed run has no boot id from before the script (`host` is `None`), so it cannot tell a reboot from a
-        // restart of the agent. Assume a reboot in that case.
+        // Choose a note for the user, depending on whether the host has rebooted or only its agent has restarted. A
+        // resumed run cannot tell, because it has lost the earlier boot id (`host` is `None`). It assumes a reboot.
         let may_have_booted = evidence.has_booted() || is_new_process || self.host.is_none();
         let note = if script.result != JobResult::Ok {
             "the host has rebooted before the script ended"
