@@ -118,8 +118,8 @@ fn suggest_address(text: &str) -> Option<IpAddr> {
         Some(IpAddr::from(<[u8; 4]>::try_from(bytes?).ok()?))
     };
     let hosts = || text.split('/').map(|part| split_port(part).0);
-    // Addresses that begin with 0 are excluded. Otherwise a lone port such as 7946 would be taken for the address
-    // 0.0.31.10.
+    // A bare number is a valid address for C's resolver: `7946` means 0.0.31.10. The user more likely meant a port, so
+    // never suggest an address that begins with 0.
     let numeric_host = || hosts().find_map(|host| parse_numeric_host(host).filter(|ip| ip.octets()[0] != 0));
     hosts()
         .find_map(|host| host.parse().ok().or_else(|| parse_decimal(host)))
@@ -191,8 +191,9 @@ pub fn canonical_addr(addr: SocketAddr) -> SocketAddr {
 }
 
 /// Returns whether an address can belong to a single host. Unspecified, multicast and broadcast addresses cannot.
-/// Messages to a multicast or broadcast address reach many hosts, so an attacker could forge any number of members at
-/// such an address, receive their pings and respond for all of them.
+///
+/// Members must have a unicast address. Pings to a multicast or broadcast address would also reach an attacker, who
+/// could then keep any number of fake members alive by answering them.
 pub fn is_unicast(ip: IpAddr) -> bool {
     let ip = ip.to_canonical();
     !(ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::V4(Ipv4Addr::BROADCAST))

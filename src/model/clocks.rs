@@ -66,9 +66,9 @@ impl fmt::Display for LamportTime {
 const CEILING_EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// Ceiling of incarnations at [`CEILING_EPOCH`]. It rises by one per second.
 const INCARNATION_BASE: u64 = 1 << 31;
-/// Gap between two limits: the highest incarnation that a suspect or dead message can set, and the highest one that an
-/// alive message can set. The gap lets an accused member always refute with a higher incarnation. Both limits rise by
-/// one per second, so this works even if the members' wall clocks differ by an hour.
+/// Number of incarnations that are reserved for refutations. Suspect and dead messages can raise an incarnation only up
+/// to this margin below the ceiling, so the accused member can always refute with a higher one. The ceiling rises by
+/// one per second, so the margin covers wall clocks that differ by an hour.
 const ACCUSATION_MARGIN: u64 = 3600;
 /// Ceiling of Lamport times at [`CEILING_EPOCH`]: three quarters of the maximum. It rises by one per nanosecond.
 const LAMPORT_TIME_BASE: u64 = 3 << 62;
@@ -109,9 +109,9 @@ impl Ceilings {
 
     /// Returns the highest Lamport time that is accepted in a message. The limit rises with the wall clock.
     ///
-    /// A message with exactly this time pushes the receiver's Lamport clock above the limit. The receiver can still
-    /// send messages, because the limit will have risen by the time they arrive. Members with slower wall clocks reject
-    /// these messages until their own limit has caught up.
+    /// If a message has exactly this time, the receiver's Lamport clock moves just above the limit. That does not block
+    /// the receiver's own messages, because the limit rises every nanosecond. Only members with a slower wall clock
+    /// reject them for a while.
     pub fn max_lamport_time(self, now: Moment) -> LamportTime {
         let risen = u64::try_from(self.time_since_epoch(now).as_nanos()).unwrap_or(u64::MAX);
         LamportTime(LAMPORT_TIME_BASE.saturating_add(risen))

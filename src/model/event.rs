@@ -169,8 +169,8 @@ impl StampTag {
     }
 }
 
-/// Key that identifies a user event. The key covers the event's timestamp. If an agent without support for timestamps
-/// relays the event, the relayed copy therefore has a different key.
+/// Key that identifies a user event, including its timestamp. An agent without support for timestamps drops the
+/// timestamp when it relays an event, so two copies of one event can have different keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EventKey {
     pub ltime: LamportTime,

@@ -130,7 +130,8 @@ pub enum HistoryStorage {
     Unwritten,
     /// The agent's previous process could not write its latest entries, so they are missing from the file.
     OutdatedFile,
-    /// The file was written under a key that the agent no longer has, so it may belong to another cluster.
+    /// The history file was discarded, because it may belong to another cluster. The agent no longer has the encryption
+    /// key that was in use when the file was written.
     OtherKey,
 }
 

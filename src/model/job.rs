@@ -108,8 +108,8 @@ pub struct CheckFacts {
 pub enum CheckDeadline {
     /// The user has set the timeout, so the deadline is not extended.
     Fixed(Moment),
-    /// The user has set no timeout. The member that runs the check extends this default deadline, so that the check has
-    /// time to pass `successes` times.
+    /// Default deadline, used if the user has set no timeout. The target extends it if the health check has to pass
+    /// several times in a row (setting `successes`).
     Default(Moment),
 }
 
@@ -270,8 +270,8 @@ pub struct RebootEvidence {
     pub script_boot: Option<u64>,
     /// Latest known boot id of the host.
     pub latest_boot: Option<u64>,
-    /// Whether only the agent has restarted, and the host is no longer expected to reboot. Only the member that
-    /// coordinates the run sets this flag, because the decision requires watching the target for a while.
+    /// Whether a restart of the target's agent is accepted in place of a reboot. The member that coordinates the run
+    /// sets this flag when it no longer expects the host to reboot. The target itself never sets it.
     pub is_restart_final: bool,
 }
 
@@ -307,8 +307,8 @@ pub fn judge_reboot(script: &JobOutcome, evidence: RebootEvidence) -> RebootVerd
     match script.severity() {
         Severity::Success if evidence.has_booted() || evidence.is_restart_final => RebootVerdict::Succeeded,
         Severity::Success => RebootVerdict::AwaitsBoot,
-        // A script that was killed has succeeded only if the host has rebooted. If only the agent has restarted,
-        // something other than a reboot has killed the script.
+        // The script was killed, possibly by the shutdown that it requested. Count that as a success only if the host
+        // has really rebooted. A mere restart of the agent does not explain why the script was killed.
         Severity::CutOff if evidence.has_booted() => RebootVerdict::Succeeded,
         Severity::CutOff if evidence.script_boot.is_some() => RebootVerdict::AwaitsBoot,
         Severity::CutOff | Severity::Failure => RebootVerdict::Failed,

@@ -65,8 +65,9 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Minimum `protocol_max` of members that support the native dialect. A high value is harmless to HashiCorp agents,
-    /// because they only use the lowest `protocol_max` in the cluster. Their own value has been 5 since 2016.
+    /// Minimum `protocol_max` of members that support this program's own wire format, the native dialect. HashiCorp
+    /// agents have announced 5 since 2016. A higher value does not confuse them, because they only use the lowest
+    /// `protocol_max` in the cluster.
     pub const NATIVE_BASE: u8 = 64;
     /// Minimum `protocol_max` of members that support tree broadcast (`messaging/dissemination`).
     pub const TREE_BROADCAST: u8 = Versions::NATIVE_BASE + 2;
@@ -87,10 +88,11 @@ impl Versions {
     /// (`membership/restoration.rs`).
     pub const COMPLETE_LISTS: u8 = Versions::NATIVE_BASE + 8;
     /// Step by which `protocol_max` grows for each level in [`Versions::DETECTION_TIMES`]. `protocol_max` thus encodes
-    /// two values: the member's failure detection time in multiples of this step, and its features in the remainder.
+    /// two values. Dividing by this step gives the member's failure detection time, and the remainder gives its
+    /// features.
     ///
-    /// To test for a feature newer than [`Versions::LARGE_RESPONSES`], compare the remainder. Older features need no
-    /// such care, because every member that announces a detection time has them.
+    /// A high `protocol_max` therefore does not imply new features: test them with the remainder. A plain comparison
+    /// works only for features up to [`Versions::LARGE_RESPONSES`], which are older than detection times.
     const DETECTION_STEP: u8 = 16;
     /// Failure detection times that a member can announce in `protocol_max`, in milliseconds. Earlier releases and
     /// HashiCorp agents ignore the announcement. A member announces a time only if `detection_time` is configured.
@@ -98,8 +100,9 @@ impl Versions {
         [20_000, 15_000, 10_000, 7_000, 5_000, 3_000, 2_000, 1_500, 1_000, 700, 500];
     /// Maximum of [`Versions::detection_time_level`].
     pub const MAX_DETECTION_LEVEL: usize = 11;
-    /// Replaces [`Versions::NATIVE_BASE`] in `protocol_max` when an agent shuts down without leaving. Other members
-    /// then switch to HashiCorp's wire format for that agent, but can still tell which features it supports.
+    /// Base of `protocol_max` that an agent announces when it shuts down without leaving. It is below
+    /// [`Versions::NATIVE_BASE`], so other members switch to HashiCorp's wire format for that agent. The offset from
+    /// the base stays the same, so they can still tell which features the agent supports.
     const STOPPED_BASE: u8 = Versions::NATIVE_BASE - Versions::DETECTION_STEP;
     /// Latest version of memberlist's own protocol.
     pub const MEMBERLIST_MAX: u8 = 5;
@@ -177,8 +180,8 @@ impl Versions {
         self.supports_native_dialect() && self.has_feature(Versions::QUERY_AGES)
     }
 
-    /// Returns whether the member supports the features that were added in protocol version `version`. The test also
-    /// works after the member has shut down and lowered its `protocol_max` to the range of `STOPPED_BASE`.
+    /// Returns whether the member supports the features that were added in protocol version `version`. A member lowers
+    /// its `protocol_max` when it shuts down (see `STOPPED_BASE`), but that does not change the result.
     fn has_feature(&self, version: u8) -> bool {
         self.protocol_max >= Versions::STOPPED_BASE
             && self.protocol_max % Versions::DETECTION_STEP >= version % Versions::DETECTION_STEP

@@ -51,8 +51,8 @@ impl ResultTag {
         ResultTag::Maintenance,
     ];
 
-    /// Longest tag value that a check publishes without an operator's intervention. Space for this value is reserved
-    /// within the size limit of the tags.
+    /// Longest result of a health check. Each check reserves this much space within the size limit of the tags. Only
+    /// `maintenance`, which an operator sets, is longer.
     pub const LONGEST_OF_CHECK: ResultTag = ResultTag::Check(CheckState::Critical);
 
     /// Returns the meaning of a tag's value, or `None` if no check or election publishes that value.
@@ -89,9 +89,9 @@ impl ResultTag {
         }
     }
 
-    /// Returns the value to publish if the normal value would make the tags exceed their size limit. Only `maintenance`
-    /// has a shorter form. That form is no longer than [`ResultTag::LONGEST_OF_CHECK`], for which space is reserved, so
-    /// a host can always be put into maintenance.
+    /// Returns the value to publish if the normal value would make the tags exceed their size limit. `maintenance`
+    /// becomes `excluded`, and all other values are unchanged. `excluded` fits into the space that is reserved for each
+    /// check ([`ResultTag::LONGEST_OF_CHECK`]), so a host can always be put into maintenance.
     pub const fn as_short_str(self) -> &'static str {
         match self {
             ResultTag::Maintenance => "excluded",
@@ -190,8 +190,9 @@ impl TagTally {
         TagKind::Plain
     }
 
-    /// Like [`TagTally::kind`], but also classifies the tag as an election if only one member has it and its value is
-    /// `isolated` or `failed`. In a status report, a false alarm does less harm than a hidden outage.
+    /// Like [`TagTally::kind`], but for status reports. If only one member has the tag, and its value is `isolated` or
+    /// `failed`, the tag may belong to a broken election or may be a user's tag. This function assumes an election,
+    /// because a false alarm does less harm than a hidden outage.
     pub fn kind_for_report(&self) -> TagKind {
         if self.total == 1 && self.stuck_voters == 1 { TagKind::Election } else { self.kind() }
     }

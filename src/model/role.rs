@@ -19,8 +19,8 @@ pub enum Role {
     /// The member is unfit to lead: its `start` script has failed recently, its health check is not passing, or the
     /// host cannot hold the floating address.
     ///
-    /// If no other member can lead, this member may still be elected. That requires either that `last_resort` is set,
-    /// or that the `start` script is the problem.
+    /// If no other member can lead, a member whose `start` script has failed may still be elected. So may a member
+    /// whose check is not passing, if `last_resort` is set.
     Failed,
     /// The member votes, but never becomes the leader.
     Witness,

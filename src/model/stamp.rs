@@ -111,8 +111,8 @@ pub enum Accuracy {
     /// The member has restarted and resumed the clock from its last stored time, so the clock may be behind. The
     /// recorded time at which the member joined is still exact.
     Resumed = 1,
-    /// The member has copied the clock from a member whose clock may be behind. Both the current time and the recorded
-    /// time at which the member joined may therefore be too early.
+    /// The member has copied the clock from another member, whose clock may be behind after a restart. Both the current
+    /// time and this member's join time may therefore be too early.
     Borrowed = 2,
 }
 
@@ -128,9 +128,9 @@ pub struct ClockReading {
     pub time: ClusterTime,
     /// Time at which the member joined the cluster.
     pub joined: ClusterTime,
-    /// Time at which the member's cluster adopted this clock by merging with another cluster. Zero if the clock was
-    /// started in the member's own cluster. New members copy the value, so that they can pass it on to a member that
-    /// was down during the merge.
+    /// Time at which the member's cluster merged with the cluster that started this clock. Zero if the member's own
+    /// cluster started the clock. A member that was down during the merge has to learn this time later, so all members
+    /// store it, even those that joined after the merge.
     pub linked: ClusterTime,
     pub accuracy: Accuracy,
 }
@@ -161,12 +161,14 @@ impl ClockReading {
     }
 }
 
-/// Maximum number of clocks for event timestamps in one cluster. A cluster starts with one clock. It gains more by
-/// merging with another cluster, or when a restarted member sends an event before it has rejoined. The limit equals the
-/// number of events that a member keeps regardless of their age.
+/// Maximum number of clocks for event timestamps in one cluster. A cluster starts with one clock. It gains more when it
+/// merges with another cluster, or when a restarted member sends an event before it has rejoined.
+///
+/// Each stored event may refer to a different clock. The limit therefore equals the number of events that a member
+/// keeps regardless of their age.
 pub const MAX_CLUSTER_CLOCKS: usize = 512;
-/// Maximum number of clocks that identify a cluster (its *main clocks*). They are always included in the snapshot and
-/// in syncs. Other clocks are sent in a sync only as long as the timestamp of a stored event refers to them.
+/// Maximum number of *main clocks*, which are the clocks that identify a cluster. Main clocks are always stored in the
+/// snapshot and sent in syncs. Any other clock is sent only while a stored event has a timestamp from it.
 pub const MAX_MAIN_CLOCKS: usize = 8;
 
 /// How certain a member is about which cluster it belongs to, in ascending order. When members of two different
@@ -175,8 +177,9 @@ pub const MAX_MAIN_CLOCKS: usize = 8;
 pub enum ClusterAttachment {
     /// The member has never synced with another member.
     Alone,
-    /// The member belongs to a cluster, but shares no cluster clock with it. Either the member has only met agents that
-    /// do not support event timestamps, or its snapshot comes from a release that did not support them.
+    /// The member belongs to a cluster, but has no clock for event timestamps in common with the other members. This
+    /// happens if all agents that it has met lack support for timestamps, or if a release without that support wrote
+    /// its snapshot.
     Undated,
     /// The member has restored its clocks from its snapshot, and has not compared them with another member yet. The
     /// host may have been moved to another cluster while it was down.

@@ -13,8 +13,8 @@ pub struct HandlerKey(pub u64);
 pub struct WaitingEvent {
     pub event: UserEvent,
     pub handlers: Vec<HandlerKey>,
-    /// Whether only hosts of the cluster could send events to the agent when this event arrived. The handlers may use
-    /// `serf as-root` only in that case.
+    /// Whether the agent was protected against events from outside the cluster when this event arrived. If it was not,
+    /// the event's handlers must not use `serf as-root`.
     pub protection: Protection,
 }
 
