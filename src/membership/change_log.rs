@@ -1,8 +1,8 @@
 //! Records changes of the membership table for a reader that keeps a copy of the table (the DNS server).
 //!
-//! If this agent may be cut off (`contact.rs`) or is unhealthy, the failures that it records may be false. They are
-//! marked as *unconfirmed* until other members respond again. If a member is reaped while its failure is unconfirmed,
-//! the removal is withheld from the reader until then.
+//! An agent that is cut off (`contact.rs`) or unhealthy may declare healthy members failed. Such failures are marked as
+//! *unconfirmed*. The reader is not told if such a member is reaped. Both rules apply until other members respond
+//! again.
 
 use super::config::MAX_ACTIVE;
 use super::contact::Contact;

@@ -75,9 +75,9 @@ pub struct Config {
     pub gossip_to_failed_time: Duration,
     /// Multiplier of the retransmit limit: each broadcast is sent `retransmit_mult` × ⌈log10(n+1)⌉ times.
     pub retransmit_mult: u32,
-    /// Lower bound for the factor ⌈log10(n+1)⌉ in the retransmit limit, which raises the limit in small clusters.
-    /// memberlist sends each broadcast only 4 times there. A member misses a broadcast with probability e⁻ᵗ for t
-    /// transmissions, so with t = 4, some broadcasts are usually lost when 50 agents join at once.
+    /// Lower bound for the factor ⌈log10(n+1)⌉ in the retransmit limit. It adds retransmissions in small clusters,
+    /// where memberlist sends each broadcast only 4 times. That is too few: a member misses such a broadcast with
+    /// probability e⁻⁴ (about 2 %), so some are usually lost when 50 agents join at once.
     pub retransmit_min_scale: u32,
     /// Time between push/pulls with a random member. In clusters with HashiCorp agents, it grows with the number of
     /// members, see [`Config::scaled_push_pull_interval`].
@@ -192,7 +192,8 @@ impl Config {
         if slower.probe_interval <= self.probe_interval {
             return self.clone();
         }
-        // Keep `crash_patience` if it was set explicitly. By default, it is two probe intervals.
+        // `crash_patience` defaults to two probe intervals, and then has to follow the new interval. Any other value
+        // was set explicitly, and is kept.
         let is_derived = self.crash_patience == self.probe_interval * 2;
         Config {
             detection_time: slower.detection_time,
@@ -237,9 +238,9 @@ impl Config {
 
     /// Returns the minimum and maximum suspicion timeout in a cluster where all members support tree broadcast.
     ///
-    /// The minimum does not depend on the cluster size, because a refutation reaches all members within milliseconds.
-    /// It is at least 2.5 probe intervals. It is also at least `crash_patience`, so that a silent host is not declared
-    /// failed sooner than a host that refuses TCP connections.
+    /// The minimum does not grow with the cluster, because tree broadcast delivers a refutation within milliseconds. It
+    /// is at least 2.5 probe intervals. It is also at least `crash_patience`, the timeout for a host that refuses TCP
+    /// connections. Missing acks are weaker evidence than a refusal, so they must not lead to a failure sooner.
     pub fn tree_suspicion_timeouts(&self, members: usize) -> (Duration, Duration) {
         let min = self.probe_interval.mul_f64((f64::from(self.suspicion_mult) - 1.5).max(2.5));
         (min.max(self.crash_patience), self.suspicion_timeouts(members).1)
@@ -264,9 +265,9 @@ impl Config {
 
     /// Returns how long the tombstone of a reaped member is kept in a cluster of the given size.
     ///
-    /// Another member may have missed the failure and still list the reaped member as alive. The tombstone is kept
-    /// until that member has had time for two push/pulls (in case the first fails) and a full suspicion timeout. The
-    /// result is at least `recent_intent_timeout`, because a suspended process may hold stale information for longer.
+    /// The tombstone blocks stale alive messages from members that have missed the failure. It is kept until such a
+    /// member has caught up. That can take two push/pull intervals (the first sync may fail) plus a full suspicion
+    /// timeout. A suspended process can take even longer, so the result is at least `recent_intent_timeout`.
     pub fn reaped_retention(&self, members: usize) -> Duration {
         let convergence_time =
             self.scaled_push_pull_interval(members) * 2 + self.suspicion_timeouts(members).1;

@@ -18,8 +18,8 @@ use crate::wire::message::{Alive, Message, PeerRow, PeerState, Source};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Time to wait before a second process is refused the name of an active member, in probe intervals. The member is
-/// probed meanwhile, so if it has stopped, it becomes a suspect within this time.
+/// Time for which a second process's claim to an active member's name stays pending, in probe intervals. This is long
+/// enough to probe the member, and to suspect it if it has stopped. If it is still alive then, the claim is refused.
 const SUSPICION_WINDOW_INTERVALS: u32 = 3;
 
 impl Members {
@@ -43,14 +43,14 @@ impl Members {
                  first, and keeps it for as long as it responds{suppressed_note}"
             );
             // Notify the member that holds the name, unless it is a HashiCorp agent. Those agents already notify each
-            // other, and each notice starts a vote on who keeps the name. Only one of two concurrent votes gets
-            // responses, so the member would conclude that it has lost the other vote.
+            // other, and start a vote on the name for each notice. An extra notice would start a second vote at the
+            // same time. That vote would get no responses, so the member would conclude that it has lost the name.
             if row.versions.supports_native_dialect() {
                 effects.send(row.target(), Message::from(Alive { addr: theirs, ..msg.clone() }));
             }
         }
-        // The member may simply have moved, so probe its old address next. Waiting for other members to suspect it is
-        // not enough, because their suspect messages are ignored if they carry an older incarnation.
+        // The member may simply have moved, so probe its old address next to find out. This agent cannot rely on
+        // suspect messages from other members, because it ignores those with an older incarnation than its own row.
         self.rows.schedule_next_probe(name);
     }
 
@@ -70,9 +70,9 @@ impl Members {
 
     /// Handles an alive message from another process that claims the name of this agent.
     ///
-    /// This agent does not refute the message, because it describes another process. Instead, it broadcasts its own
-    /// alive message with a higher incarnation, so that all members see the conflict. If the other process was an
-    /// earlier run of this agent and has exited, the members then switch to the new address.
+    /// The message describes another process, so it is not refuted in the usual way. This agent broadcasts its own
+    /// alive message with a higher incarnation, which makes the conflict visible to all members. The other process may
+    /// be an earlier run of this agent that has exited. In that case, the members switch to this agent's address.
     pub(super) fn reassert_name(
         &mut self,
         msg: &Alive,
@@ -109,8 +109,8 @@ impl Members {
         self.update_probe_record(sender, |probes| probes.has_pinged = true);
     }
 
-    /// Requests a member's state from the member itself if its stored incarnation is implausibly high, that is, higher
-    /// than any suspect or dead message could have raised it.
+    /// Asks a member for its own state if the incarnation stored for it is implausibly high. The threshold is the
+    /// highest value that a suspect or dead message can set.
     pub(super) fn verify_implausible_incarnation(
         &mut self,
         node: &NodeName,
@@ -148,8 +148,8 @@ impl Members {
         effects: &mut Effects,
     ) {
         let is_here = |row: &&PeerRow| row.state == PeerState::Alive && canonical_addr(row.addr) == from;
-        // The responding process lists itself among the rows. If two members are listed at its address, it is unclear
-        // which of them has responded.
+        // Find the responder's own row, which is the alive row with the address `from`. If there are two such rows, it
+        // is unclear which member has responded, so ignore the response.
         let mut here = rows.iter().filter(is_here);
         let (Some(alive), None) = (here.next(), here.next()) else { return };
         let alive = alive.alive_message();
@@ -158,9 +158,9 @@ impl Members {
         };
         let stored = row.incarnation;
         let reported = alive.incarnation;
-        // Ignore the response if the row is newer: the member may have left or raised its incarnation after responding.
-        // An implausibly high incarnation never makes the row newer, because the request was sent to correct that
-        // value.
+        // The member may have left or raised its incarnation after it responded. The stored row is then newer, and the
+        // response is ignored. The exception is a row with an implausibly high incarnation: correcting it is the
+        // purpose of the request.
         let is_possible = stored <= self.config.ceilings.max_accused_incarnation(now);
         let is_older = is_possible && (row.state_since != since || row.is_active() && stored > reported);
         let is_known = is_older || row.is_active() && stored == reported;
@@ -183,17 +183,18 @@ impl Members {
         self.row_at(&source.node, source.addr).map(|row| row.versions)
     }
 
-    /// Returns the protocol versions of a process that has recently claimed the name of another member.
+    /// Returns the protocol versions of a process that has recently claimed another member's name. They are needed to
+    /// respond when that process asks who holds the name.
     ///
-    /// Such claims are not gossiped, so only the members that received one directly respond to the process. An attacker
-    /// therefore cannot use a single forged claim to make the whole cluster send to a victim.
+    /// Claims are not gossiped, so only members that received the claim directly will respond. A forged claim with a
+    /// victim's address therefore cannot make the whole cluster send traffic to the victim.
     pub fn claimant_versions(&self, source: &Source) -> Option<Versions> {
         self.name_reclaims.claimant_versions(&source.node, source.addr)
     }
 
-    /// Returns how long this agent waits before it starts a vote on a conflict about its name. If the agent has
-    /// restarted at a new address, the conflict is with its own previous process. The wait gives the other members time
-    /// to declare that process failed, which takes up to three minimum suspicion timeouts.
+    /// Returns how long this agent waits before it asks the cluster to vote on a conflict about its name. After a
+    /// restart at a new address, the other holder of the name is just this agent's previous process. That conflict
+    /// resolves itself once the old process is declared failed, which takes up to three minimum suspicion timeouts.
     pub fn conflict_grace_period(&self) -> Duration {
         self.config.suspicion_timeouts(self.num_active()).0.max(self.config.crash_patience) * 3
     }

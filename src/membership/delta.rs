@@ -91,8 +91,11 @@ impl Members {
         rows
     }
 
-    /// Merges a chunk of rows from another member. Returns corrections to send back: the rows of members that this
-    /// agent lists as failed or left, rows with a newer join or leave intent, and this agent's own row if it differs.
+    /// Merges a chunk of rows from another member. Returns this agent's version of the rows that the sender has wrong:
+    ///
+    /// * members that the sender lists as active, but this agent lists as failed or left,
+    /// * members for which this agent has a newer join or leave intent,
+    /// * this agent's own row, if it differs.
     pub(crate) fn merge_chunk(
         &mut self,
         theirs: &[PeerRow],
@@ -110,8 +113,8 @@ impl Members {
             };
             let is_present = matches!(row.state, PeerState::Alive | PeerState::Suspect);
             let gone = matches!(mine.state, State::Failed | State::Left);
-            // Compare even a row that was just added from this chunk. It can differ from the received row, because it
-            // inherits a newer Lamport time from the member's tombstone.
+            // Even a row that this chunk has just added can differ from the received row. If the member had a tombstone
+            // here, the new row has inherited its Lamport time, which may be newer than the sender's.
             let is_other = PeerRow { state: row.state, ..mine.to_peer_row() } != *row;
             let was_compared = was_known && mine.name != self.me;
             if is_present && (gone || is_other && !was_compared) || mine.name == self.me && is_other {

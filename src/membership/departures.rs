@@ -10,9 +10,10 @@
 //! (`missed_departures`). In all other cases, the event handlers have already run for the departure, or this host was
 //! not in the cluster at the time.
 //!
-//! If there are two departures of the same member, the later one wins. Removals are departures too (`removal`), but
+//! If there are two departures of the same member, the later one wins. Removals (`removal`) are departures too, but
 //! **only prunes are sent to other members**, not reaps. An agent that was cut off may have reaped members that are
-//! still running. If it sent those reaps, they would hide later failures of these members.
+//! still running. A receiver of such a reap would delete the member on its next failure, instead of listing it as
+//! failed.
 
 use super::delta::{bucket_index, num_buckets};
 use super::effects::Effects;
@@ -32,8 +33,8 @@ use std::time::Duration;
 /// Maximum number of departures: the failed and left members, and the removed ones.
 pub const MAX_DEPARTURES: usize = MAX_TOMBSTONES + MAX_REMOVALS;
 
-/// Returns a sort key for reports of a member's failure, leave or removal. The report with the greater key is the more
-/// recent one. The age of a report is not used, because it omits any time during which an agent was stopped.
+/// Returns a key that orders reports of a member's failure, leave or removal: the greater key is the more recent
+/// report. Reports also carry an age, but it is unreliable, because it does not advance while an agent is stopped.
 fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
     let (rank, incarnation) = match &departure.fate {
         Fate::Failed(member) => (0, member.incarnation),
@@ -44,8 +45,8 @@ fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
     (departure.ltime, rank, incarnation)
 }
 
-/// Returns the keyed hash of a member's failure, leave or removal. The hash omits the Lamport time, which differs
-/// between members because HashiCorp agents raise the time of a leave with each push/pull.
+/// Returns the keyed hash of a member's failure, leave or removal. The Lamport time is left out. HashiCorp agents raise
+/// the time of a leave with each push/pull, so two members would get different hashes for the same leave.
 fn keyed_hash(departure: &Departure, salt: &Salt) -> u64 {
     let (_, rank, incarnation) = precedence(departure);
     let mut hasher = SipHasher13::new_with_key(salt);
@@ -170,8 +171,9 @@ impl Members {
             Fate::Failed(_) | Fate::Left(_) => return false,
             Fate::Reaped | Fate::Pruned => {
                 if self.witnessed_row(&node).is_some_and(|row| !row.is_active()) {
-                    // Handle the prune as a leave intent, so that it is rebroadcast. If this agent missed the original
-                    // broadcast during a partition, the other members on its side missed it too.
+                    // Apply the prune as a leave intent, which also broadcasts it again. This agent has missed the
+                    // original broadcast, possibly in a partition. The other members on its side of the partition have
+                    // then missed it too.
                     self.handle_leave_intent(
                         &LeaveIntent { ltime, node: node.clone(), prune: true },
                         now,
@@ -180,8 +182,8 @@ impl Members {
                 }
                 let cause = if fate == Fate::Pruned { RemovalCause::Pruned } else { RemovalCause::Reaped };
                 self.record_removal(&node, Removal { ltime, cause }, since, now, effects);
-                // Report a change only if the removal is still stored. A full list evicts its oldest entry, which may
-                // be the one just added.
+                // The list of removals is bounded and evicts its oldest entry. If the new entry was the oldest, it is
+                // already gone again, and nothing has changed.
                 return self.removed.removals.get(&node).is_some();
             }
         };
@@ -206,8 +208,8 @@ impl Members {
             let LastKnown { addr, versions, incarnation, .. } = *member;
             let meta = member.meta.as_bytes().to_vec();
             let alive = Alive { incarnation, node: node.clone(), addr, meta, versions };
-            // Reject an excessive incarnation instead of clamping it. The limit rises every second, so the same record
-            // would be clamped to a higher value in each sync, and would always look new.
+            // Reject an excessive incarnation instead of clamping it to the limit. The limit rises every second. Each
+            // sync would therefore clamp the same record to a higher value, and treat it as new.
             let is_plausible = incarnation <= self.config.ceilings.max_incarnation(now);
             if !is_plausible || !self.is_valid_alive(&alive, addr, now) {
                 return false;
@@ -226,9 +228,11 @@ impl Members {
         is_applicable && known.is_none_or(|(known, _)| precedence(departure) > precedence(&known))
     }
 
-    /// Adds or replaces the row of a failed or left member that another member or the snapshot has reported. Returns
-    /// false if the table is full. No row is evicted to make room, because members with full tables would keep
-    /// replacing each other's tombstones.
+    /// Stores the row of a failed or left member that another member or the snapshot has reported. Returns false if the
+    /// table is full.
+    ///
+    /// No row is evicted to make room. The evicted row would come back with the next sync and evict another one, so
+    /// members with full tables would never converge.
     fn store_secondhand_row(&mut self, row: Row, effects: &mut Effects) -> bool {
         let name = row.name.clone();
         if !self.has_room_for_tombstone(&row) {

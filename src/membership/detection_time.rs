@@ -6,8 +6,10 @@
 //!
 //! HashiCorp agents, earlier releases and members without the setting announce no detection time. While the cluster has
 //! such members, the default of the profile applies. HashiCorp agents need this longer time, because their gossip
-//! delivers refutations slowly. An agent that stops without leaving withdraws its detection time (`shutdown.rs`), so
-//! that a service restart is not reported as a failure.
+//! delivers refutations slowly.
+//!
+//! An agent that stops without leaving also announces no detection time in its last message (`shutdown.rs`). The other
+//! members fall back to the longer default, which gives the service time to restart before it is reported as failed.
 //!
 //! Detection times above the default are not imposed on other members. Otherwise a single malicious member could stop
 //! failure detection in the whole cluster.
@@ -17,8 +19,8 @@ use super::table::Members;
 use crate::model::{Moment, Versions, format_duration};
 
 impl Members {
-    /// Applies the longest detection time that any active member uses. Logs the name of that member if its detection
-    /// time is longer than this agent's configured one.
+    /// Adopts the longest failure detection time that any active member announces. If this slows down the configured
+    /// detection, logs which member is responsible.
     pub(super) fn adapt_detection_time(&mut self, now: Moment) {
         let Some(configured) = &self.configured else { return };
         let Some(slowest) = self.slowest_detection_level() else { return };

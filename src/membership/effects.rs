@@ -79,15 +79,15 @@ pub enum StreamRequest {
         /// Time since which the member has been in its current state, as stored by this agent.
         since: Moment,
     },
-    /// Start a push/pull with a failed member, if the process at its address still has the same name. The name is
-    /// checked first, because the address may now belong to another cluster, and even a rejected push/pull would merge
-    /// the clusters.
+    /// Start a push/pull with a failed member, after checking that the process at its address still has the same name.
+    /// The address may now belong to an agent of another cluster. That agent would merge the state that it receives, so
+    /// rejecting its reply would be too late to keep the clusters apart.
     Reconnect {
         to: Target,
         /// Ping that checks the name before the push/pull.
         ping: Ping,
-        /// Whether the member is listed as left. In this case, the push/pull takes place only if the process at the
-        /// address has this agent in its table.
+        /// Whether the member is listed as left. It may then have joined another cluster, so the push/pull takes place
+        /// only if the member still has this agent in its table.
         has_left: bool,
     },
     /// Start a push/pull with whichever process listens at an address, without checking its name. The address belongs

@@ -14,10 +14,10 @@ use crate::telemetry::counters;
 use crate::wire::message::{Dead, JoinIntent, LeaveIntent, Message};
 use std::net::SocketAddr;
 
-/// Amount by which a prune's Lamport time is set ahead of the stored time of the member's leave.
+/// Number of Lamport ticks by which a prune is dated later than the member's leave.
 ///
-/// HashiCorp agents ignore a prune unless it is newer than the leave. Their time for the leave may be higher than this
-/// agent's, because they assign it a new Lamport time in each push/pull.
+/// HashiCorp agents ignore a prune unless it is newer than the leave. They also raise the Lamport time of a leave with
+/// each push/pull, so their time can be higher than the one stored here. This margin keeps the prune ahead of it.
 const LEAVE_DRIFT: u64 = 64;
 
 impl Members {
@@ -76,8 +76,8 @@ impl Members {
         if !self.witness_intent_time("leave", &msg.node, msg.ltime, now) {
             return false;
         }
-        // Check the prune delay first. Applying the intent changes a failed member to left, which would restart the
-        // delay.
+        // A pruned row may be deleted only a few seconds after the member's last state change. Check this before
+        // applying the intent, which changes a failed member to left and so would restart the wait.
         let may_go = self.protected_until(&msg.node, now).is_none();
         let is_new = self.record_leave_intent(msg, now, effects);
         if is_new && msg.prune && msg.node != self.me {
@@ -169,8 +169,8 @@ impl Members {
         self.give_up_reaped_member(node);
         if prune && let Some(row) = self.rows.get(node).filter(|row| matches!(row.state, State::Left)) {
             let drifted = LamportTime(row.status_ltime.0.saturating_add(LEAVE_DRIFT));
-            // Ignore the result. The time is only slightly above one that the clock has already accepted, so it is
-            // within the limit.
+            // `witness` rejects only implausibly high times. `drifted` is just above a time that it has already
+            // accepted, so the result can be ignored.
             let _ = self.clock.witness(drifted, now);
         }
         let msg = LeaveIntent { ltime: self.clock.time(), node: node.clone(), prune };

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// Maximum number of stored claims to names. If there are more, the oldest is removed.
 pub(super) const MAX_CLAIMS: usize = 256;
 /// Time for which this agent remembers that a second process has claimed a member's name. That process may later ask
-/// who holds the name, and the stored claim is needed to respond to it.
+/// who holds the name. It is not a member, so it gets a response only while its claim is stored.
 const RECLAIM_RETENTION: Duration = Duration::from_secs(300);
 /// Time that the previous holder of a name gets to refute its failure or leave, as a multiple of the probe timeout.
 const REFUTE_PROBE_TIMEOUTS: u32 = 3;
@@ -110,11 +110,11 @@ impl NameReclaims {
         self.names.values().map(|claim| claim.due).min().unwrap_or(Moment::NEVER)
     }
 
-    /// Checks whether processes that claim the name of another member can take it over. A claim is refused if the
-    /// current holder is still alive after `suspicion_window`.
+    /// Decides the pending claims of processes that want to take over another member's name. A claim is refused if the
+    /// name's holder is still alive after `suspicion_window`. It is granted if the holder has failed or left, and does
+    /// not refute that in time.
     ///
-    /// Returns two lists. The first has the holders that are listed as failed or left, and must be given a chance to
-    /// refute. The second has the granted claims, whose holders have not refuted in time.
+    /// Returns the holders to notify so that they can refute, and the claims that were granted.
     pub(super) fn tick(
         &mut self,
         rows: &Rows,

@@ -41,9 +41,9 @@ impl Patience {
         }
     }
 
-    /// Returns the minimum suspicion timeout for the member, given the usual bounds `min` and `max`. After a
-    /// refutation, the timeout is extended up to `max`. If `min` exceeds `max`, as with a long `crash_patience`, `min`
-    /// applies.
+    /// Returns the minimum suspicion timeout for the member, given the usual bounds `min` and `max`. A member that has
+    /// recently refuted a suspicion gets a multiple of `min`, capped at `max`. The result is never below `min`, which a
+    /// long `crash_patience` can raise above `max`.
     pub(super) fn min_suspicion_timeout(self, min: Duration, max: Duration) -> Duration {
         match self {
             Patience::Usual => min,

@@ -30,8 +30,8 @@ pub enum Completeness {
 pub struct PreviousMembers {
     pub active: BTreeMap<NodeName, ActiveMember>,
     pub departed: Vec<DatedDeparture>,
-    /// Members that the event handlers still consider alive. These are the active members, plus those that were
-    /// presumed failed after an earlier restart without an event being emitted.
+    /// Members for which the event handlers have not seen a failed or leave event. Besides the active members, this
+    /// includes members that did not reappear after an earlier restart. Those were listed as failed without an event.
     pub unreported: UnreportedMembers,
     /// Latest time at which the previous process is known to have been running.
     pub date: Option<Duration>,

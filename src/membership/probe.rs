@@ -110,14 +110,14 @@ impl Prober {
         }
     }
 
-    /// Returns the time at which to call [`Prober::tick`], and stores it. If `tick` runs much later than that, it
-    /// concludes that this process was paused. Call this function immediately before each wait, and at no other time.
+    /// Returns the time at which to call [`Prober::tick`]. Call this function immediately before each wait, and at no
+    /// other time. The time is stored, and `tick` concludes that this process was paused if it runs much later.
     ///
     /// The result is never before `now`. A deadline can move into the past, for example when a confirmation shortens a
-    /// suspicion timeout, and this must not be mistaken for a pause.
+    /// suspicion timeout. Storing that deadline would make the next tick look late.
     pub fn schedule_tick(&mut self, members: &Members, now: Moment) -> Moment {
-        // While a probe is running, tick at least once per probe interval. A probe can last many intervals, and only a
-        // late tick reveals that this process has stalled.
+        // A pause of this process is detected only by a tick that runs late. A probe can last many intervals, so
+        // schedule at least one tick per interval while a probe is running.
         let latest =
             if !self.rounds.is_empty() { now + members.config().probe_interval } else { Moment::NEVER };
         self.scheduled_tick = self.next_deadline(members).min(latest).max(now);
@@ -212,8 +212,8 @@ impl Prober {
     /// Probes the next members on the ring all at once, because hosts often fail together. The batch includes `cause`,
     /// whose failed probe has triggered it.
     ///
-    /// Suspects are probed again until their suspicion is confirmed. The confirmations may be missing only because the
-    /// members that were asked for indirect pings are down too.
+    /// Suspects with too few confirmations are probed again as well. The members that were asked to ping them
+    /// indirectly may have been down too, so a new probe can collect the missing confirmations.
     fn start_roll_call(
         &mut self,
         cause: NodeName,
@@ -264,8 +264,8 @@ impl Prober {
         if neighbour.is_none() {
             self.next_random_probe = now + MIN_RANDOM_PROBE_INTERVAL;
         } else if self.next_round < self.next_random_probe && !members.needs_random_probe() {
-            // Probes alternate between the ring neighbour and a random member, but random probes are rate-limited. Skip
-            // the random one this time, and probe the neighbour again after two intervals.
+            // The next probe would go to a random member, but the rate limit for random probes does not allow one yet.
+            // Skip that probe, so that the next one goes to the ring neighbour again, two intervals from now.
             self.next_round += interval;
             self.is_neighbours_turn = false;
         }
@@ -290,7 +290,8 @@ impl Prober {
         let length = patience.probe_duration(kind.duration(members, self.stalls.retry_timeout()), config);
         let source = members.local_source();
         let degraded = members.awareness().score() > 0 && kind.uses_local_health();
-        // If this agent is unhealthy, it may be overloaded, so it sends the TCP ping only after the probe timeout.
+        // A bad local health score suggests that this agent is overloaded, which would explain a late ack. In that
+        // case, wait for the full probe timeout before sending the TCP ping.
         let delays_tcp_ping = degraded || config.crash_patience.is_zero();
         let allowance = config.distance_allowance(Duration::from_millis(row.probes.round_trip_ms.into()));
         let tcp_ping_delay = if delays_tcp_ping { timeout } else { config.tcp_ping_delay() + allowance };
@@ -324,8 +325,8 @@ impl Prober {
             tcp_ping_sent: false,
             indirect_pings_at: now + timeout,
             indirect_pings_sent: false,
-            // `allowance` delays the TCP ping to a distant member. Extend the deadline by the same amount, so that the
-            // TCP ping still has time for its two round trips.
+            // For a distant member, the TCP ping starts later by `allowance`. Move the deadline by the same amount, so
+            // that there is still time for the TCP handshake and the ping.
             deadline: now + length + allowance,
             tcp: None,
             indirect_peers: Vec::new(),
@@ -405,9 +406,9 @@ impl Prober {
             members.record_silent_probe(round.sent);
         }
         members.update_probe_record(&round.node, |r| r.tcp_failed = r.tcp_failed.saturating_add(1));
-        // Missing nacks suggest that this agent's own messages are being lost. The local health score therefore worsens
-        // by the number of missing nacks minus the number of received ones, or by one if none were requested. The score
-        // is unchanged after a refused connection, which shows that the network works.
+        // Missing nacks suggest that this agent's own messages are being lost, so they worsen its local health score.
+        // Each missing nack adds one, and each received nack cancels one of those. If no nacks were requested, add one.
+        // A refused connection shows that the network works, so it leaves the score unchanged.
         let expected = round.indirect_peers.iter().filter(|peer| peer.nacks).count();
         let nacked: Vec<&IndirectPeer> = round.indirect_peers.iter().filter(|peer| peer.has_nacked).collect();
         let missing = if expected > 0 { expected.saturating_sub(2 * nacked.len()) as i32 } else { 1 };
@@ -436,13 +437,14 @@ impl Prober {
         let from = members.local_name().clone();
         let suspect = Suspect { incarnation: round.incarnation, node: round.node.clone(), from };
         members.handle_suspect(&suspect, now, effects);
-        // A member that refuses connections is declared failed after `crash_patience`, usually measured from the start
-        // of the probe. After an unusually long probe, measure from now instead. The member may have restarted since
-        // the refusal, and needs time to refute.
+        // A member that refuses connections is declared failed after `crash_patience`. Normally, count that time from
+        // the start of the probe. If the probe took unusually long, the member may have restarted since the refusal.
+        // Then count from now, so that it has time to refute.
         let is_recent = now.since(round.sent) < members.config().probe_interval * 2;
         let refused_since = if is_recent { round.sent } else { now };
-        // Count each nack as a confirmation of the suspicion. HashiCorp agents do not do this, so in mixed clusters, do
-        // it only if the host has also refused the connection.
+        // A nack means that another member got no ack either, so count it as a confirmation of the suspicion. HashiCorp
+        // agents do not use nacks this way. In mixed clusters, nacks therefore count only if the host has also refused
+        // the connection.
         if refused || members.all_support_tree_broadcast() {
             members.change_suspicion(&round.node, |suspicion| {
                 for peer in nacked {
@@ -521,8 +523,8 @@ impl Prober {
             self.recheck.take_if(|it| it.is_passed_by(&msg, from, members, now))
         {
             members.update_probe_record(&node, |r| r.patience_period.end());
-            // The member has responded, so cancel any earlier probe of it. That probe may have an extended deadline,
-            // and would block the next regular probe until then.
+            // The member has responded, so cancel any probe of it that is still running. Such a probe may have a long
+            // timeout, and no new regular probe could start until it ends.
             self.rounds.retain(|round| round.node != node);
             return None;
         }
@@ -533,8 +535,8 @@ impl Prober {
         members.awareness.apply_delta(-1);
         self.record_contact(members);
         let has_responded_before = members.row(&round.node).is_some_and(|row| row.probes.has_responded());
-        // Record the ack as proof that the member exists only if no indirect pings were requested. After such a
-        // request, other members know the sequence number too, and could forge the ack.
+        // Once indirect pings were requested, other members have the sequence number too, and could forge the ack. So
+        // only an ack that arrives before such a request is recorded as proof that the member exists.
         if !round.indirect_pings_sent && members.is_plausible_sender(&round.node, from) {
             members.update_probe_record(&round.node, |r| {
                 r.last_ping_acked = true;
@@ -571,8 +573,9 @@ impl Prober {
             && caution == RequiredEvidence::AfterOneStall
             && round.has_all_nacks()
         {
-            // The retry was given a long timeout in case other members are slow. All their nacks have arrived, so they
-            // are not. Shorten the retry to the length of a regular probe, unless that time has already passed.
+            // A retry has a long timeout in case other members are overloaded too. All requested nacks have arrived,
+            // which shows that they respond normally. So end the retry when a regular probe would end, if that time is
+            // still ahead.
             let regular_end = round.sent + ProbeKind::Regular.duration(members, Duration::ZERO);
             if now <= regular_end {
                 round.deadline = round.deadline.min(regular_end);

@@ -25,12 +25,13 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// retries, a large cluster would take hours to notice that TCP works again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Interval between the extra push/pulls after a HashiCorp agent has joined. If such an agent misses the gossip about a
-/// member, it does not notice until its next periodic push/pull. Agents of this program therefore take turns syncing
-/// with the HashiCorp agents.
+/// Interval between the extra push/pulls that follow the join of a HashiCorp agent. HashiCorp agents cannot detect that
+/// they have missed the gossip about a member, and would have to wait for their next periodic push/pull. Agents of this
+/// program therefore sync with them early.
 const HASHICORP_SYNC_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum cluster size for additional push/pulls with HashiCorp agents. Larger clusters need them less, because
-/// broadcasts are retransmitted more often, and frequent joins would trigger too many of them.
+/// Maximum cluster size in which a join triggers extra push/pulls with HashiCorp agents. In larger clusters, broadcasts
+/// are retransmitted more often, so fewer are missed. Joins are also so frequent there that the extra syncs would add
+/// up.
 const MAX_HASHICORP_SYNC_MEMBERS: usize = 32;
 
 /// Maximum number of other members that are listed in the first message of a join. In clusters up to this size, the
@@ -39,8 +40,8 @@ pub const PARTIAL_PUSH_PULL_ROWS: usize = 64;
 /// Number of members with which this agent syncs after its process has stalled for a long time. One is not enough,
 /// because the chosen member may have failed during the stall.
 const STALL_SYNC_PEERS: usize = 2;
-/// Cluster size above which only a fraction of failed syncs is retried with another member. Such retries are made if
-/// the first member has never responded, and so may be forged.
+/// Cluster size up to which a fallback sync is always made. If a sync with a member that has never responded fails, the
+/// member may be forged, so this agent syncs with a responsive member instead. Larger clusters skip some fallbacks.
 const REPLACEMENT_CLUSTER_SIZE: usize = 10_000;
 /// Maximum size of the member rows in a push/pull message to a member without delta sync, in bytes. Together with the
 /// recent events, the message stays within the limits of all receivers.
@@ -48,9 +49,9 @@ pub(crate) const MAX_PUSH_PULL_BYTES: usize = 4 << 20;
 /// Size of a row without its name and tags, in bytes, in the larger of the two dialects.
 const ROW_BYTES: usize = 110;
 
-/// Remaining number of newly discovered members whose alive messages may be rebroadcast in the current sync. Without a
-/// limit, a join or the merge of two clusters would fill the broadcast queues of all members. Members that miss a row
-/// because of the limit detect the gap by comparing digests.
+/// Number of alive messages that the current sync may still broadcast for members that it discovers. Without a limit, a
+/// join or the merge of two clusters would fill all broadcast queues. Other members still find the remaining rows,
+/// because their membership digests differ and trigger a sync.
 #[derive(Clone, Copy, Debug)]
 pub struct RebroadcastBudget(usize);
 
@@ -58,9 +59,9 @@ pub struct RebroadcastBudget(usize);
 const MAX_REBROADCAST_ROWS: usize = 256;
 
 impl Members {
-    /// Returns how many newly discovered members this agent may announce by broadcast in the next sync. An agent that
-    /// has just joined announces none, because they are new only to itself. In clusters with HashiCorp agents there is
-    /// no limit, because these agents cannot detect that they have missed a member.
+    /// Returns how many of the members that the next sync discovers may be announced by broadcast. An agent that has
+    /// just joined announces none, because the rest of the cluster already has them. There is no limit in a cluster
+    /// with HashiCorp agents, because they cannot detect that they have missed a member.
     pub fn rebroadcast_budget(&self, is_newcomer: bool) -> RebroadcastBudget {
         RebroadcastBudget(match () {
             () if is_newcomer || self.num_active() <= 1 => 0,
@@ -76,8 +77,8 @@ impl Members {
     /// beginning with a different row each time.
     pub fn build_push_pull(&self, join: bool, event_history: EventHistory) -> PushPull {
         // If the cluster has HashiCorp agents, omit failed or left members that are about to be pruned. A HashiCorp
-        // agent may have pruned the member already. It would then buffer the old leave, and wrongly apply it when the
-        // member rejoins.
+        // agent may have deleted the member already. It would buffer the leave as an intent about an unknown member,
+        // and apply it by mistake when the member rejoins.
         let all_native = self.rings().num_hashicorp_members() == 0;
         let is_sent =
             |row: &&Row| all_native || row.is_active() || self.removed.pending.get(&row.name).is_none();
@@ -135,11 +136,11 @@ impl Members {
         }
     }
 
-    /// Applies a join intent from a push/pull. If the intent is about this agent and newer than its last one, the agent
-    /// broadcasts a new join intent, so that all members store the higher Lamport time.
+    /// Applies a join intent from a push/pull. If the intent raises this agent's own Lamport time, broadcasts a new
+    /// join intent, so that the other members store the higher time too.
     ///
-    /// Without the broadcast, a delayed leave intent could look outdated to this agent but new to other members. They
-    /// would list this agent as leaving, and the agent would never refute it.
+    /// If only this agent had the higher time, it would ignore a delayed leave intent about itself as outdated. The
+    /// other members would accept that intent, and list this agent as leaving without ever receiving a refutation.
     fn merge_join_intent(&mut self, msg: &JoinIntent, now: Moment, effects: &mut Effects) {
         if self.apply_join_intent(msg, now, effects) && msg.node == self.me {
             self.broadcast_join_intent(now, effects);
@@ -200,9 +201,11 @@ impl Members {
         self.merge_intent(row, now, effects);
     }
 
-    /// Returns whether `row` describes a duplicate: a second process that uses the name of an active member at another
-    /// address. When the duplicate leaves, the real member must not be marked as left. A different address alone is not
-    /// enough, because the member may have moved, so a recorded claim to the name is required too.
+    /// Returns whether `row` belongs to a second process that uses the name of an active member. If that process
+    /// leaves, the real member must not be marked as left.
+    ///
+    /// The row must have another address than the member, and a name conflict with that address must be on record. The
+    /// address alone would prove nothing, because the member may simply have moved.
     fn is_claimant_beside_holder(&self, row: &PeerRow) -> bool {
         let addr = canonical_addr(row.addr);
         self.name_reclaims.claimant_versions(&row.node, addr).is_some()
@@ -230,8 +233,8 @@ impl Members {
         let tied = row.status_ltime == mine.status_ltime;
         match row.state {
             PeerState::Left => {
-                // Change a failed member to left if the sender's leave is newer. If both sides have the same Lamport
-                // time, require that the sender's incarnation is at least as high as the stored one.
+                // Change a failed member to left if the sender's leave has a later Lamport time. If the times are
+                // equal, the incarnation decides: the sender's must be at least as high as the stored one.
                 let forced = matches!(mine.state, State::Failed)
                     && (newer || tied && row.incarnation >= mine.incarnation);
                 if (newer || forced) && self.clock.witness(row.status_ltime, now) {
@@ -264,9 +267,11 @@ impl Members {
         });
     }
 
-    /// Requests syncs after this process was paused for so long that other members may have declared it failed. The
-    /// main purpose is to update this agent's Lamport clocks. With stale clocks, its next event would carry an old
-    /// time, and members that have restarted would drop the event as a duplicate.
+    /// Requests syncs after a pause of this process that was long enough for other members to declare it failed.
+    ///
+    /// The syncs mainly bring this agent's Lamport clocks up to date. Without them, its next user event would carry an
+    /// old time. Members that have restarted assume that they have already delivered such old events, and would drop
+    /// it.
     pub(super) fn sync_after_stall(
         &mut self,
         lateness: Duration,
@@ -319,12 +324,12 @@ impl Members {
         row.or_else(|| self.random_rows(1, rng, has_clocks).pop()).map(Row::push_pull_request)
     }
 
-    /// Returns a push/pull with a known responsive member, to replace a failed push/pull with a member that has never
-    /// responded. Without this fallback, an attacker could fill the table with forged members, and this agent would
-    /// reach a real member only every few hours.
+    /// Returns a fallback push/pull after a push/pull with the member `failed` has failed. If that member has never
+    /// responded, it may be forged, so the fallback goes to a member that has. In a table full of forged members, this
+    /// agent would otherwise reach a real member only every few hours.
     ///
-    /// Returns `None` if the member `failed` has responded before. In very large clusters, the fallback is also skipped
-    /// at random, because each sync takes longer.
+    /// Returns `None` if `failed` has responded before. Very large clusters also skip some fallbacks at random, because
+    /// each sync takes longer there.
     pub fn fallback_push_pull_request(&self, failed: &NodeName, rng: &mut Rng) -> Option<StreamRequest> {
         let has_responded = self.row(failed).is_some_and(|row| row.probes.has_responded());
         if has_responded || rng.usize(..self.len().max(1)) >= REPLACEMENT_CLUSTER_SIZE {
@@ -365,8 +370,8 @@ impl PushPullSchedule {
         members.record_sync_result(node, succeeded);
         let delay = match (had_failed, succeeded) {
             (false, true) => return,
-            // Retry soon after a first failure. Also retry soon after a recovery, because the same network fix has
-            // probably made other members reachable again.
+            // After a first failure, retry soon. After a sync that works again, also retry the other failed syncs soon,
+            // because whatever fixed the network has probably fixed them too.
             (false, false) | (true, true) => FIRST_RETRY_DELAY,
             (true, false) => RETRY_INTERVAL,
         };

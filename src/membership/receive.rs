@@ -79,10 +79,9 @@ pub fn handle_ping(msg: &Ping, from: SocketAddr, members: &Members, effects: &mu
         return;
     }
     let ack = |digest, payload| Message::from(Ack { seq_no: msg.seq_no, digest, payload });
-    // If the ping names a known member and its address, send that member a full ack. Otherwise send a minimal ack to
-    // the source address of the datagram. That address may be forged, and a coordinate would triple the ack's size,
-    // which would allow an amplification attack. The minimal ack also lacks the membership digest, which prompts a
-    // sender that knows this agent to start a sync.
+    // A known member gets a full ack. An unknown sender gets a minimal ack without a coordinate. Its source address may
+    // be forged, and an ack of three times the size would allow an amplification attack. The minimal ack also lacks the
+    // membership digest. This shows the sender that it is unknown here, so it starts a sync.
     match members.row_at(&msg.source.node, msg.source.addr) {
         Some(row) => effects.send(row.target(), ack(Some(members.digest()), members.ack_payload())),
         None => effects

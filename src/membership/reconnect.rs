@@ -3,10 +3,10 @@
 //! The address of such a member may by now belong to an agent with another name, in another cluster. Therefore a ping
 //! over TCP first checks the name. A member that has returned with a new name joins by itself.
 //!
-//! Members that have left are contacted as well: about two seconds after the leave, and occasionally later until their
-//! host refuses the connection. This is necessary because leaves can be forged, and two parts of a cluster that list
-//! each other as left would never merge again. If the member has really left, no process responds at its address, or
-//! the process there does not have this agent in its table.
+//! Members that have left are contacted as well, because a leave can be forged. If two parts of a cluster listed each
+//! other as left, they would never merge again. The first attempt is made about two seconds after the leave. Occasional
+//! attempts follow until the host refuses the connection. A member that has really left does not rejoin this way:
+//! either its process has exited, or it does not have this agent in its table.
 
 use super::effects::{Effects, StreamRequest, Target};
 use super::push_pull::random_duration;
@@ -23,8 +23,8 @@ const LEFT_RETRY_INTERVALS: u32 = 10;
 /// Number of recently failed members from which the target of an extra reconnect attempt is chosen.
 const LATEST_FAILURES: usize = 10;
 /// Delay before this agent contacts a member that has left, to check that the leave was not forged. After a real leave,
-/// the process has usually exited by then. If it is still running, it signals the leave by omitting the membership
-/// digest from its ack.
+/// the process has usually exited by then. A process that has left but is still running acks without a membership
+/// digest, which tells this agent not to sync with it.
 const LEAVE_CHECK_DELAY: Duration = Duration::from_secs(2);
 /// Approximate number of members that verify each leave by contacting the member that has left.
 const VERIFIERS_PER_LEAVE: usize = 5;
@@ -83,11 +83,11 @@ impl ReconnectSchedule {
         self.latest_cause
     }
 
-    /// Returns the reconnect attempts that are due. All live members share this work, so in each interval this agent
-    /// makes an attempt only with a certain probability.
+    /// Returns the reconnect attempts that are due. All live members share this work, so each of them makes an attempt
+    /// only in some intervals, chosen at random.
     ///
-    /// Members that have responded before are selected separately from all others, so that forged members cannot crowd
-    /// them out.
+    /// Failed members that have responded in the past get an attempt of their own. In a single draw among all failed
+    /// members, they would rarely be picked if an attacker had forged many others.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng) -> Vec<StreamRequest> {
         match self.next {
             NextAttempt::At(time) if now < time => return Vec::new(),
@@ -98,7 +98,8 @@ impl ReconnectSchedule {
         if members.local_status() != LocalStatus::Alive {
             return Vec::new();
         }
-        // If an active member responds at the address of a failed one, the process there has a new name.
+        // Skip a failed member if an active member responds at its address. The process there has a new name, so the
+        // old member will not come back.
         let is_replaced =
             |row: &Row| members.rows_at(row.addr).any(|at| at.is_active() && at.probes.last_ping_acked);
         let failed: Vec<&Row> = members.failed_rows().rev().filter(|row| !is_replaced(row)).collect();
@@ -147,9 +148,9 @@ fn reconnect_request(row: &Row, members: &Members, rng: &mut Rng) -> StreamReque
     if !has_left && !row.supports_tcp_ping() {
         return StreamRequest::JoinAddress { display_name: node.to_string(), to: row.target() };
     }
-    // Contact a member that has left in this program's own wire format, because only that format can report whether the
-    // member still knows this agent. Ignore the member's stored protocol versions, because an attacker who has forged
-    // the leave could have forged them too.
+    // For a member that has left, always use this program's own wire format. Only in that format does the ack show
+    // whether the member still has this agent in its table. The stored protocol versions cannot be trusted here,
+    // because whoever forged the leave could have forged them too.
     let to = if has_left { Target::for_member(row.addr, &Versions::OURS) } else { row.target() };
     let ping = Ping { seq_no: rng.u32(..), node, source: members.local_source() };
     StreamRequest::Reconnect { to, ping, has_left }
@@ -175,8 +176,8 @@ impl LeaveVerifier {
     /// Contacts members that have recently left, to verify that their leave was not forged. Each leave is checked by a
     /// few random members.
     ///
-    /// Members that have never responded to this agent are checked too, subject to a rate limit. They may well be real,
-    /// because shortly after a join, many members have not pinged each other yet.
+    /// A member that has never responded to this agent could itself be forged, so such checks are rate-limited. They
+    /// are still needed: shortly after a join, many real members have not pinged each other yet.
     pub(super) fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Effects) {
         for _ in 0..MAX_PER_TICK {
             let next = members

@@ -1,11 +1,11 @@
 //! Removal of failed and left members from the table, by a prune or by a timeout (a *reap*).
 //!
 //! **A removal is remembered until the member acks a probe or joins again**, or until [`MAX_REMOVALS`] later removals
-//! have evicted it. A removal never expires, because a host that was off or suspended can bring back an old member list
-//! at any time.
+//! have evicted it. The record has no expiry time. A host that was off or suspended can return at any time, and would
+//! spread the removed member again from its old member list.
 //!
-//! An alive message does not prove that a removed member has returned, because it may come from such an old list. The
-//! member is added to the table again so that it gets probed, but its row is deleted as soon as it is declared failed.
+//! An alive message about a removed member may come from such an old list, so it does not prove that the member is
+//! back. The member is added to the table and probed. If it is then declared failed, its row is deleted at once.
 
 use super::effects::Effects;
 use super::removed_members::{MAX_REMOVALS, Removal, RemovalCause};
@@ -14,9 +14,9 @@ use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
 use crate::wire::message::JoinIntent;
 use std::time::Duration;
 
-/// Minimum time between a member's failure or leave and the deletion of its row by a prune. The delay lets the member
-/// finish leaving, or refute the prune. This matters because a prune can be forged, and nobody tries to reconnect to a
-/// deleted member.
+/// Minimum time after a member's failure or leave before a prune may delete its row. The delay lets a leaving member
+/// finish. It also lets a running member refute a forged prune. After the deletion, nobody would try to reconnect to
+/// it.
 ///
 /// Serf has the same delay (5 s broadcast timeout plus 1 s propagation delay). However, it locks the table meanwhile,
 /// and skips the delay for members that have already failed or left.
@@ -45,8 +45,8 @@ impl Members {
         }
     }
 
-    /// Deletes the row of a pruned or reaped member, once the member has been inactive for [`PRUNE_DELAY`]. Until then,
-    /// [`Members::tick`] calls this function again.
+    /// Deletes the row of a pruned or reaped member if the member has been inactive for [`PRUNE_DELAY`]. If it is too
+    /// early, schedules another attempt in [`Members::tick`].
     pub(super) fn apply_removal(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         if self.removed.removals.get(name).is_none() {
             return;
@@ -91,8 +91,9 @@ impl Members {
             self.record_removal(name, removal, since, now, effects);
         }
         self.remove_row(name, now, effects);
-        // If this agent is alone, it may be cut off, and the reaped member may still be running. Forget the reap in
-        // that case. If it were remembered, a later real failure of the member would go unlisted.
+        // If no other member is active, this agent may be cut off, and the reaped member may still be running. Drop the
+        // record of the reap. With that record, the member would be deleted on its next real failure instead of being
+        // listed as failed.
         if self.num_active() == 1
             && self.removed.removals.get(name).is_some_and(|it| it.cause == RemovalCause::Reaped)
         {
@@ -117,9 +118,11 @@ impl Members {
         }
     }
 
-    /// Cancels the removal of a member that has acked a probe, by broadcasting a join intent on its behalf. A member
-    /// that returns after a partition does not send a join intent itself. Without one, the member's next failure would
-    /// delete it from the table instead of listing it as failed.
+    /// Cancels the removal of a member that has acked a probe, and so is evidently running. While the removal is on
+    /// record, the member's next failure would delete it instead of listing it as failed.
+    ///
+    /// A join intent clears that record on all members. A member that returns after a partition sends no such intent,
+    /// so this agent broadcasts one on its behalf.
     pub(super) fn confirm_return(&mut self, name: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(removal) = self.removed.removals.get(name)
             && let Some(row) = self.row(name).filter(|row| row.is_active() && !row.leaving)

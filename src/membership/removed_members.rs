@@ -52,8 +52,9 @@ pub(super) enum RemovalCause {
 pub(super) struct Tombstone {
     row: Box<Row>,
     cause: RemovalCause,
-    /// Last alive message that was ignored because of this tombstone. It is applied if a newer join intent arrives. A
-    /// restarted HashiCorp agent sends its alive message before its join intent, and does not repeat it.
+    /// Last alive message that was ignored because of this tombstone. A restarted HashiCorp agent sends its alive
+    /// message only once, before its join intent. The message is therefore saved here, and applied when the join intent
+    /// arrives.
     ignored_alive: Option<Box<Alive>>,
 }
 
@@ -132,8 +133,8 @@ impl RemovedMembers {
         self.last_eviction = Some(now);
     }
 
-    /// Returns whether a failed or left member was recently evicted from the full table. If so, a new member may be
-    /// using the evicted member's name.
+    /// Returns whether a failed or left member was recently evicted because the table was full. The evicted name is
+    /// then forgotten, so another process could take it without causing a name conflict.
     pub(super) fn has_evicted_recently(&self, now: Moment) -> bool {
         self.last_eviction.is_some_and(|at| now.since(at) < REDISCOVERY_TIME)
     }

@@ -1,13 +1,13 @@
 //! Restores the member list from the snapshot of the previous process, and tracks whether that list is complete.
 //!
 //! Failed, left and removed members are restored immediately (see `departures`). Members that were active are
-//! *awaited*: most of them are still running, and appear with the first sync. An awaited member that does not appear
-//! has failed while this agent was stopped, possibly together with the whole cluster. It is then listed as failed, so
-//! that no rollout omits it. `missed_departures` decides whether that causes an event.
+//! *awaited*: most of them are still running, and reappear with the first sync. The others have probably failed while
+//! this agent was stopped, possibly together with the whole cluster. They are listed as failed, so that a rollout does
+//! not overlook them. `missed_departures` decides whether that causes an event.
 //!
 //! **The list is complete** if it contains all failed and left members. This holds if the agent founded its cluster
-//! with a new snapshot, or copied a complete list from another member. It also holds once the agent has maintained its
-//! list for as long as departed members stay listed.
+//! with a new snapshot, or copied a complete list from another member. A list also becomes complete with time, because
+//! the old failures and leaves that it lacks expire on all other members too.
 //!
 //! With an incomplete list, a key rotation could overlook a stopped host and lock it out. The same risk exists after
 //! this process was paused, until another member has sent the departures that this agent may have missed.
@@ -38,8 +38,8 @@ pub enum SnapshotEntry<'a> {
 impl Members {
     /// Restores the members of the previous process. Call this right after [`Members::new`].
     ///
-    /// Nothing is restored if `attachment` is [`ClusterAttachment::Alone`]. An agent that has a snapshot but belongs to
-    /// no cluster has probably been moved to another cluster.
+    /// Nothing is restored if `attachment` is [`ClusterAttachment::Alone`], which means that this agent belongs to no
+    /// cluster. The host has then probably been moved, and the snapshot lists the members of its previous cluster.
     pub fn restore(
         &mut self,
         previous: PreviousMembers,
@@ -78,16 +78,16 @@ impl Members {
         self.restoration.unreported = unreported;
     }
 
-    /// Updates the members from the snapshot for this agent's downtime, `absence`.
+    /// Adjusts the members from the snapshot for the time during which this agent was down, `absence`.
     ///
-    /// Failed and left members become older by that time, and are dropped if their retention time has passed. The
-    /// removal is not announced, because the member may have returned and failed again during the downtime.
+    /// Adds that time to the age of each failure and leave, and drops those that have expired. Other members are not
+    /// told about this, because they may have seen the member return and fail again in the meantime.
     ///
-    /// After a long downtime, members that were active in the snapshot are dropped too, because the cluster may have
-    /// reaped them by now. The agent then relies on the lists of the other members.
+    /// After a long downtime, the members that the snapshot lists as active are dropped too. They may have failed and
+    /// been reaped since, so this agent relies on the lists of the other members instead.
     pub(crate) fn age_restored_members(&mut self, absence: Duration, now: Moment, effects: &mut Effects) {
-        // A member list is considered complete once this agent has observed the cluster for long enough. Move the start
-        // of that period forward, because the agent observed nothing while it was down.
+        // The member list counts as complete once this agent has watched the cluster for long enough. The downtime must
+        // not count towards that period, so shift the start of the period by it.
         if let Completeness::KeptSince(date) = self.completeness(now) {
             self.set_completeness(Completeness::KeptSince(date.saturating_add(absence)), effects);
         }
@@ -98,8 +98,8 @@ impl Members {
         }
         for name in self.secondhand_names() {
             let Some(row) = self.row(&name) else { continue };
-            // If the member was listed as gone only because it did not reappear after the restart, the time of its
-            // failure is unknown. Do not add the downtime to its age, because it may have stopped only moments ago.
+            // A member that merely did not reappear after the restart has no known time of failure. It may have stopped
+            // only moments ago, so do not add the downtime to its age.
             let is_assumed = row.is_assumed();
             let since = if is_assumed { row.state_since } else { row.state_since.minus(absence) };
             let timeout = match row.state {
@@ -180,8 +180,8 @@ impl Members {
         }
     }
 
-    /// Returns how long this agent has been tracking failures and leaves, or zero if that is unknown. Older ones may be
-    /// missing from its member list. Returns `None` if the list is complete and fully restored from the snapshot.
+    /// Returns how far back this agent's list of failed and left members reaches, or zero if that is unknown. Returns
+    /// `None` if the list has no gaps: it is complete, and no member from the snapshot is still expected to reappear.
     pub(super) fn age_of_incomplete_list(&self, now: Moment) -> Option<Duration> {
         match self.completeness(now) {
             Completeness::Complete if self.restoration.awaited.is_empty() => None,
@@ -197,9 +197,9 @@ impl Members {
 
     /// Returns the current time on the clock that is used for the dates in the snapshot.
     ///
-    /// The clock is independent of the wall clock: after a restart, it resumes from its last stored value, and
-    /// [`Members::age_restored_members`] adds the downtime later. In a new snapshot, the clock starts at the Unix time,
-    /// because release 1.3.0 reads the dates as Unix times.
+    /// This is not the wall clock. After a restart, it resumes from the value in the snapshot, and
+    /// [`Members::age_restored_members`] adds the downtime later. With a new snapshot, it starts at the current Unix
+    /// time, because release 1.3.0 interprets the dates as Unix times.
     pub fn snapshot_time(&self, now: Moment) -> Duration {
         self.restoration.start_date.saturating_add(now.since(self.restoration.started_at))
     }
@@ -208,8 +208,8 @@ impl Members {
     /// member from the snapshot that has not reappeared yet.
     pub fn snapshot_entry(&self, name: &NodeName, now: Moment) -> Option<SnapshotEntry<'_>> {
         if let Some((departure, since)) = self.departure(name) {
-            // Round down to whole milliseconds, as the snapshot does. An unchanged date then equals the stored one, and
-            // no new line is written.
+            // The snapshot stores dates in whole milliseconds. Round the same way, so that an unchanged date compares
+            // equal to the stored one and is not written again.
             let millis = self.snapshot_time(now).saturating_sub(now.since(since)).as_millis();
             let date = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
             return Some(SnapshotEntry::Departed(DatedDeparture { departure, date }));
@@ -220,9 +220,11 @@ impl Members {
         Some(self.row(name).map_or(SnapshotEntry::Absent, SnapshotEntry::Active))
     }
 
-    /// Ends the wait for another member's list of failed and left members, because the list has arrived or no member
-    /// can send one. The list is assumed to be up to date only until `requested_at`, because the reply may have sat in
-    /// the socket buffer while this process was paused.
+    /// Records that the request for another member's list of failed and left members is finished: the list has arrived,
+    /// or no member can send one.
+    ///
+    /// The list counts as current as of `requested_at`, not as of its arrival. If this process was paused in between,
+    /// the reply has waited in the socket buffer and is stale.
     pub(crate) fn record_departures_received(&mut self, requested_at: Moment) {
         self.restoration.lacks_departures = false;
         // If this agent is alone, there was nobody to ask, so it may still be missing departures.
@@ -257,9 +259,9 @@ impl Members {
         self.restoration.awaited.remove(name).is_some()
     }
 
-    /// Marks a member from the snapshot as failed or left if a sync reports it in that state, instead of waiting for it
-    /// to reappear. This is needed for earlier releases and HashiCorp agents, which send no separate list of failed and
-    /// left members.
+    /// Stops waiting for a member from the snapshot if a sync reports it as failed or left, and lists it in that state.
+    /// Normally this information arrives in a separate list of departures, but earlier releases and HashiCorp agents do
+    /// not send that list.
     pub(super) fn settle_awaited_member(&mut self, row: &PeerRow, now: Moment, effects: &mut Effects) {
         let (fate, kind): (fn(LastKnown) -> Fate, _) = match row.state {
             PeerState::Alive | PeerState::Suspect => return,

@@ -26,8 +26,8 @@ pub struct RetryJoin {
 }
 
 impl RetryJoin {
-    /// Creates a schedule whose first attempt is due immediately. Like Serf, it gives up when an attempt fails after
-    /// `max` previous failures.
+    /// Creates a schedule whose first attempt is due immediately. As in Serf, `max` is the number of retries, so the
+    /// schedule gives up after `max + 1` failures.
     pub fn new(interval: Duration, max: u64, now: Moment) -> Self {
         RetryJoin { interval, early: 0, counts_at: now, began_at: now, max, failed: 0, next: now }
     }

@@ -14,8 +14,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 /// Index of the ring for tree broadcast. Index 1 is reserved: some agents of version 1.0.0 send a second copy of each
 /// broadcast with that index, and the copy is handled as if it had index 0.
 pub const TREE_RING: u8 = 0;
-/// Index of the ring on which neighbours send each other the messages that they have missed. The ring is also used for
-/// members without tree broadcast: each gets its broadcasts from the members that follow it on this ring.
+/// Index of the repair ring, on which neighbours send each other the broadcasts that they have missed. The ring also
+/// determines who forwards broadcasts to a member that does not support tree broadcast: its successors on the ring.
 pub const REPAIR_RING: u8 = 2;
 
 /// Rings to which a member belongs, depending on its state and protocol version.
@@ -112,13 +112,13 @@ impl Rings {
         self.num_hashicorp
     }
 
-    /// Returns up to `limit` members to which this agent (`me`) must forward broadcasts, nearest first. These members
-    /// do not support tree broadcast. Each of them is served by the `servers` members that follow it on the repair
-    /// ring.
+    /// Returns up to `limit` members to which this agent (`me`) must forward broadcasts, nearest first. A member that
+    /// does not support tree broadcast gets each broadcast from the next `servers` members on the repair ring. The
+    /// result lists those members for which this agent is one of these forwarders.
     pub fn non_tree_forward_targets(&self, me: &NodeName, servers: usize, limit: usize) -> Vec<&NodeName> {
         let at = ring_position(me, REPAIR_RING);
         let before = neighbours(&self.repair_ring, at, Direction::Backward);
-        // This agent serves all positions between its own and that of its `servers`-th predecessor on the ring.
+        // Go back `servers` members on the ring. This agent forwards to all members between that position and its own.
         let farthest = before.map(|(at, _)| *at).nth(servers - 1);
         let num_targets = match farthest {
             None => self.off_ring.len(),

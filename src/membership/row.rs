@@ -35,9 +35,9 @@ pub enum State {
 pub enum AliveCause {
     /// The member is new, returns after a leave, or has other tags or versions than before.
     Change,
-    /// The member is refuting a suspicion or a failure. Members that miss the message may report a false failure, so it
-    /// gets extra retransmissions, and the member gets longer timeouts. A quick restart after a crash is treated the
-    /// same way, because it cannot be told apart from a refutation.
+    /// The member is refuting a suspicion or a failure. The message gets extra retransmissions, because a member that
+    /// misses it may report a false failure. The refuting member also gets longer timeouts. A quick restart after a
+    /// crash looks the same, so it falls into this case too.
     Refutation,
 }
 
@@ -66,8 +66,8 @@ pub struct Row {
     pub leaving: bool,
     /// Lamport time of the last join or leave intent about the member.
     pub status_ltime: LamportTime,
-    /// Whether the member may have taken over the name of another member unnoticed. This is possible if it was added
-    /// shortly after the full table had evicted a failed or left member.
+    /// Whether the member may be an impostor. When the table is full, it evicts failed and left members and forgets
+    /// their names. A member that was added shortly after an eviction may be using one of these names.
     pub may_have_taken_name: bool,
     /// Whether this row of a failed or left member comes from the snapshot or from another member, rather than from
     /// this process's own observation. Users see such a row, but the gossip protocol ignores it (see `departures`).
@@ -94,9 +94,9 @@ pub struct ProbeRecord {
     pub udp_misses: u8,
     /// Number of suspicions that the member has refuted since its last direct ack.
     pub refutations: u8,
-    /// Period after the member's latest refutation during which it gets longer timeouts. The period also starts if this
-    /// agent never saw the suspicion. It is therefore kept separate from the `refutations` counter, which `serf status`
-    /// reports as a network problem.
+    /// Period of longer timeouts that the member gets after it has refuted a suspicion. Any refutation starts it. In
+    /// contrast, `refutations` counts only suspicions that this agent has seen itself, because `serf status` reports
+    /// them as a network problem.
     pub(super) patience_period: PatiencePeriod,
     /// Number of syncs in a row that have failed.
     pub sync_misses: u8,
@@ -110,7 +110,7 @@ pub struct ProbeRecord {
     pub tcp_ok: u32,
     /// Number of probes that failed over both UDP and TCP, plus the number of failed syncs.
     pub tcp_failed: u32,
-    /// Whether TCP had failed more often than UDP when the member last acked a probe.
+    /// Whether a firewall seems to block TCP to the member. Set on each UDP ack if TCP has failed more often than UDP.
     pub is_tcp_blocked: bool,
 }
 
@@ -153,8 +153,8 @@ impl ProbeRecord {
 impl Row {
     /// Returns whether the member seems to be running, although direct UDP or TCP traffic to it fails.
     ///
-    /// Most suspects are really down or restarting. A suspect is therefore included only if it has refuted a suspicion
-    /// since its last ack, which is typical of a member behind a very slow link.
+    /// Most suspects are really down or restarting, so they normally do not qualify. The exception is a suspect that
+    /// has refuted a suspicion since its last ack. Such a member is running, probably behind a very slow link.
     pub fn is_unreached(&self) -> bool {
         match self.state {
             State::Alive => self.probes.lacks_udp() || self.probes.lacks_tcp(),
@@ -214,9 +214,9 @@ impl Row {
         matches!(self.state, State::Alive | State::Suspect(_))
     }
 
-    /// Returns whether the member is only presumed to have failed or left: it was active in the snapshot, but did not
-    /// reappear after this agent's restart. A report from a member that observed the failure or leave replaces the row,
-    /// and may emit an event (see `missed_departures`).
+    /// Returns whether this agent has only assumed that the member is gone. This happens if the snapshot lists the
+    /// member as active, but the member does not reappear after this agent's restart. The row is replaced when another
+    /// member reports the actual failure or leave (see `missed_departures`).
     pub(super) fn is_assumed(&self) -> bool {
         self.is_secondhand && self.incarnation == Incarnation::default()
     }
@@ -304,9 +304,9 @@ impl Row {
     /// Returns the contribution of this row to the two digests of the table. It is zero for members that are not
     /// active.
     ///
-    /// The first digest is sent in acks. It covers the name, incarnation, leaving flag, tags and versions. Tags and
-    /// versions are included because two runs of a member can have the same incarnation. Suspicions and tombstones are
-    /// not included, because they end at a different time on each member.
+    /// The first digest is sent in acks. It covers the name, incarnation, leaving flag, tags and versions. The
+    /// incarnation alone would not be enough, because a member can restart with new tags or versions but the same
+    /// incarnation. Suspicions and tombstones are left out, because they expire at a different time on each member.
     ///
     /// The second digest also covers the address and the time of the last intent. It determines whether a sync has
     /// anything to transfer.

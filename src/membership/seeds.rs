@@ -29,8 +29,8 @@ use std::time::Duration;
 
 /// Maximum number of seeds. If there are more, the oldest of the seeds that came from the snapshot are removed.
 pub(crate) const MAX_SEEDS: usize = 1024;
-/// While members seem to be missing, this agent contacts a seed at least once in this many reconnect intervals, on
-/// average.
+/// Upper bound for the average time between this agent's attempts to contact a seed, in reconnect intervals. It applies
+/// while members seem to be missing.
 pub(crate) const MAX_INTERVALS_BETWEEN_ATTEMPTS: u32 = 10;
 /// Maximum number of addresses per seed.
 const MAX_ADDRESSES: usize = 64;

@@ -20,9 +20,8 @@ pub struct Suspicion {
     accusers: Vec<NodeName>,
     /// Whether the timeout was already extended because this process stalled.
     was_extended: bool,
-    /// Time at which this agent next sends a suspect message directly to the suspect. If another member raised the
-    /// suspicion, the first message is delayed by half the minimum timeout, because the refutation usually arrives by
-    /// then.
+    /// Time at which this agent next sends a suspect message directly to the suspect. If this agent is not the accuser,
+    /// it waits half the minimum timeout before the first message. The refutation usually arrives in that time.
     pub(super) next_notice_at: Moment,
     /// Time of the first TCP connection that the suspect's host refused.
     refused_since: Option<Moment>,
@@ -80,8 +79,9 @@ impl Suspicion {
     /// Returns how many confirmations are needed to reach the minimum timeout. The number is capped at the number of
     /// members that are able to confirm.
     ///
-    /// If there are no such members, this agent may be cut off, so one confirmation is still required. A refused
-    /// connection lifts that requirement, because it proves that the network works.
+    /// If no member is left to confirm, this agent may be the one that is cut off. It then still requires one
+    /// confirmation, so that the maximum timeout applies. The exception is a refused connection, which proves that the
+    /// network works.
     fn attainable_confirmations(&self) -> u32 {
         let least = if self.refused_since.is_none() { 1 } else { 0 };
         self.required_confirmations.min(self.witnesses.max(least))
@@ -92,9 +92,9 @@ impl Suspicion {
         self.accusers.len() as u32 - 1
     }
 
-    /// Records that the suspect's host has been refusing TCP connections. A refusal shows that no process listens at
-    /// the address, whereas missing acks can also be caused by packet loss. The minimum timeout is therefore reduced:
-    /// with enough confirmations, the member is declared failed at `since + timeout` at the latest.
+    /// Records that the suspect's host has been refusing TCP connections, and lowers the minimum timeout. Missing acks
+    /// can be caused by packet loss, but a refusal shows that the process is gone. With enough confirmations, the
+    /// member is then declared failed at `since + timeout` at the latest.
     pub fn record_refused_connection(&mut self, since: Moment, timeout: Duration) {
         self.refused_since.get_or_insert(since);
         self.min = self.min.min((since + timeout).since(self.start));
@@ -117,8 +117,8 @@ impl Suspicion {
     }
 
     /// Extends the timeout by `by`, the time for which this process was paused and could not receive a refutation. The
-    /// first extension also adds `grace`, so that a refutation in flight can still arrive. Adding `grace` every time
-    /// would keep an agent that is constantly paused from ever declaring a member failed.
+    /// first extension also adds `grace`, so that a refutation in flight can still arrive. Later ones do not, because
+    /// the timeout would then never expire on a host that is paused again and again.
     pub fn extend_timeout(&mut self, by: Duration, grace: Duration) {
         self.start += if self.was_extended { by } else { by + grace };
         self.was_extended = true;

@@ -77,8 +77,8 @@ impl Members {
     /// Returns whether an alive message passes the basic checks: compatible versions, a usable address, and tags within
     /// the size limit. Logs a warning if it does not.
     pub(super) fn is_valid_alive(&mut self, msg: &Alive, addr: SocketAddr, now: Moment) -> bool {
-        // Messages about this agent are accepted with any versions, so that the agent can refute them. Members that
-        // have stored wrong versions would otherwise send this agent messages in the wrong dialect, or none at all.
+        // Skip the version check for messages about this agent, so that it can refute wrong versions. Members that have
+        // stored wrong versions would use the wrong wire format for this agent, or stop sending to it.
         let about_me = msg.node == self.me && addr == self.local_row().addr;
         if !about_me && !self.is_compatible(&msg.node, addr, &msg.versions, now) {
             return false;
@@ -97,9 +97,9 @@ impl Members {
         true
     }
 
-    /// Sends a suspect message to a failed or left member, so that the member refutes it if it is in fact running. A
-    /// restarted member may have a lower incarnation than the stored one, so its alive messages are ignored until it
-    /// refutes. The suspect message is rate-limited, and goes only to the member's stored address.
+    /// Sends a suspect message to a failed or left member, in case it is in fact running. After a restart, a member's
+    /// incarnation may be lower than the one stored here, so its alive messages are ignored. The suspect message makes
+    /// it refute with a higher incarnation. The message is rate-limited, and goes only to the stored address.
     pub(super) fn notify_inactive_member(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         if let Some(row) = self.rows.get(node).filter(|row| !row.is_active()) {
             self.notify_suspect(node, row.incarnation, now, effects);
@@ -188,8 +188,8 @@ impl Members {
             row.addr = addr;
             row.is_mapped = msg.addr != addr;
             row.versions = msg.versions;
-            // As in memberlist, only changed tags cause an update event. An address changes only when a member returns,
-            // which causes a join event, and changed versions are irrelevant for users.
+            // As in memberlist, emit an update event only if the tags have changed. A new address needs none, because
+            // it comes with a join event. New protocol versions do not matter to users.
             let differs = row.meta.as_bytes() != msg.meta;
             if differs {
                 row.meta = msg.meta.as_slice().into();
@@ -227,8 +227,8 @@ impl Members {
     /// Resolves a tie between an alive message and the stored row, which have the same incarnation but different tags
     /// or versions. This can happen after the member has restarted.
     ///
-    /// The member itself ends the tie by raising its incarnation when it receives the outdated message. Until then, all
-    /// members must pick the same winner, regardless of the order of arrival. They prefer, in this order:
+    /// The tie ends when the member receives the outdated message and raises its incarnation. Until then, all members
+    /// must pick the same winner, whichever message arrives first. They prefer, in this order:
     ///
     /// 1. the lower protocol version, which both the old and the new process support,
     /// 2. the greater encoded tags,
@@ -272,7 +272,8 @@ impl Members {
             return self.reassert_name(msg, addr, now, effects);
         }
         if msg.incarnation > self.config.ceilings.max_incarnation(now) {
-            // Other members ignore an implausibly high incarnation, and would also ignore a refutation of it.
+            // Do not refute. The refutation would need an even higher incarnation, and other members ignore
+            // incarnations above this limit.
             return self.reject_implausible_alive(msg, now, effects);
         }
         let same = msg.meta == me.meta.as_bytes() && msg.versions == me.versions;
@@ -316,8 +317,9 @@ impl Members {
         let required = self.config.suspicion_mult.saturating_sub(2);
         let required = if active.saturating_sub(2) < required as usize { 0 } else { required };
         let to_broadcast = self.change_row(&msg.node, |row| {
-            // If the message's incarnation was too high, `incarnation` has been clamped to a limit that rises every
-            // second. Never treat such a value as newer, or each duplicate of the message would restart the suspicion.
+            // An excessive incarnation has been clamped to a limit that rises every second. Each duplicate of the
+            // message would therefore look newer than the last, and restart the suspicion. So only an unclamped value
+            // counts.
             let newer = incarnation > row.incarnation && incarnation == msg.incarnation;
             match &mut row.state {
                 State::Suspect(suspicion) if !newer => {
@@ -353,9 +355,9 @@ impl Members {
     /// Declares a suspect failed if its suspicion timeout has expired. Until then, resends the suspect message directly
     /// to the suspect.
     ///
-    /// Gossip about a suspicion ends after a few ticks. Without the resends, a suspect that was unreachable during
-    /// these ticks would never get a chance to refute. Accusers resend once per probe interval. Other members join in
-    /// after half the minimum timeout.
+    /// Gossip about a suspicion ends after a few ticks. A suspect that was unreachable during these ticks would never
+    /// get a chance to refute, hence the direct messages. An accuser sends one per probe interval. The other members
+    /// start sending them after half the minimum suspicion timeout.
     pub(super) fn handle_suspicion_timer(&mut self, node: &NodeName, now: Moment, effects: &mut Effects) {
         let Some(row) = self.rows.get(node) else { return };
         let State::Suspect(suspicion) = &row.state else { return };
@@ -366,7 +368,8 @@ impl Members {
             return self.schedule_suspect_notice(node, now);
         }
         if let Some(by) = &suspicion.dead_message_sender {
-            // Keep the original accuser, so that all members send an identical message and duplicates are dropped.
+            // Another member has already sent a dead message. Keep that member as the sender, so that everybody
+            // rebroadcasts the same message and receivers can drop the duplicates.
             let from = by.clone();
             return self.mark_failed_or_left(&Dead { incarnation, node: node.clone(), from }, now, effects);
         }
@@ -450,12 +453,13 @@ impl Members {
     /// Validates a suspect or dead message, and refutes it if it accuses this agent. Returns the incarnation to store
     /// for the accused member, or `None` if the message is outdated or about this agent.
     ///
-    /// An excessive incarnation is clamped to `max_accused_incarnation`. Rejecting the message instead would let an
-    /// attacker raise a member's incarnation until the member could never be suspected again. The limit is below
-    /// `max_incarnation`, so that even members with slow wall clocks accept the refutation.
+    /// An excessive incarnation is clamped to `max_accused_incarnation`, not rejected. If it were rejected, an attacker
+    /// could push a member's incarnation above the limit, and all later accusations of that member would be dropped.
+    /// The limit is lower than `max_incarnation`, the limit for alive messages. This leaves room for the refutation,
+    /// even on members whose wall clocks are behind.
     ///
-    /// Other members may have stored the unclamped value. This agent therefore sends that value to the accused member,
-    /// so that the refutation exceeds it.
+    /// Other members may have stored the incarnation without clamping it. The accused member is therefore sent the
+    /// original value, so that its refutation exceeds that too.
     fn handle_accusation(
         &mut self,
         what: &'static str,
@@ -480,8 +484,8 @@ impl Members {
             }
             return Some(accepted);
         }
-        // If the incarnation in the message is implausibly high, other members store only `max_accused_incarnation`. No
-        // refutation is needed if this agent's incarnation is already higher than that.
+        // Other members clamp an implausibly high incarnation to `max_accused_incarnation`. If this agent's incarnation
+        // is already above that value, the accusation is outdated for them, and needs no refutation.
         let is_refuted = accused > ceilings.max_incarnation(now)
             && row.incarnation > ceilings.max_accused_incarnation(now);
         if self.local_status == LocalStatus::Alive && !is_refuted {
@@ -496,11 +500,11 @@ impl Members {
         None
     }
 
-    /// Sends this agent's alive message directly to the member that has accused it. The broadcast refutation may have
-    /// been lost in a partition, and the accuser would then mark this agent as failed after the partition has healed.
+    /// Sends this agent's alive message directly to the member that has accused it. The accuser may have missed the
+    /// broadcast refutation during a partition, and would then declare this agent failed.
     ///
-    /// In a partition, each side declares the other side failed. If the accuser is listed as failed here, a suspect
-    /// message is therefore added, so that the accuser can refute too.
+    /// After a partition, this agent may in turn list the accuser as failed. In that case, it adds a suspect message,
+    /// which prompts the accuser to refute as well.
     fn send_alive_to_accuser(&mut self, accuser: &NodeName, now: Moment, effects: &mut Effects) {
         if self.local_status != LocalStatus::Alive || *accuser == self.me {
             return;
@@ -529,9 +533,11 @@ impl Members {
 
     /// Raises this agent's incarnation above both `than` and the current value, and broadcasts an alive message.
     ///
-    /// Other members ignore incarnations above `max_incarnation`, which rises by one per second. If the new value would
-    /// exceed this limit, it is capped, and the increase is retried a second later. If `than` is already above the
-    /// limit, other members have clamped it to `max_accused_incarnation`, so exceeding that value is enough.
+    /// Other members ignore incarnations above `max_incarnation`, a limit that rises by one per second. The new value
+    /// is therefore capped at the limit, and the rest of the increase is retried a second later.
+    ///
+    /// `than` itself may be above the limit. Other members have then stored only `max_accused_incarnation`, so this
+    /// agent just has to exceed that value.
     pub(super) fn raise_incarnation(&mut self, than: Incarnation, now: Moment, effects: &mut Effects) {
         let ceilings = self.config.ceilings;
         let ceiling = ceilings.max_incarnation(now);

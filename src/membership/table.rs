@@ -65,8 +65,8 @@ pub(super) enum LeavePurpose {
 pub struct Members {
     /// Parameters that currently apply.
     pub(super) config: Config,
-    /// Original parameters from the configuration, or `None` if `detection_time` is not set. They are kept because
-    /// `config` is slowed down while another member has a longer detection time.
+    /// Parameters as configured, or `None` if `detection_time` is not set. While another member has a longer detection
+    /// time, `config` holds slower timings. This copy is needed to restore the original ones afterwards.
     pub(super) configured: Option<Box<Config>>,
     pub(super) me: NodeName,
     pub(super) rows: Rows,

@@ -32,9 +32,8 @@ impl Members {
         false
     }
 
-    /// Returns a reason to reject the whole push/pull if it lists active members other than this agent and all of them
-    /// are incompatible. Such a join would have no effect, so the operator should see an error. A single compatible
-    /// member is enough to accept the push/pull.
+    /// Returns an error message if none of the members in a push/pull is compatible with this agent. Only active
+    /// members other than this agent are considered. Such a join would add nobody, so it has to fail visibly.
     pub fn incompatibility_reason(&self, theirs: &PushPull) -> Option<String> {
         let is_active = |row: &&PeerRow| matches!(row.state, PeerState::Alive | PeerState::Suspect);
         let others = theirs.rows.iter().filter(is_active).filter(|row| row.node != self.me);
@@ -81,9 +80,9 @@ pub(super) enum Incompatibility {
 /// Checks whether this agent and a member that announces the versions `theirs` support each other's protocols. Returns
 /// the reason if they do not.
 ///
-/// Versions that memberlist's `verifyProtocol` considers incompatible are rejected too. Otherwise this agent would
-/// broadcast the member's alive message, and the HashiCorp agents that add the member could no longer sync with each
-/// other.
+/// The versions must also pass memberlist's `verifyProtocol` check. If this agent accepted a member that fails it,
+/// gossip would add the member to the tables of HashiCorp agents. All push/pulls between those agents would then fail
+/// that check.
 pub(super) fn check_compatibility(theirs: &Versions, native_only: bool) -> Result<(), Incompatibility> {
     let memberlist = memberlist_range(theirs);
     let serf = serf_range(theirs);

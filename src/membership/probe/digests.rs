@@ -19,9 +19,11 @@ impl DigestMonitor {
         DigestMonitor { differs_since: None, sync_delay: gossip_convergence_time(members) }
     }
 
-    /// Requests a sync if another member's digest differs from the local one for longer than gossip needs to spread a
-    /// change. The delay doubles after each sync, up to the push/pull interval. This backoff is needed because no sync
-    /// can remove the difference if one side rejects a row of the other.
+    /// Requests a sync if another member's digest still differs from the local one after gossip has had time to spread
+    /// a change.
+    ///
+    /// Some differences are permanent, for example if one side rejects a row of the other. To avoid constant syncs, the
+    /// wait doubles after each sync, up to the push/pull interval.
     pub(super) fn compare(
         &mut self,
         theirs: u64,

@@ -1,9 +1,10 @@
 //! Extra ping that this agent sends to its neighbour on the repair ring right after the neighbour has refuted a
 //! suspicion.
 //!
-//! A refutation earns a member longer timeouts (`patience`). An ack within the probe timeout shows that the link is not
-//! congested, so this agent returns to the usual timeouts. Without this ping, a flapping member that is only briefly
-//! reachable would rarely ack a probe. It would keep the longer timeouts, and many of its outages would go unreported.
+//! A member that refutes a suspicion may be behind a congested link, so it gets longer timeouts (`patience`). A prompt
+//! ack to this ping rules out congestion, and restores the usual timeouts. This matters for a flapping member, which is
+//! up too briefly to ack a regular probe. It would keep the longer timeouts, and many of its outages would go
+//! unreported.
 //!
 //! A missing ack is ignored. If it caused a suspicion, each refutation on a congested link would lead to the next
 //! suspicion.

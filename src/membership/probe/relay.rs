@@ -60,8 +60,8 @@ impl Relay {
                 msg.node, msg.target, msg.source.node, msg.source.addr
             );
             counters::REFUSED_UNKNOWN_SENDER.inc();
-            // Send a nack even though no ping was sent. An unknown target is not a network problem, but without a nack
-            // the requester would worsen its own local health score.
+            // The target is unknown, so it is not pinged. Send a nack anyway. The requester would take a missing nack
+            // as a sign of its own network problems, and worsen its local health score.
             if let Some(requester_row) = requester_row.filter(|_| msg.nack) {
                 effects.send(requester_row.target(), Message::from(Nack { seq_no: msg.seq_no }));
             }

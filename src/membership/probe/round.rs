@@ -31,14 +31,15 @@ impl ProbeKind {
         match self {
             ProbeKind::Regular => members.awareness().scale_timeout(interval),
             ProbeKind::Retry => members.awareness().scale_timeout(interval).max(retry_timeout),
-            // Do not scale the timeout by the local health score. A batch of probes starts only if the score was good
-            // before the failure that triggered the batch.
+            // A roll call (a batch of probes after a failed probe) starts only if this agent was healthy until that
+            // failure. So ignore the local health score, which the failure may just have raised.
             ProbeKind::RollCall => interval,
         }
     }
 
-    /// Returns whether this kind of probe reads and updates the local health score (Lifeguard). Probes in a
-    /// simultaneous batch do not, because a single network fault would worsen the score once for each of them.
+    /// Returns whether this kind of probe reads and updates the local health score (Lifeguard). A roll call, which
+    /// probes many members at once, does not. One network fault would fail all of its probes, and be counted many
+    /// times.
     pub(super) fn uses_local_health(self) -> bool {
         !self.is_roll_call()
     }
@@ -52,8 +53,9 @@ impl ProbeKind {
         }
     }
 
-    /// Returns whether a failure of this probe is valid only if some other host has responded in the meantime. This
-    /// applies to probes in a simultaneous batch: if the whole batch goes unanswered, this agent is probably cut off.
+    /// Returns whether this kind of probe may lead to a suspicion only if another host has responded meanwhile. This
+    /// applies to a roll call, which probes many members at once. If none of them responds, the likely cause is that
+    /// this agent is cut off.
     pub(super) fn needs_contact(self) -> bool {
         self.is_roll_call()
     }
@@ -99,8 +101,8 @@ impl ProbeRound {
             || members.is_plausible_sender(&self.node, from)
     }
 
-    /// Returns whether the host has refused the TCP ping, so that the process has probably ended. A refusal proves
-    /// nothing if a firewall seems to block TCP.
+    /// Returns whether the host has refused the TCP ping, which means that the member's process has probably ended.
+    /// Returns false if a firewall seems to block TCP, because the refusal may then come from the firewall.
     pub(super) fn is_refused(&self, members: &Members) -> bool {
         self.tcp == Some(TcpPingResult::Refused)
             && !members.config().crash_patience.is_zero()

@@ -12,13 +12,15 @@ use std::time::Duration;
 /// period, it can take two failed probes to suspect a member.
 const STALL_COOLDOWN: u32 = 30;
 
-/// Initial and maximum timeout for retrying a failed probe after this process has stalled, in probe intervals. The
-/// timeout doubles with each further stall within [`STALL_COOLDOWN`]. It counts only time in which the process runs.
+/// Minimum and maximum timeout of a second probe, in probe intervals. After this process has stalled, a failed probe is
+/// repeated with this longer timeout. Each further stall within [`STALL_COOLDOWN`] doubles the timeout. Time during
+/// which the process is paused does not count.
 const MIN_RETRY_TIMEOUT: u32 = 10;
 const MAX_RETRY_TIMEOUT: u32 = 80;
 
-/// Cap on the probe interval when `STALL_COOLDOWN` and the retry timeouts are computed from it. With longer intervals,
-/// regular probes already outlast most stalls, so these times need not grow further.
+/// Longest probe interval that is used to compute the stall cooldown and the retry timeouts, which are multiples of the
+/// interval. A longer interval does not increase them further, because a regular probe then outlasts most stalls
+/// anyway.
 const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Additional evidence that this agent requires before it suspects a member whose probe has failed. It depends on the
@@ -27,9 +29,9 @@ const MAX_STALL_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum RequiredEvidence {
     /// This process has not stalled recently, so the failed probe is sufficient.
     None,
-    /// This process has stalled once, so a second, longer probe has to fail too. The second probe is skipped if all
-    /// requested nacks have arrived in time, which shows that other members are not slow. Without this shortcut, one
-    /// short pause of this agent would delay the detection of its ring neighbour's failure.
+    /// This process has stalled once, so other members may be slow too. A second, longer probe has to fail before the
+    /// member is suspected. If all nacks for the first probe arrived in time, the others are evidently not slow, and
+    /// the second probe is skipped. One short pause then does not delay failure detection.
     AfterOneStall,
     /// This process keeps stalling, so its host is probably overloaded. A second, longer probe always has to fail,
     /// because on such a host some members respond in time while others wait for seconds.

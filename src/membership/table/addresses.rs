@@ -44,8 +44,8 @@ pub(super) struct Addresses {
     pub(super) num_responsive_hosts: usize,
 }
 
-/// Maximum number of hosts to skip after a random starting point. Skipping a random number of hosts evens out the bias
-/// from unevenly spaced keys.
+/// Maximum number of hosts to skip when picking a random host. The pick starts at the first host after a random key,
+/// which favours hosts that follow a large gap in the key space. Skipping a random number of hosts reduces this bias.
 const MAX_SKIPPED_HOSTS: usize = 16;
 /// Number of low bits in an address key that distinguish the members on one host.
 const MEMBER_BITS: u32 = 32;

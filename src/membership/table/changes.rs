@@ -28,9 +28,9 @@ impl Members {
     pub(super) fn log_change(&mut self, name: &NodeName, before: Option<LoggedRow>) {
         let contact = self.contact();
         let is_unhealthy = self.awareness.score() >= Awareness::UNHEALTHY;
-        // If this agent is cut off or unhealthy, it may have declared healthy members failed. The local health score
-        // stays bad for a few seconds after the network recovers, so these members have time to refute before the
-        // failures are trusted.
+        // If this agent is cut off or unhealthy, it may have declared healthy members failed, so mark failures as
+        // doubtful. After the network recovers, the health score takes a few seconds to return to normal. This gives
+        // those members time to refute.
         let has_doubts = match self.num_active() {
             ..=1 => self.silence.is_some(),
             _ => is_unhealthy || contact != Contact::Connected,

@@ -29,17 +29,17 @@ impl Members {
     /// Records that another host has responded.
     pub(in crate::membership) fn record_contact(&mut self) {
         if self.silence.take().is_some() {
-            // Make a no-op change to a row, because the change log picks up the new connectivity only when a row
-            // changes.
+            // The change log reports connectivity only together with a changed row. Touch this agent's own row, so that
+            // the end of the isolation is reported.
             self.change_local_row(|_| ());
         }
     }
 
-    /// Records that `peer` has refused a TCP connection. A refusal proves that the peer's host is reachable. If the
-    /// peer was lost when this agent was cut off, the refusal therefore ends the isolation. Only a reconnect attempt
-    /// can reveal this, because failed members are not probed.
+    /// Records that `peer` has refused a reconnect attempt. The refusal shows that its host is reachable. If `peer` is
+    /// one of the members that failed when this agent was cut off, the network works again, and the isolation ends.
+    /// Probes could not reveal this, because failed members are not probed.
     ///
-    /// Other refusals prove nothing. They may come from this host itself, or from a host on the same side of the
+    /// Any other refusal is ignored. It may come from this host itself, or from a host on the same side of the
     /// partition.
     pub(crate) fn record_refusal(&mut self, peer: SocketAddr) {
         if peer.ip() != self.local_row().addr.ip()
@@ -49,8 +49,9 @@ impl Members {
         }
     }
 
-    /// Stops treating a reaped member as evidence that this agent is cut off, because an operator has confirmed with
-    /// `force-leave` that the member is gone.
+    /// Handles a `force-leave` of a member that has already been reaped. The loss of that member may have suggested
+    /// that this agent is cut off. The operator has confirmed that the member is really gone, so its loss no longer
+    /// counts.
     pub(in crate::membership) fn give_up_reaped_member(&mut self, name: &NodeName) {
         let was_awaited = self.silence.as_mut().is_some_and(|silence| silence.reaped.remove(name));
         if was_awaited && self.contact() == Contact::Connected {

@@ -59,8 +59,9 @@ impl Members {
         self.change_all_suspicions(&|suspicion| suspicion.extend_timeout(lateness, grace));
     }
 
-    /// Recomputes how many members could confirm a suspicion, and stores the number in all current suspicions. The
-    /// number is capped at `suspicion_mult`, so it changes only in small clusters.
+    /// Counts the members that could confirm a suspicion, and copies the count into all current suspicions. The count
+    /// is capped at `suspicion_mult`. In large clusters it therefore stays constant, and no suspicion has to be
+    /// updated.
     pub(in crate::membership) fn update_witnesses(&mut self) {
         let alive = self.num_active().saturating_sub(1 + self.index.suspects.len());
         let witnesses = alive.min(self.config.suspicion_mult as usize) as u32;
@@ -86,9 +87,9 @@ impl Members {
         });
     }
 
-    /// Returns the oldest entry in `set`, skipping this agent's own. After a leave, this agent is among the left
-    /// members, but its row is never removed. Its entry would stay due forever, and block the removal of all later
-    /// entries.
+    /// Returns the oldest entry in `set` that belongs to another member. After this agent has left, it appears among
+    /// the left members, but its own row is never removed. If its entry were not skipped, it would stay the oldest
+    /// forever, and no later entry would be removed.
     fn oldest_peer_entry<'a>(&self, set: &'a ByTime) -> Option<&'a (Moment, NodeName)> {
         set.iter().find(|(_, name)| *name != self.me)
     }
@@ -112,9 +113,9 @@ impl Members {
 
     /// Evicts one failed or left member to make room in the table. Returns `false` if there is none.
     ///
-    /// Members that have never responded to this agent are evicted first, so that forged members cannot displace real
-    /// ones. Otherwise the oldest member is evicted. To save time, the search covers only [`MAX_PER_TICK`] entries at
-    /// each end of the failed and left lists. Forged members are usually among the newest.
+    /// Prefers a member that has never responded to this agent, so that forged members cannot displace real ones. If
+    /// there is none, evicts the oldest member. To save time, only the [`MAX_PER_TICK`] oldest and newest entries of
+    /// each list are searched. The newest are included because forged members are usually among them.
     fn evict_tombstone(&mut self, now: Moment, effects: &mut Effects) -> bool {
         let is_unproven = |(_, name): &&(Moment, NodeName)| {
             *name != self.me && self.row(name).is_some_and(|row| !row.probes.has_responded())

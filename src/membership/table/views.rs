@@ -18,9 +18,9 @@ use std::time::Duration;
 /// Maximum number of members that `rows_at` and `random_responsive_rows` look up in the table.
 const MAX_CANDIDATES: usize = 16;
 
-/// Thresholds for suspecting a Sybil attack, which fills the table with forged members: the number of active members,
-/// and the number of active members per host that has responded. If both are exceeded, members that respond are probed
-/// more often.
+/// Thresholds for detecting a Sybil attack, in which the table is filled with forged members. An attack is suspected if
+/// there are more than 64 active members, and more than 8 of them for each host that has responded. Members that
+/// respond are then probed more often.
 const SYBIL_CHECK_MIN_MEMBERS: usize = 64;
 const SYBIL_MEMBERS_PER_HOST: usize = 8;
 
@@ -213,17 +213,18 @@ impl Members {
     /// Returns whether a response from the address `from` could have been sent by the member `node`. The result is
     /// false only if the address belongs to a different active member.
     ///
-    /// Unknown addresses are accepted, because a host can have several addresses. This agent's own address is accepted
-    /// too, because a relay can rewrite the source address.
+    /// An unknown address is accepted, because a host can have several addresses. This agent's own address is accepted
+    /// too, because a relay that forwards the datagram can replace its source address.
     pub(crate) fn is_plausible_sender(&self, node: &NodeName, from: SocketAddr) -> bool {
-        // Accept `node`'s own address even if another member is listed there too, because that member may be forged.
+        // An attacker can forge a second member at `node`'s address. That must not invalidate `node`'s responses, so
+        // its own address is always accepted.
         let is_at = |name| self.row_at(name, from).is_some();
         is_at(node) || is_at(&self.me) || self.active_row_at(from).is_none()
     }
 
-    /// Returns whether a message from the member `node` was relayed, which is assumed if the source address `from` is
-    /// on the host of a different member. An unknown address is assumed to belong to `node`, because a host can have
-    /// several addresses.
+    /// Returns whether a message from the member `node` seems to have been relayed by another member. This is assumed
+    /// if the source address `from` is on another member's host. An unknown address does not count as a relay, because
+    /// it may be a second address of `node`'s host.
     pub fn is_relayed(&self, node: &NodeName, from: SocketAddr) -> bool {
         let is_own = self.row(node).is_some_and(|row| row.addr.ip() == from.ip());
         !is_own && (self.active_row_at(from).is_some() || self.index.addresses.is_host_responsive(from))
@@ -249,8 +250,8 @@ impl Members {
         self.rings().num_without_tree_broadcast() == 0
     }
 
-    /// Returns the level that encodes the longest failure detection time of any active member. Longer times have lower
-    /// levels, and level 0 means that a member announces no detection time.
+    /// Returns the longest failure detection time that any active member announces, encoded as a level. A lower level
+    /// means a longer time. Level 0 stands for a member that announces no detection time.
     pub(in crate::membership) fn slowest_detection_level(&self) -> Option<usize> {
         self.index.detection_levels.iter().position(|members| *members > 0)
     }
@@ -260,8 +261,9 @@ impl Members {
         if self.all_support_tree_broadcast() {
             self.config.tree_suspicion_timeouts(self.num_active())
         } else {
-            // Some member does not support tree broadcast. This includes an agent of this program that is restarting,
-            // because it announces reduced protocol versions when it shuts down (see `announce_shutdown`).
+            // Some member does not support tree broadcast, so use memberlist's timeouts. They also apply while an agent
+            // of this program restarts, because it announces older protocol versions when it stops (see
+            // `announce_shutdown`).
             let (min, max) = self.config.suspicion_timeouts(self.num_active());
             (min.max(self.config.crash_patience), max)
         }
@@ -271,9 +273,9 @@ impl Members {
 
     /// Returns the next member to probe.
     ///
-    /// If an attacker has forged many members, real members would rarely be probed. When such an attack is suspected,
-    /// every second probe therefore goes to a member that has acked before or, less often, to one that has contacted
-    /// this agent.
+    /// If an attacker has forged many members, the real ones would rarely be probed. When such an attack is suspected,
+    /// every second probe is therefore reserved for members that are probably real. Most of these probes go to members
+    /// that have acked before, and the rest to members that have contacted this agent.
     pub fn next_to_probe(&mut self, rng: &mut Rng) -> Option<&Row> {
         if self.has_few_responsive_hosts() {
             let mut order = [AddressEvidence::Acked, AddressEvidence::Contacted];
@@ -316,9 +318,9 @@ impl Members {
             && self.num_responsive_hosts() * SYBIL_MEMBERS_PER_HOST < self.num_active()
     }
 
-    /// Returns whether most members were probably forged by an attacker. This is assumed if few hosts have responded,
-    /// and the suspected and failed members outnumber these hosts. Few responses alone are not enough, because they are
-    /// normal for an agent that has just joined a large cluster.
+    /// Returns whether most members were probably forged by an attacker. Two signs must both be present: few hosts have
+    /// responded, and there are more suspected and failed members than responding hosts. The first sign alone is normal
+    /// for an agent that has just joined a large cluster.
     pub fn is_sybil_attack_likely(&self) -> bool {
         let witnessed_failures = self.num_failed() - self.index.secondhand_failures;
         self.has_few_responsive_hosts()
@@ -331,9 +333,11 @@ impl Members {
         self.index.addresses.num_responsive_hosts
     }
 
-    /// Selects up to `k` different random members for which `is_eligible` returns true. Members that have acked a ping
-    /// are preferred, then members that have contacted this agent, each on a different host. A uniform choice could be
-    /// dominated by members that an attacker has forged or runs on a single host.
+    /// Selects up to `k` different random members for which `is_eligible` returns true.
+    ///
+    /// A uniform choice would mostly pick an attacker's members if the attacker has forged many, or runs many on one
+    /// host. This function therefore prefers members on different hosts that have acked a ping or, failing that, have
+    /// contacted this agent.
     pub fn random_peers(&self, k: usize, rng: &mut Rng, is_eligible: &dyn Fn(&Row) -> bool) -> Vec<&Row> {
         let mut chosen: Vec<&Row> = Vec::with_capacity(k);
         for _ in 0..k {
