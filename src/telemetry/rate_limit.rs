@@ -81,9 +81,9 @@ impl<P: Hash + Eq> RateLimit<P> {
         Some(LogPermit { suppressed: std::mem::take(&mut count.suppressed) })
     }
 
-    /// Starts a new interval, and removes the per-peer counters that are no longer needed. Only peers that were active
-    /// in the last interval and have unreported suppressed messages keep their counter. For inactive peers, the number
-    /// of suppressed messages is added to `others`, so that it is still reported.
+    /// Starts a new interval, and drops the per-peer counters that are no longer needed. A counter is kept if its peer
+    /// logged something in the last interval and still has suppressed messages to report. If a peer has gone quiet, its
+    /// count of suppressed messages moves to the shared counter `others`, so that it is still reported.
     fn begin_interval(&mut self) {
         let others = &mut self.others;
         others.passed = 0;
@@ -116,8 +116,8 @@ pub(super) struct TokenBucket {
 impl TokenBucket {
     pub(super) const FULL: TokenBucket = TokenBucket { tokens: MAX_TOKENS, minute: 0 };
 
-    /// Takes a token for one log line, and returns whether one was available. `unix` is the current time in seconds
-    /// since 1970. Setting the clock back delays the next refill by at most a minute.
+    /// Takes a token for one log line, and returns whether one was available. `unix` is the wall clock, in seconds
+    /// since 1970. If that clock is set back, the next refill is delayed by at most a minute.
     pub(super) fn try_take(&mut self, unix: u64) -> bool {
         let minute = unix / 60;
         let minutes =

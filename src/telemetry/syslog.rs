@@ -93,8 +93,8 @@ impl Socket {
             Socket::Datagram(socket) => socket.send(line.as_bytes())?,
             Socket::Stream(socket) => socket.write(line.as_bytes())?,
         };
-        // Treat a partial write as an error, so that the caller reconnects. On the same connection, the next line would
-        // be appended to the incomplete one.
+        // After a partial write, the next line on this connection would be appended to the incomplete one. Return an
+        // error, so that the caller reconnects.
         if sent == line.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
     }
 }

@@ -169,8 +169,8 @@ impl Writer {
                 .store_line(&record.args(format_args!("{dropped} log lines were dropped")).build(), at)
             {
                 Some(line) => self.write_log_line(at, &line),
-                // The log level or the rate limit suppressed the warning about dropped lines. Restore the count, so
-                // that a later warning can report it.
+                // The warning about dropped lines was itself suppressed, by the log level or the rate limit. Put the
+                // count back, so that a later warning reports these lines.
                 None => drop(self.lines.dropped.fetch_add(dropped, Ordering::Relaxed)),
             }
         }
