@@ -93,8 +93,8 @@ use std::time::Duration;
 use step::{ContestStage, StepContext};
 use voter::Voter;
 
-/// Maximum duration of a lease, even if failure detection is configured to be very slow. Voters ignore requests to hold
-/// a vote for longer than this duration plus [`MAX_STOP_TIME`].
+/// Maximum duration of a lease. The lease is derived from the probe interval, so it needs a cap in case that interval
+/// is very long. Voters ignore a request to hold their vote for longer than this cap plus [`MAX_STOP_TIME`].
 const MAX_LEASE: Duration = Duration::from_secs(30);
 
 /// Time for which a leader that withdraws from an election keeps retransmitting the release of its votes. The shutdown
@@ -110,8 +110,9 @@ type TableVersion = (u64, usize, usize);
 pub struct Elections {
     elections: Vec<Election>,
     voter: Voter,
-    /// Time for which a vote is valid after its request was sent. It is computed once, at startup, because the
-    /// cluster's failure detection time can change whenever a member restarts.
+    /// Time for which a vote is valid, counted from when the candidate sent its request. It is computed once at
+    /// startup. The value must not follow the cluster's failure detection time, which can change whenever a member
+    /// restarts.
     lease: Duration,
     /// Random id of this process. `None` until the process requests votes for the first time.
     process: Option<u64>,
@@ -233,7 +234,10 @@ impl Elections {
     }
 
     /// Advances all elections, and requests or releases votes. Returns whether [`Elections::election_results`] has
-    /// changed. Renewing a lease counts as a change only in an election with an address.
+    /// changed.
+    ///
+    /// A mere lease renewal is reported as a change only if the election has a floating address, whose lifetime must
+    /// then be extended too.
     pub fn tick(&mut self, members: &Members, now: Moment, rng: &mut Rng, effects: &mut Effects) -> bool {
         if now < self.next_deadline(members) {
             return false;

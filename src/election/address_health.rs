@@ -33,15 +33,15 @@ use std::time::Duration;
 
 /// Interval at which the leader asks the other candidates for the results of their ARP requests ([`ArpSummary`]s).
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a candidate's ARP results stay valid. The same limit applies to the leader's report that another host
-/// answers for the address.
+/// Time for which two kinds of reports stay valid: a candidate's ARP results, and the leader's report that a foreign
+/// host is using the floating address.
 const REPORT_LIFETIME: Duration = Duration::from_secs(4);
 /// Maximum gap between two ARP summaries from a candidate. After a longer gap, its reporting is considered interrupted.
 /// The value tolerates one lost message.
 const MAX_REPORT_GAP: Duration = Duration::from_millis(2500);
-/// Threshold for detecting a candidate that misses ARP replies. If its last reply is this much older than another
-/// candidate's, the leader forwards the other candidate's results to it. Smaller differences are normal, because
-/// candidates send their ARP requests at different times.
+/// Maximum normal gap between the last ARP replies that two candidates have received. Some gap is expected, because
+/// candidates send their ARP requests at different times. If a candidate lags further behind, the leader tells it that
+/// the other candidates still get replies.
 const MAX_ANSWER_LAG: Duration = Duration::from_secs(2);
 /// Time after a takeover during which a late ARP reply can still come from the previous leader.
 const TAKEOVER_MARGIN: Duration = Duration::from_secs(1);
@@ -53,9 +53,9 @@ struct Report {
     from: NodeName,
     /// Time at which the leader requested the report.
     sent: Moment,
-    /// Start of the current unbroken series of reports from this candidate. Unanswered ARP requests from before this
-    /// time are ignored, because the leader may just have been paused. How long a leader may pause is governed by
-    /// `stop_time` alone.
+    /// Time since which this candidate's reports have arrived without a gap. A gap may mean that the leader itself was
+    /// paused, so ARP requests that went unanswered before this time are ignored. A pause alone must not make the
+    /// leader step down; `stop_time` sets the limit for pauses.
     unbroken_since: Moment,
     summary: ArpSummary<Moment>,
 }
@@ -105,9 +105,9 @@ impl HeldSegment {
         })
     }
 
-    /// Returns the ARP results that the leader should forward to the candidate `name`, to show it that other candidates
-    /// get replies. Returns `None` unless another candidate's last reply is more than `MAX_ANSWER_LAG` newer than the
-    /// last reply to `name`, if there is one.
+    /// Returns another candidate's ARP results if they show that the candidate `name` is missing replies. That is the
+    /// case if `name` has had no reply at all, or if its last reply is more than `MAX_ANSWER_LAG` older than the other
+    /// candidate's. The leader forwards these results to `name`.
     fn summary_to_forward(&self, name: &NodeName) -> Option<&ArpSummary<Moment>> {
         let answered = self.reports.iter().map(|it| &it.summary).filter(|it| it.unanswered_since().is_none());
         let best = answered.max_by_key(|summary| summary.last_answered)?;
@@ -116,13 +116,15 @@ impl HeldSegment {
         (best.last_answered > expected).then_some(best)
     }
 
-    /// Returns whether the leader has to step down because its addresses no longer reply to ARP requests. This requires
-    /// another candidate that can lead, because an address that no member holds is unreachable too.
+    /// Returns whether the leader has to step down because its floating addresses no longer reply to ARP requests. It
+    /// steps down only if another candidate can take over. Without a successor, the addresses would stay unreachable
+    /// anyway.
     fn has_stopped_answering(&self, own: &Observation, group: &Electorate) -> bool {
         let Some(last_answer) = self.last_answer else { return false };
-        // Select the candidates whose unanswered ARP requests all came after this host's last known reply. This host
-        // must also have reread its own hardware addresses since those requests began. Otherwise, replies from a
-        // changed hardware address would be mistaken for missing replies.
+        // Select the candidates that have had no ARP reply since this host last answered anyone.
+        //
+        // This host's hardware address may have changed, and candidates do not count replies from an unknown one. So
+        // trust a report only if this host has reread its hardware addresses since the replies went missing.
         let accusers = self.unanswered_reports().filter(|report| {
             report
                 .summary
@@ -130,8 +132,8 @@ impl HeldSegment {
                 .is_some_and(|start| last_answer < start && start < own.summary.last_asked)
         });
         accusers.clone().any(|report| {
-            // Accept the role `standby` even without an offer to lead. A standby withdraws its offer when it gets no
-            // ARP replies, but it can still take over.
+            // Normally, a peer shows that it can lead by offering to do so. A standby stops offering when it gets no
+            // ARP replies, but it can still take over. So the role `standby` is sufficient too.
             let can_lead = group
                 .peer(&report.from)
                 .is_some_and(|peer| peer.record.offer.is_some() || peer.role == Role::Standby);
@@ -180,9 +182,11 @@ pub(super) struct AddressHealth {
 }
 
 impl AddressHealth {
-    /// Returns whether this member must not lead, because its floating addresses stopped answering ARP requests during
-    /// its last term. The ban is lifted while no leader is known. It applies again when a leader appears, because this
-    /// member may only have been cut off from that leader.
+    /// Returns whether this member is barred from leading, because its floating addresses stopped answering ARP
+    /// requests during its last term.
+    ///
+    /// The ban is suspended while no leader is known, so that some member can take the addresses. It is not cleared,
+    /// because a leader may still exist that this member temporarily cannot reach.
     pub(super) fn is_unreachable(&self) -> bool {
         self.has_given_up && !self.is_vacant
     }
@@ -214,9 +218,10 @@ impl AddressHealth {
             return None;
         }
         self.next_inquiry = ctx.now + INQUIRY_INTERVAL;
-        // Tell the candidates which hardware addresses belong to the leader. Include any that they have seen in this
-        // host's ARP replies, because Linux replies on every interface that receives a request, and some bonded
-        // interfaces reply with the address of one of their ports.
+        // Tell the candidates from which hardware addresses the leader's ARP replies come. These can differ from the
+        // interface's own address: Linux replies on every interface that receives the request, and a bond may reply
+        // with the address of one of its ports. So also list the addresses that candidates have seen in this host's
+        // replies.
         let mut hardware: Vec<HardwareAddress> = Vec::new();
         for (segment, own) in self.held_segments(candidacy) {
             hardware.push(own.summary.hardware);
@@ -264,8 +269,8 @@ impl AddressHealth {
         }
     }
 
-    /// Handles an ARP summary that the leader has forwarded. The summary shows that the address answers another
-    /// candidate, although this member has had no recent reply.
+    /// Records that a floating address is unreachable from this host only. The leader forwards another candidate's ARP
+    /// results when that candidate gets replies and this member does not.
     fn handle_forwarded_summary(&mut self, summary: &ArpSummary<u32>) {
         let is_new = !self.answer_only_others.contains(&summary.segment);
         if is_new && self.answer_only_others.len() < MAX_ADDRESSES {
@@ -285,7 +290,8 @@ impl AddressHealth {
     /// candidate, and whether a host other than the leader answers for an address.
     fn update(&mut self, candidacy: &Candidacy, group: &Electorate, now: Moment) {
         self.intruder.take_if(|(_, reported)| now >= *reported + REPORT_LIFETIME);
-        // If the whole agent was paused until the address expired, its ARP results are outdated and are ignored.
+        // The floating address may have expired while this agent was paused. Its ARP results then still say that it
+        // holds the address, so ignore them.
         let has_address = candidacy.address_expires.is_some_and(|expires| now < expires);
         let mut previous = std::mem::take(&mut self.segments);
         let mut foreign = Vec::new();
@@ -313,11 +319,12 @@ impl AddressHealth {
         let mut testable =
             candidacy.observations.iter().filter(|own| own.ability == ArpAbility::Possible).peekable();
         let is_answered = testable.peek().is_some() && testable.all(|own| own.is_answered);
-        // Let this member lead again once its ARP requests for the floating addresses are answered. Do the same if
-        // there are no ARP results, which happens after a config reload has changed the addresses.
+        // A member that stepped down because it was unreachable may lead again once it gets ARP replies from the
+        // floating addresses. It may also lead again after a config reload has changed the addresses, which leaves it
+        // without any ARP results.
         self.has_given_up &= !(is_answered || candidacy.observations.is_empty());
-        // Keep treating an address as unreachable from this host until an ARP reply arrives. This holds even before the
-        // first ARP request has been sent, because a takeover can happen that early.
+        // Keep an address marked as unreachable from this host until it answers an ARP request. Do not clear the mark
+        // just because no request has been sent yet: the leader could fail before the first one.
         self.answer_only_others.retain(|address| {
             let mut own = candidacy.observations.iter().filter(|own| own.addresses.contains(address));
             self.leader_digest == candidacy.address_digest && own.all(|own| own.lacks_answer())
@@ -356,8 +363,8 @@ impl AddressHealth {
             observations
                 .any(|own| own.addresses.contains(address) && own.summary.unanswered_since().is_some())
         };
-        // Warn only on a standby. The leader has separate warnings, and a former leader that stepped down over missing
-        // ARP replies already shows the role `failed`.
+        // Show this warning only on an ordinary standby. The leader has its own ARP warnings. A former leader that
+        // stepped down because it was unreachable already reports the problem through its role `failed`.
         if let Some(address) = self.answer_only_others.iter().find(is_lasting)
             && self.segments.is_empty()
             && !self.has_given_up

@@ -24,15 +24,16 @@ use std::time::Duration;
 /// Interval by which the candidates stagger their vote requests, so that they do not split the vote.
 const TURN_DELAY: Duration = Duration::from_millis(100);
 
-/// Extra delay before this member requests votes. The previous leader's votes may expire slightly later on other voters
-/// than on this member.
+/// Extra delay before this member requests votes. Each voter times its vote for the previous leader separately, so the
+/// other voters may become free slightly later than this member.
 const TURN_MARGIN: Duration = Duration::from_millis(5);
 
 /// Minimum time for which a candidate waits for a majority.
 const MIN_CANDIDACY_TIME: Duration = Duration::from_millis(250);
 
-/// Minimum time before this member yields again to a member with a higher priority. Without this limit, all members
-/// would keep yielding to a high-priority member that cannot win. The limit is reset when another member is elected.
+/// Minimum interval between two handovers to a member with a higher priority. That member may be unable to win the
+/// election. Without this limit, the others would then keep stepping down for it. The interval is reset when another
+/// member is elected.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Minimum time before a member with a failing health check yields again to a healthy candidate. It is shorter than
@@ -96,8 +97,9 @@ pub(super) struct Election {
     pub(super) warnings: Vec<String>,
     /// Whether this member may vote. It is false during the voting delay after the agent starts.
     can_vote: bool,
-    /// Whether this member has only reserved its vote for the leader, without granting it. This happens shortly after a
-    /// restart, if the leader asks for a longer hold time than this member uses itself.
+    /// Whether this member has reserved its vote for the leader, but may not grant it yet. After a restart, a member
+    /// must wait as long as the requested duration of the vote. If the leader requests long votes, that wait outlasts
+    /// this member's own startup delay.
     withholds_vote: bool,
     /// Earliest time of the next candidacy.
     next_try: Moment,
@@ -215,8 +217,9 @@ impl Election {
                 let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);
                 self.lease_until.max(Moment::from_start(removal))
             }
-            // End the term with the lease if there is no floating address, or if the group includes older agents. Older
-            // agents hold no votes, so another member may take over as soon as the lease ends.
+            // Without a floating address, the term ends with the lease. The same applies if the group includes older
+            // agents that cannot vote. They do not wait for votes to expire, so another member may take over as soon as
+            // the lease ends.
             TermLimit::Address | TermLimit::Lease => self.lease_until,
         }
     }
@@ -231,9 +234,8 @@ impl Election {
         configured_hold_time(&self.candidacy.rules, lease)
     }
 
-    /// Returns this member's offer to become the leader, which is sent to other candidates. Returns `None` if this
-    /// member is not ready. Also returns `None` if its ARP requests for the floating addresses go unanswered while
-    /// other candidates get replies.
+    /// Returns this member's offer to become the leader, which is sent to other candidates. A member makes no offer if
+    /// it is not ready to lead, or if ARP shows that only this member cannot reach the floating addresses.
     pub(super) fn leadership_offer(&self, now: Moment) -> Option<Offer> {
         let since = self.ready_since.filter(|_| self.can_vote && !self.address_health.is_passed_over())?;
         let is_steady =
@@ -250,8 +252,8 @@ impl Election {
     /// Returns the time at which a member that is not a candidate next tests whether it reaches a majority.
     pub(super) fn next_connectivity_test(&self, lease: Duration) -> Moment {
         let interval = self.reach.interval(self.candidacy.retest_from, lease, self.group_size(|_| true));
-        // Test more often if this member may replace the leader. The leader hands over only to a member that has
-        // reached a majority in every recent lease period.
+        // A member with a priority may take over from the current leader, but only after it has shown a stable
+        // connection to a majority. It must succeed at least once per lease, so test more often.
         self.last_requests + if self.may_replace_leader() { interval.min(lease / 3) } else { interval }
     }
 
@@ -259,8 +261,8 @@ impl Election {
     /// duration `hold`.
     pub(super) fn record_leader(&mut self, name: &NodeName, confirmed: Moment, hold: Duration) {
         let is_known = self.leader.as_ref().is_some_and(|(known, _)| known == name);
-        // Ignore a stale claim. A leader that was replaced while it was paused still sends a request with its old
-        // quorum time when it resumes.
+        // Ignore a stale claim to leadership. A leader may be paused, and replaced in the meantime. When it resumes, it
+        // still claims to lead, but its quorum is older than that of the new leader.
         if !is_known && self.confirmed > Some(confirmed) {
             return;
         }
@@ -306,9 +308,10 @@ impl Election {
         1 + self.group.voters().filter(responds).count()
     }
 
-    /// Returns whether this member's requests only test connectivity, instead of asking for votes. A candidate falls
-    /// back to testing if no majority responded in its last round. It may be able to send but not receive, and would
-    /// then keep tying up votes that other candidates need.
+    /// Returns whether this member's requests only test connectivity, instead of asking for votes.
+    ///
+    /// A candidate also just tests if no majority responded in its last round. Its network may be working in the
+    /// outgoing direction only. Real requests would then keep locking up votes that other candidates need.
     pub(super) fn is_testing_connectivity(&self, ctx: &StepContext<'_>) -> bool {
         self.stage == ContestStage::Standby
             || self.stage == ContestStage::Candidate
@@ -322,8 +325,9 @@ impl Election {
     /// A candidate needs a majority. A leader needs only half of the votes, which is enough to deny everyone else a
     /// majority. In a two-host election (`pair`), this member's own vote is enough.
     ///
-    /// A member that joins during the term cannot vote at first. As long as it responds, it does not count towards the
-    /// group size until its startup delay is over.
+    /// A newly started member cannot vote during its startup delay. If it joins during the term, it would raise the
+    /// quorum without adding a vote. It is therefore left out of the group size during that delay, as long as it
+    /// responds.
     pub(super) fn latest_quorum_time(&self, ctx: &StepContext<'_>) -> Option<Moment> {
         if self.is_pair() {
             return self.group.own_vote;
@@ -344,8 +348,9 @@ impl Election {
     /// Returns whether this member has a majority of real votes, which rules out another leader. Acks to pings do not
     /// count.
     fn has_majority_of_votes(&self, ctx: &StepContext<'_>) -> bool {
-        // Count the vote of an `isolated` peer only if the setting `voters` fixes the group size. Otherwise the peer
-        // may belong to a larger group, with a leader that this member's table does not list.
+        // A peer with the role `isolated` cannot reach a majority of the voters that it knows. It may know a larger
+        // group than this member does, and that group may already have a leader. So count its vote only if the setting
+        // `voters` fixes the group size.
         let is_sized = self.candidacy.rules.voters != Voters::Unset;
         let counts = |peer: &Peer| peer.can_vote && (is_sized || peer.role != Role::Isolated);
         !older_agents::has_candidate(&self.group)
@@ -414,8 +419,8 @@ impl Election {
 
     /// Returns the reason why this member must not be a candidate, if there is one.
     fn ineligibility_reason(&self, ctx: &StepContext<'_>, voter: &Voter) -> Option<Reason> {
-        // A leader that was killed and restarted has lost its votes, but may have left its service running. Wait until
-        // it has run its `stop` script, or until the script timeout has passed.
+        // If the previous leader was killed and restarted, its service may still be running. Do not take over until
+        // that member has run its `stop` script, or the script has timed out.
         let last_vote = voter.latest_vote(&self.candidacy.name).filter(|vote| vote.released.is_none());
         let is_restarted = |peer: &Peer| {
             last_vote.is_some_and(|vote| vote.holder == peer.name)
@@ -491,11 +496,11 @@ impl Election {
         self.candidacy.readiness == Readiness::LastResort || priority > self.candidacy.rules.priority
     }
 
-    /// Decides whether this member yields to another member that has offered to lead, and returns the reason if so.
-    /// After yielding, this member ignores further offers for some time.
+    /// Returns the reason for giving way to a better candidate, or `None` if this member keeps its place. After giving
+    /// way, this member ignores further offers to lead for some time.
     ///
-    /// If `must_be_steady` is set, the other member must have been healthy and connected for a while. This condition is
-    /// waived if this member's own health check fails.
+    /// If `must_be_steady` is set, the better candidate must have been healthy and connected for a while. A member
+    /// whose own health check fails does not insist on that.
     fn yield_to_better_offer(&mut self, ctx: &StepContext<'_>, must_be_steady: bool) -> Option<Reason> {
         let (reason, must_be_steady, interval) = if self.candidacy.readiness == Readiness::LastResort {
             (Reason::CheckNotPassing, false, LAST_RESORT_HANDOVER_INTERVAL)
@@ -527,8 +532,9 @@ impl Election {
         {
             return self.stage;
         }
-        // Yield if a better candidate has offered to lead. A named successor yields only to a candidate that has been
-        // healthy and connected for a while, because the previous leader deliberately skipped all others.
+        // Give way if a better candidate has offered to lead. If the previous leader named this member as its
+        // successor, ignore candidates that have only just become healthy or reachable. The previous leader skipped
+        // those on purpose.
         if self.yield_to_better_offer(ctx, self.is_successor).is_some() {
             return ContestStage::Standby;
         }
@@ -557,9 +563,10 @@ impl Election {
 
     /// Returns how long a candidate waits for votes before it gives up.
     ///
-    /// Normally, the timeout allows two round trips to distant voters, in case a competing candidate has to withdraw
-    /// first. If no majority responds at all, the timeout is shorter: this member may be unable to receive, and should
-    /// free the votes quickly. If the responses were only late, the next attempt uses the normal timeout again.
+    /// The normal timeout allows two round trips to distant voters, because a competing candidate may have to withdraw
+    /// first. The timeout is halved while no majority is responding. This member may then be unable to receive, and
+    /// should quickly free its votes for others. If the responses were merely late, the next attempt gets the normal
+    /// timeout.
     fn candidacy_time(&self, lease: Duration) -> Duration {
         MIN_CANDIDACY_TIME.max(if self.contact_since.is_some() { lease / 2 } else { lease / 4 })
     }

@@ -12,9 +12,9 @@ use std::time::Duration;
 /// Maximum value of the setting `stop_time`.
 pub const MAX_STOP_TIME: Duration = Duration::from_secs(120);
 
-/// Default [`VotingRules::spare_time`] for an election that has a floating address and no `stop` script. With the
-/// default lease, the leader keeps the address through a pause of 1.4 s, and a failover is still faster than with the
-/// default settings of VRRP.
+/// Default [`VotingRules::spare_time`] for an election that has a floating address and no `stop` script. The value is a
+/// compromise. With the default lease, the leader keeps its address if the voters pause for 1.4 s, yet failover is
+/// still faster than with VRRP's defaults.
 pub const DEFAULT_SPARE_TIME: Duration = Duration::from_millis(900);
 
 /// Maximum number of floating addresses in an election. The leader renews each of them several times per second.
@@ -56,9 +56,9 @@ pub struct VotingRules {
     pub priority: u32,
     /// Time that an unreachable leader is given to run its `stop` script before another member takes over.
     pub stop_time: Duration,
-    /// Extra time for which voters hold their votes after the lease, so that a short pause does not cost the leader its
-    /// floating address. It applies only if `stop_time` is not set. The resulting hold time is capped, so members can
-    /// safely use different values.
+    /// Extra time for which a vote stays reserved for the leader after its lease has ended. It lets the leader keep its
+    /// floating address if the votes are briefly delayed. Ignored if `stop_time` is set. Members can safely use
+    /// different values, because the total time is capped.
     pub spare_time: Duration,
     /// Maximum run time of each script.
     pub timeout: Duration,
@@ -78,7 +78,8 @@ pub enum TermLimit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfStalled {
     GiveUpVotes,
-    /// Keep renewing the votes, because this member's `stop` script must run before another member may lead.
+    /// Keep renewing the votes, so that no other member takes over. This member's service may still be running, and
+    /// the blocked thread cannot run the `stop` script.
     KeepVotes,
 }
 
@@ -122,8 +123,8 @@ impl Observation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArpEvidence {
     pub holder: Holder,
-    /// Time at which the other host's latest ARP packet arrived. The true time may be later, but never earlier. `None`
-    /// if no packet has arrived recently.
+    /// Earliest time at which the other host's latest ARP packet can have arrived; the exact time is unknown. `None` if
+    /// no packet has arrived recently.
     pub other_seen: Option<Moment>,
     /// Whether ARP requests arrive from a candidate with a lower hardware address than that of this host.
     pub other_goes_first: bool,
@@ -159,8 +160,8 @@ pub enum ArpAbility {
     /// The interface has no IP address to use as the sender. RFC 5227 forbids periodic ARP requests without a sender
     /// address.
     NoSource,
-    /// Same as `NoSource`, but causes no warning, because the operator has explicitly chosen this interface for the
-    /// floating address.
+    /// The interface has no IP address to send ARP requests from, as with `NoSource`. No warning is logged, because the
+    /// operator has explicitly chosen this interface for the floating address.
     Waived,
     /// The interface does not use ARP, like a tunnel.
     NoArp,
@@ -214,16 +215,17 @@ pub struct Candidacy {
     pub is_ending: bool,
     /// Checksum of the floating addresses, or 0 if there are none.
     pub address_digest: u32,
-    /// Time at which the floating address expires on this host. It is zero if the host does not hold the address, and
-    /// `None` if the election has no floating address.
+    /// Time at which the floating address expires on this host. `Some(Moment::ZERO)` if this host does not hold the
+    /// address, and `None` if the election has no floating address.
     pub address_expires: Option<Moment>,
     pub term_limit: TermLimit,
     pub if_stalled: IfStalled,
     pub readiness: Readiness,
     /// Role of this member based on the state of the election's scripts, without regard to the votes.
     pub role: Role,
-    /// Number of this member's latest term as leader whose `stop` script has finished. A leader that steps down keeps
-    /// renewing its votes until this number equals its current term.
+    /// Number of the latest term as leader for which this member has finished its `stop` script. When the leader steps
+    /// down, it keeps renewing its votes until this number reaches its current term. This keeps other members from
+    /// taking over while the script runs.
     pub finished_term: u32,
     /// Results of the ARP requests for the current floating addresses, one for each interface that this member has
     /// tested.
@@ -252,7 +254,8 @@ pub struct CandidacyDetails {
 /// Result of the test whether this member reaches a majority of the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TestedReach {
-    /// Time from which the result is valid: the [`Candidacy::retest_from`] value for which the test was run.
+    /// Value of [`Candidacy::retest_from`] when the test ran. It shows whether the result predates the latest request
+    /// for a new test.
     pub since: Moment,
     pub is_isolated: bool,
 }
@@ -265,43 +268,49 @@ pub struct ElectionResult {
     pub term: u32,
     /// Time for which a vote is valid after its request was sent.
     pub lease: Duration,
-    /// Time at which the current term ends (see [`TermLimit`]) and the `stop` script must start. Read the latest value
-    /// before acting on it: in an election without a floating address, `Scripts` is not notified of lease renewals.
+    /// Time at which this leader's term ends (see [`TermLimit`]) and its `stop` script must start.
+    ///
+    /// Each lease renewal moves this time. In an election without a floating address, `Scripts` is not notified of
+    /// renewals, so it must fetch the latest value before it runs the `stop` script.
     pub lease_until: Moment,
     /// Reason why this member is stepping down as the leader. It is set from the end of the term until the `stop`
     /// script has ended.
     pub resignation: Option<Reason>,
-    /// Time until which the votes rule out another leader. Whatever the leader sets up has to expire by then.
+    /// Time until which the voters will not vote for another member. The leader's floating address, and anything else
+    /// that it sets up, must expire by then.
     pub held_until: Moment,
     /// Number of times that a voter has responded again after an interruption, as when a partition heals.
     pub reunions: u32,
     /// Number of times that the other host of a two-host election (`pair`) was also a leader, and stepped down in
     /// favour of this member.
     pub former_rivals: u32,
-    /// Whether another member is known to be the leader. `Scripts` is notified of a change only if the election has a
-    /// floating address.
+    /// Whether another member is known to be the leader. A change of this field wakes `Scripts` only in an election
+    /// with a floating address.
     pub has_other_leader: bool,
     /// Whether this member leads a two-host election (`pair`) or is stepping down from it, and the other host has
     /// offered to lead.
     pub has_ready_partner: bool,
     /// Role to publish in the tag of the election.
     pub role: Role,
-    /// Whether this member grants votes. For a short time after its start, an agent does not vote. `role` alone cannot
-    /// show this, because `failed` and `maintenance` take precedence over `starting`.
+    /// Whether this member grants votes. An agent does not vote for a short time after its start. Its `role` is then
+    /// usually `starting`, but can also be `failed` or `maintenance`, so a separate flag is needed.
     pub grants_votes: bool,
     /// Result of the connectivity test. `None` while a requested test is still in progress.
     pub reach: Option<TestedReach>,
     /// Whether this member has stepped down because its floating addresses stopped answering the ARP requests of the
     /// other candidates.
     pub is_unreachable: bool,
-    /// Parameters for testing the leader's floating addresses. `None` in an election without an address. Except in a
-    /// pair, it is also `None` while there is no leader.
+    /// Parameters for testing the leader's floating addresses with ARP. `None` if the election has no floating address,
+    /// or no leader. A two-host election (`pair`) keeps testing without a leader, to find out whether the address is
+    /// free.
     pub arp_plan: Option<ArpPlan>,
 }
 
 impl ElectionResult {
-    /// Returns the result before the first step. A member with scripts begins as `changing`, so that no other member
-    /// takes over until its `stop` script has cleaned up after the agent's previous process.
+    /// Returns the initial result of an election.
+    ///
+    /// The agent's previous process may have been killed while it was the leader, so a member with scripts first runs
+    /// its `stop` script. It starts in the role `changing`, which keeps other members from taking over in the meantime.
     pub fn initial(name: Text, is_witness: bool) -> ElectionResult {
         let role = if is_witness { Role::Starting } else { Role::Changing };
         ElectionResult { name, role, ..Default::default() }

@@ -10,17 +10,17 @@ use std::time::Duration;
 /// lower priority.
 pub(super) const STEADY_TIME: Duration = Duration::from_secs(5);
 
-/// Returns how long the other candidates hold back after the previous leader has named a successor. The time covers one
-/// round trip: the leader's release message to the successor, and the successor's vote requests to the voters.
+/// Returns the head start of the successor that a leader names when it steps down. The other candidates wait this long
+/// before they request votes. That is enough for one network round trip to the successor.
 ///
-/// An offer to lead is ignored if its round trip took longer than this time. Such a distant member would always lose
-/// the race to a nearer candidate, which would then hand over to it again, in an endless loop.
+/// A member with a longer round trip is never chosen as the successor. A nearer candidate would win the election first,
+/// hand over to the distant member again, and so on forever.
 pub(super) fn successor_head_start(lease: Duration) -> Duration {
     lease / 4
 }
 
-/// Returns the value of a member's tag for an election, or `None` if the member is not a voter. A tag that holds the
-/// result of a health check with the same name as the election does not make the member a voter.
+/// Returns the value of the tag with which a member takes part in an election, or `None` if it does not take part.
+/// Health checks also publish tags, and a check may have the same name as the election. Such a tag is ignored.
 pub(super) fn voter_tag(row: &Row, election: &Text) -> Option<Text> {
     // Most members of a large cluster do not take part in the election. Search the raw bytes for its name first, which
     // is faster than decoding the tags.
@@ -89,8 +89,9 @@ impl Electorate {
             let published = ResultTag::parse_role(&voter_tag(row, election)?);
             let role = published.unwrap_or(Role::Witness);
             let has_failed = row.status() == Status::Failed;
-            // This process cannot tell whether a member that was already failed when first seen has been replaced.
-            // Assume that it has if the setting `voters` is set, because that setting fixes the group size anyway.
+            // A peer may already be failed when this process first sees it. It is then unknown whether another host has
+            // replaced it. If the setting `voters` is set, assume that it was replaced. This is safe, because the group
+            // size never drops below `voters`.
             let is_replaced = has_failed && candidacy.rules.voters != Voters::Unset;
             let new = PeerRecord { since: now, role_since: now, is_replaced, ..PeerRecord::default() };
             let mut record = self.peer(&row.name).map_or(new, |known| {
@@ -120,8 +121,8 @@ impl Electorate {
             let has_partner = self.peers.iter().any(|peer| !peer.has_failed);
             self.peers.iter_mut().for_each(|peer| peer.record.is_replaced = peer.has_failed && has_partner);
         }
-        // Detect failed voters that were replaced by a host with a different address. If as many voters are alive as
-        // configured, a failed voter counts as replaced once a new voter has joined after its failure.
+        // A failed voter may have been replaced by a new host at a different address. Assume so if a new voter has
+        // joined since the failure, and the configured number of voters is alive again.
         if candidacy.rules.voters.count().is_some_and(|voters| self.num_alive() >= voters) {
             let newest = self.voters().filter(|peer| !peer.has_failed).map(|peer| peer.record.since).max();
             for peer in self.peers.iter_mut().filter(|peer| peer.has_failed) {
@@ -159,8 +160,8 @@ impl Electorate {
         1 + self.voters().filter(|peer| !peer.has_failed).count()
     }
 
-    /// Returns the latest time T such that `needed` voters have each granted a request sent at T or later. Only this
-    /// member and the peers for which `counts` returns true are counted.
+    /// Returns how recent this member's quorum is. Takes the `needed` most recently requested votes, and returns the
+    /// time at which the oldest of them was requested. Votes of peers that `counts` rejects are ignored.
     pub(super) fn quorum_time(&self, needed: usize, counts: impl Fn(&Peer) -> bool) -> Option<Moment> {
         let others = self.voters().filter(|peer| counts(peer)).filter_map(|peer| peer.record.granted);
         let mut times: Vec<Moment> = others.chain(self.own_vote).collect();

@@ -15,8 +15,8 @@ use std::time::Duration;
 /// Maximum number of changes that are shown.
 const MAX_CHANGES: usize = 16;
 
-/// Minimum time without a leader that gets its own entry in the history. A shorter gap is recorded as part of the
-/// takeover that follows.
+/// Minimum duration of a period without a leader for it to be listed separately in the history. If a new leader appears
+/// sooner, the history shows only the takeover.
 const MIN_VACANCY: Duration = Duration::from_secs(5);
 
 /// Time after a former leader's last vote request during which its tags are read to find out why it stepped down.
@@ -74,8 +74,8 @@ struct Unsettled {
 pub(super) struct History {
     /// `None` before the first step.
     since: Option<Moment>,
-    /// Leader changes, oldest first. The list holds one more entry than is displayed. The spare entry is needed because
-    /// the newest entry, "no leader", is removed again if a new leader appears quickly.
+    /// Leader changes, oldest first. The list keeps one more entry than is displayed. A "no leader" entry is removed
+    /// again if a new leader appears quickly, and such a temporary entry must not evict an older one for good.
     changes: Vec<Change>,
     term: Option<Term>,
     /// Sender of the latest request that claims the leadership.
@@ -201,8 +201,8 @@ impl History {
         let Some(old) = self.term.replace(new) else {
             return self.add(ChangeKind::First(leader), ctx.now, candidacy, ctx);
         };
-        // If the term id is unchanged, the leader was in office the whole time, and this member merely missed its
-        // requests.
+        // The same term id means that the leader never changed. This member has only missed its vote requests for a
+        // while.
         let is_resumed = id.is_some() && id == old.id;
         let is_withdrawn = |it: &mut Change| {
             matches!(it.kind, ChangeKind::Vacancy(_)) && (is_resumed || ctx.now < it.at + MIN_VACANCY)

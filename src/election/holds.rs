@@ -38,7 +38,8 @@ use super::voter::MIN_STARTUP_VOTING_DELAY;
 use crate::model::Moment;
 use std::time::Duration;
 
-/// Minimum time for which the votes have to be held when the leader adds or renews an address.
+/// Minimum time for which the leader's votes must remain valid when it adds or renews a floating address. Linux can
+/// keep even an address with the shortest lifetime for this long.
 const ADDRESS_HOLD: Duration = MIN_ADDRESS_LIFETIME.saturating_add(ADDRESS_EXPIRY_DELAY);
 
 /// Preferred interval at which a leader with an address renews its votes.
@@ -74,9 +75,9 @@ impl Holds {
     /// Returns how long voters are asked to hold their votes in an election with a floating address. `expires` is the
     /// time at which the address expires, and `usual` is the normal hold time.
     ///
-    /// The address must never outlive the votes, but Linux enforces a minimum address lifetime. With a short lease, the
-    /// leader therefore needs a longer hold time to renew the address. It asks for one only when a renewal is due,
-    /// because longer holds slow down failover.
+    /// The address must expire before the votes do, and Linux does not accept very short address lifetimes. With a
+    /// short lease, the normal hold time is therefore too short for renewing the address. A longer hold time slows down
+    /// failover, so it is requested only when the address is about to expire.
     pub(super) fn hold_time_for_address(
         &self,
         usual: Duration,
@@ -97,8 +98,9 @@ impl Holds {
     }
 
     pub(super) fn record_request(&mut self, hold: Duration, lease: Duration, now: Moment) {
-        // If `stop_time` has been lowered, stop relying on votes that were granted for the old, longer hold time. A
-        // voter that restarts now waits only for the new hold time before it votes again.
+        // The operator may have lowered `stop_time`, which shortens the hold time. Earlier votes were granted for
+        // longer, but cannot be trusted for that long: a voter that restarts forgets its vote, and votes again after
+        // only the new hold time.
         self.until = self.until.min(now + hold.max(MIN_STARTUP_VOTING_DELAY));
         self.requests.retain(|(sent, _)| now.since(*sent) <= lease);
         self.requests.extend((!hold.is_zero()).then_some((now, now + hold)));
@@ -110,9 +112,9 @@ impl Holds {
         self.record_quorum(quorum_at, now);
     }
 
-    /// Extends the time for which the votes are held, because a quorum has granted requests sent at or after
-    /// `quorum_at`. Does nothing if the previous votes have already expired, because another member may have led in the
-    /// meantime.
+    /// Records that a quorum has renewed its votes for this leader, which extends the time until they expire.
+    /// `quorum_at` is the time at which the oldest of these votes was requested. Does nothing if the previous votes
+    /// have already expired, because another member may have led in the meantime.
     pub(super) fn record_quorum(&mut self, quorum_at: Option<Moment>, now: Moment) {
         let is_recorded = |at: &Moment| self.requests.first().is_some_and(|(sent, _)| sent <= at);
         let Some(at) = quorum_at.filter(is_recorded).filter(|_| now <= self.until) else { return };

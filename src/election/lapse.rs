@@ -1,4 +1,5 @@
-//! A *lapse*: the leader has lost its floating address by accident, and has added it again before another member led.
+//! Records *lapses*. In a lapse, the leader briefly loses its floating address by accident, and adds it again before
+//! any other member takes over.
 
 use crate::model::{Moment, format_duration};
 use std::fmt::{self, Display};

@@ -34,8 +34,9 @@ pub(super) fn may_lead_without_votes(peer: &Peer) -> bool {
     !peer.can_vote && peer.role.claims_leadership()
 }
 
-/// Returns whether a peer counts towards the majority in a group with older agents, whose ping acks stand in for votes.
-/// With such a majority, a candidate may announce in its tag that it is taking over.
+/// Returns whether a peer counts towards a candidate's majority in a group with older agents. Older agents cannot vote,
+/// so their acks to pings are counted as votes. Once a candidate has such a majority, it announces the takeover in its
+/// tag.
 pub(super) fn counts_for_claim(peer: &Peer) -> bool {
     !peer.has_failed && peer.role != Role::Isolated
 }
@@ -44,8 +45,8 @@ pub(super) fn counts_for_claim(peer: &Peer) -> bool {
 /// second leader there, so the candidate waits as long as another member may still be leading.
 pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepContext<'_>) -> ContestStage {
     let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
-    // When a partition heals, members are marked alive one by one. A member that responds but is still listed as failed
-    // may be the leader.
+    // Wait if a peer responds although the table still lists it as failed. A partition is then healing, and that peer
+    // may have been the leader on the other side.
     let has_returned = |peer: &Peer| peer.has_failed && ctx.is_within_lease(peer.record.responded);
     let is_vacant = group.leadership_claimants().next().is_none();
     match stage {
@@ -69,12 +70,12 @@ pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepC
     }
 }
 
-/// Returns how long a new leader waits between announcing the role `changing` and running the `start` script. In this
-/// time, an existing leader can ping all members and make itself known, even to members with outdated tables.
+/// Returns how long a new leader waits between announcing its takeover (role `changing`) and running the `start`
+/// script. The delay gives an existing leader time to ping all members and thereby make itself known.
 ///
-/// If a voter has failed, the wait also covers the rest of its lease, because it may be the old leader. A host that
-/// refuses all connections is declared failed after only `crash_patience`, but may keep leading until its lease ends.
-/// In earlier releases, the lease is three probe intervals.
+/// The delay is longer if a voter has failed, because that voter may be the old leader and may still be running. For
+/// example, a host whose firewall rejects all connections is declared failed after only `crash_patience`. It still acts
+/// as the leader until its lease ends, which takes three probe intervals in earlier releases.
 fn claim_delay(group: &Electorate, ctx: &StepContext<'_>) -> Duration {
     let config = ctx.members.config();
     let delay = CLAIM_DELAY + config.probe_interval / 4;
@@ -112,9 +113,10 @@ impl Pings {
         members: &Members,
     ) -> Option<(NodeName, Moment, bool)> {
         let (_, node, sent) = self.0.swap_remove(self.0.iter().position(|(known, ..)| *known == ack.seq_no)?);
-        // Do not count the ack as a vote if its sender has restarted, because it may now be voting for another
-        // candidate. A digest reveals the restart: only native agents send digests, and the table lists a native agent
-        // with HashiCorp's dialect only after that agent has stopped.
+        // An ack stands in for a vote only if its sender cannot cast real votes. The table may list a stopped agent of
+        // this implementation with HashiCorp's dialect, so that it looks like such a sender. If the ack contains a
+        // digest, which HashiCorp's agents never send, that agent has restarted. Do not count the ack, because the
+        // agent may be voting for another candidate.
         let is_outdated = |row: &Row| ack.digest.is_some() && !row.versions.supports_native_dialect();
         let counts = members.is_plausible_sender(&node, from) && !members.row(&node).is_some_and(is_outdated);
         Some((node, sent, counts))

@@ -22,17 +22,17 @@ use crate::model::{Moment, NodeName};
 use crate::wire::ballot::Precedence;
 use std::time::Duration;
 
-/// Maximum time for which a host assumes that the floating address is still free, after an ARP request went unanswered
-/// or the leader released its votes. Within this time, the host may take the address without the other host's vote.
-/// Later, the other host may already have taken it.
+/// Time for which this host trusts a sign that the floating address is free. Such a sign is an unanswered ARP request,
+/// or a handover from the previous leader. During this time, the host may take the address without the other host's
+/// vote. After it, the other host may have taken the address.
 const MAX_EVIDENCE_AGE: Duration = Duration::from_millis(500);
 
 /// Minimum time for which a candidate waits for the other host, which may have become a candidate at the same time.
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
 
-/// Head start for the host with the lower hardware address, when the two hosts see each other only through ARP. It
-/// keeps two hosts that boot together from both taking over. It must exceed the time that an agent needs from its first
-/// ARP request to a takeover.
+/// Head start of the host with the lower hardware address. If two hosts boot together and can exchange only ARP
+/// packets, both would find the floating address free and take it. So the host with the higher hardware address waits
+/// this long. The time must be enough for the other host to complete a takeover.
 const HEAD_START: Duration = Duration::from_secs(4);
 
 /// Time for which the other host must send ARP packets without responding to election messages before a firewall
@@ -125,13 +125,13 @@ impl Pair {
         if self.request.is_some() || !ctx.is_within_lease(group.own_vote) {
             return false;
         }
-        // After a handover, take over immediately. The previous leader removed the address before it released its
-        // votes, and may be unable to vote because it is shutting down.
+        // If the previous leader has just handed over to this host, take over without its vote. It has already removed
+        // the floating address, and it may be shutting down and unable to vote.
         if self.handed_over.is_some_and(|at| ctx.now < at + MAX_EVIDENCE_AGE) {
             return true;
         }
-        // Wait for one lease after becoming eligible. A host whose link or health check has just recovered may have
-        // been cut off, and needs time to receive the requests of an existing leader.
+        // Wait for one lease after this host becomes eligible to lead. If its link has only just come up, it does not
+        // know yet whether the other host is the leader. The wait gives that leader's vote requests time to arrive.
         let has_listened =
             self.eligible_since.is_some_and(|since| ctx.check_due_or_schedule(since + ctx.lease));
         let must_wait = candidacy.arp_evidence.other_goes_first
@@ -139,20 +139,21 @@ impl Pair {
             && !ctx.check_due_or_schedule(round_since + HEAD_START);
         let is_vacant = match candidacy.arp_evidence.holder {
             Holder::Nobody(tested) => ctx.now < tested + MAX_EVIDENCE_AGE,
-            // This host cannot probe the address with ARP, so assume that it is free only if the other host is silent.
-            // A host that responds but refuses to vote may have been given the address by another program.
+            // This host cannot check with ARP whether the floating address is in use. Assume that it is free only if
+            // the other host does not respond at all. If that host responds but withholds its vote, another program may
+            // have put the address there.
             Holder::Untestable => !has_recent_response(group, ctx),
             Holder::Untested | Holder::Other(_) => false,
         };
         has_listened && is_vacant && !must_wait && ctx.check_due_or_schedule(round_since + RESPONSE_TIME)
     }
 
-    /// Returns how long this leader waits before it steps down in favour of a second leader. Returns `None` if there is
-    /// no second leader, or if this one takes precedence.
+    /// Resolves a split brain in which both hosts are leaders. Returns how long this host waits before it steps down,
+    /// or `None` if it stays the leader.
     ///
-    /// The leader that stays has to announce the floating address again, because clients may have switched to the other
-    /// host. If the other host does not respond, this function requests the announcement. Otherwise `handle_release`
-    /// does.
+    /// Clients may have switched to the other host, so the remaining leader must announce the floating address again.
+    /// This function triggers the announcement if the other host is unreachable. If it is reachable, `handle_release`
+    /// triggers it when that host steps down.
     pub(super) fn time_until_yielding_to_second_leader(
         &self,
         candidacy: &Candidacy,
@@ -167,17 +168,17 @@ impl Pair {
         if answers && candidacy.arp_evidence.other_goes_first {
             return Some(ctx.lease / 2);
         }
-        // Remain the leader, and announce the address again if there is any sign of a second leader. Never yield to a
-        // host that sends vote requests but answers neither election messages nor ARP. That host probably cannot
-        // receive anything, so it could not serve clients.
+        // Stay the leader. If there is any sign of a second leader, announce the floating address again to win back the
+        // clients. If the other host sends vote requests but responds to nothing, not even ARP, it probably cannot
+        // receive packets. It could not serve clients, so never step down in its favour.
         if answers || self.other_leader().is_some() {
             group.request_address_announcement();
         }
         None
     }
 
-    /// Returns the second leader after it has stepped down, and forgets it so that it is reported only once. Call this
-    /// in every step, passing the stage from the start of the step.
+    /// Returns the other host if it was a second leader and has now stepped down. Each such case is returned only once.
+    /// Call this in every step of the election, with the `stage` that this member had before the step.
     pub(super) fn take_former_rival(
         &mut self,
         stage: ContestStage,
@@ -230,9 +231,9 @@ impl Pair {
     }
 }
 
-/// Returns whether this host must refuse to vote in a two-host election. It refuses if another program has put the
-/// floating address on this host, or if the agent has just started and not checked yet. The refusal forces the other
-/// host to probe the address with ARP before it takes over.
+/// Returns whether this host refuses to vote in a two-host election, because the floating address may already be on
+/// this host. Either another program has added it, or the agent has just started and not checked yet. Without this
+/// host's vote, the other host checks with ARP that the address is free before it takes over.
 pub(super) fn must_withhold_vote(candidacy: &Candidacy) -> bool {
     let reasons = [Reason::AgentStarted, Reason::Address(AddressObstacle::TakenByProgram)];
     candidacy.rules.voters == Voters::Pair && reasons.map(Readiness::Excluded).contains(&candidacy.readiness)

@@ -55,7 +55,8 @@ impl ReachTest {
         }
     }
 
-    /// Returns whether a majority has responded to the last test, and that test began at `retest_from` or later.
+    /// Returns whether the last connectivity test has succeeded and is recent enough. A test that began before
+    /// `retest_from` does not count.
     pub(super) fn is_settled(&self, retest_from: Moment) -> bool {
         self.result == Reach::Majority && self.open_since.is_none() && self.valid_from >= retest_from
     }

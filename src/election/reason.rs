@@ -23,9 +23,11 @@ pub enum Reason {
     NoOtherMember,
     /// This member is a witness, is in maintenance or leaving, or no longer has the election in its configuration.
     Excluded,
-    /// The `stop` script runs, because the previous process may have been killed while it was the leader.
+    /// The agent has just started and is running its `stop` script. This cleans up in case the previous process was
+    /// killed while it was the leader.
     AgentStarted,
-    /// The `stop` script runs, because a reload has turned a witness into a candidate.
+    /// A config reload has turned this member from a witness into a candidate. It runs its `stop` script before it may
+    /// lead.
     ConfigChanged,
     CheckNotPassing,
     WaitsForCheck,
@@ -43,11 +45,10 @@ pub enum Reason {
     /// The votes arrived so late that they would expire before the `start` script could run or the address could be
     /// added.
     LateVotes,
-    /// The kernel refused to add the floating address, for a reason that the checks before the candidacy
-    /// (`AddressObstacle`) do not detect.
+    /// The kernel refused to add the floating address, although the earlier checks found no `AddressObstacle`.
     AddressRefused,
-    /// The other candidates reach each other in the network of the floating addresses, but do not reach this member
-    /// there.
+    /// The other candidates get no ARP replies from this member's floating addresses, although they can reach each
+    /// other on that network.
     Unreachable,
     Address(AddressObstacle),
 }

@@ -32,15 +32,15 @@ fn choose_successor(
     ends_term: bool,
     must_be_steady: bool,
 ) -> Option<NodeName> {
-    // Include offers from the responses to slightly earlier vote requests, because the latest responses may still be in
-    // flight.
+    // Voters offer to lead in their responses to vote requests. The responses to the latest requests may still be in
+    // flight, so accept slightly older offers too.
     let since = asked.minus(election.result.lease / 3);
-    // A leader may name any successor, but a losing candidate names only one that outranks it. Otherwise two candidates
-    // that cannot win would name each other forever.
+    // A leader that steps down may name any successor. A candidate that has lost names only a successor with a higher
+    // priority. Otherwise two candidates that both cannot win would keep naming each other.
     let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);
     let best = election.group.highest_priority_offer(since, must_be_steady).filter(is_better);
-    // In a two-host election, name no successor if another program may have put the address on this host. A named
-    // successor would take the address without testing it with ARP first.
+    // In a two-host election, a named successor takes the floating address without first checking with ARP that it is
+    // free. So name no successor if another program may have put the address on this host.
     let successor =
         best.filter(|_| !pair::must_withhold_vote(&election.candidacy)).map(|(peer, _)| peer.name.clone());
     if ends_term {

@@ -1,14 +1,17 @@
-//! Handles a *stall*: the thread for scripts and addresses is blocked, while the election thread keeps running. Without
-//! this rule, the leader would keep renewing its votes, and no other member could take over the floating address.
+//! Handles a *stall*: the thread that runs scripts and renews floating addresses is blocked, but the election thread
+//! keeps running. The leader's address then expires. If the leader kept renewing its votes, no other member could take
+//! over the address.
 //!
 //! **The member stops renewing its votes if the script thread has not responded for one lease, and the address has been
-//! expired for at least as long. The member is not a candidate until the thread recovers.** A leader with a `stop`
-//! script keeps its votes, except in a pair, because two hosts would be active at once if another took over. Such a
-//! leader is merely no longer reported as the leader.
+//! expired for at least as long. The member is not a candidate until the thread recovers.**
+//!
+//! A leader with a `stop` script is an exception. It cannot stop its service, so a takeover would make two hosts active
+//! at once. It keeps its votes, but is no longer reported as the leader. This exception does not apply to two-host
+//! elections (`pair`).
 //!
 //! The term lasts until its votes expire, or until the other host of a pair takes over. If the thread recovers before
-//! that, the term continues. If it recovers later, the votes are released only after the thread has confirmed the end
-//! of the term, because the thread may still act on the last hold time that it read.
+//! that, the term continues. If it recovers later, it may still act as the leader based on outdated information. The
+//! votes are therefore released only after the thread has confirmed the end of the term.
 
 use super::contest::Election;
 use super::exchange::{IfStalled, Readiness};
@@ -16,9 +19,9 @@ use super::reason::Reason;
 use super::step::{ContestStage, StepContext};
 use crate::model::{Moment, Role};
 
-/// Stops this member from being a candidate if the thread that runs the scripts has been blocked for too long. A leader
-/// also gives up its votes if that is safe. `unanswered_since` is the time since which the thread has not acknowledged
-/// an election result.
+/// Withdraws this member as a candidate if the thread that runs the scripts has been blocked for too long. A leader
+/// also gives up its votes, unless its `stop` script must run first. `unanswered_since` is the time since which an
+/// election result has been waiting for that thread.
 pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ctx: &StepContext<'_>) {
     // This member's term is also over if another leader is known. In a two-host election, the other host can take over
     // alone before this member's lease has expired.

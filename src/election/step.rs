@@ -13,9 +13,9 @@ pub(super) enum ContestStage {
     /// The member requests no votes.
     Standby,
     Candidate,
-    /// This member has a majority, but a second leader is possible because some members do not support voting. This
-    /// member publishes the role `changing` in its tag, and waits for the tag to reach the others. The value is the
-    /// time of publication.
+    /// This member has a majority, but that does not rule out a second leader, because some members run agents that
+    /// cannot vote. So it announces the takeover in its tag (role `changing`), and waits for the tag to spread. The
+    /// value is the time of the announcement.
     Claiming(Option<Moment>),
     Leader,
     /// The leader's term has ended for the given reason. It keeps renewing its votes until its `stop` script has ended.
@@ -38,8 +38,8 @@ impl StepContext<'_> {
         self.check_due_or_await_step(time, Duration::ZERO)
     }
 
-    /// Returns whether `time` has passed. If not, schedules a wake-up no later than `time + patience`. The slack lets
-    /// routine messages be sent together with the next vote renewal, so that sender and receiver wake up less often.
+    /// Returns whether `time` has passed. If not, schedules a wake-up, which may be up to `patience` late. This slack
+    /// lets routine messages go out together with the next vote renewal, which saves wake-ups on both ends.
     pub(super) fn check_due_or_await_step(&self, time: Moment, patience: Duration) -> bool {
         if self.now < time {
             self.next.set(self.next.get().min(time + patience));

@@ -6,9 +6,11 @@ use crate::wire::ballot::{Ballot, BallotKind, Precedence};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Minimum time after startup during which the agent does not vote, so that any vote from before the restart can
-/// expire. The value is the default lease plus the default `stop_time`. It applies even if this agent's settings are
-/// shorter, because the vote may have gone to a candidate with the default settings.
+/// Minimum time after startup during which the agent does not vote. A restarted agent has forgotten its last vote, so
+/// it waits until that vote must have expired.
+///
+/// The value is the default lease plus the default `stop_time`. Shorter local settings do not reduce it, because the
+/// candidate that got the vote may use the defaults.
 pub(super) const MIN_STARTUP_VOTING_DELAY: Duration = Duration::from_secs(3);
 
 /// The most recent vote that this member has cast in an election.
@@ -22,8 +24,8 @@ pub(super) struct Vote {
     is_granted: bool,
     /// Set once the candidate has released the vote. The value determines how soon this member may become a candidate.
     pub(super) released: Option<Precedence>,
-    /// Expiry time of this vote at the moment when a config reload removed its election. `None` while the election is
-    /// configured.
+    /// Expiry time that this vote had when a config reload removed its election. Later renewals do not change the
+    /// value. `None` while the election is configured.
     retired: Option<Moment>,
 }
 
@@ -60,9 +62,11 @@ impl Voter {
         self.started + startup_voting_delay(hold)
     }
 
-    /// Returns the expiry time of a vote that is reserved for the leader but not yet granted. A restarted member only
-    /// reserves its vote until it has been running for the hold time that the leader requests. That time can exceed the
-    /// member's own startup delay, for example on a witness.
+    /// Returns the expiry time of this member's vote if the vote is only reserved for the leader, and not granted.
+    ///
+    /// After a restart, a member grants no vote until its uptime exceeds the requested duration of the vote. Until
+    /// then, it only reserves the vote. The leader may request a longer duration than this member would, so this state
+    /// can outlast the member's own startup delay.
     pub(super) fn reserved_until(&self, election: &Text) -> Option<Moment> {
         self.latest_vote(election).filter(|vote| !vote.is_granted).map(|vote| vote.until)
     }
@@ -81,11 +85,12 @@ impl Voter {
 
     /// Returns when this member's last vote in `election` expires.
     ///
-    /// If there is no such vote, the election may be an old one that a config reload has renamed. To avoid voting
-    /// twice, the votes in all removed elections are then used instead.
+    /// A config reload may have renamed the election, so this member may have voted in it under the old name. If there
+    /// is no vote under the current name, this function therefore returns the latest expiry of the votes in all removed
+    /// elections.
     fn last_vote_end(&self, election: &Text) -> Moment {
-        // Wait at most `MAX_STOP_TIME` longer for a vote in a removed election. This member keeps renewing such a vote
-        // while it still has that election's tag, so the wait could otherwise be endless.
+        // This member keeps renewing its vote in a removed election for as long as it has that election's tag. Cap the
+        // extra wait at `MAX_STOP_TIME`, because the vote might otherwise never expire.
         let retired = || {
             self.votes.values().filter_map(|vote| Some(vote.until.min(vote.retired? + MAX_STOP_TIME))).max()
         };
@@ -111,8 +116,9 @@ impl Voter {
         let is_bound = renewed.is_none() && now < self.last_vote_end(&request.election);
         let is_granted =
             renewed.is_some_and(|vote| vote.is_granted) || now >= self.startup_delay_end(hold.max(own_hold));
-        // An agent that has just started cannot vote yet, but it reserves its vote for the current leader. Without the
-        // reservation, a group of new members could elect a second leader as soon as they may vote.
+        // An agent that has just started may not vote yet. If the request comes from the current leader, the agent
+        // still reserves its vote for that leader. Otherwise several new members could form a majority as soon as they
+        // may vote, and elect a second leader.
         let is_from_leader = matches!(request.kind, BallotKind::Request { confirmed_ms: Some(_), .. });
         if hold.is_zero() || is_outdated || is_bound || !is_granted && !is_from_leader {
             return false;

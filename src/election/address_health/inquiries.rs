@@ -107,8 +107,8 @@ pub(in crate::election) fn handle_ballot(
             election.address_health.handle_summary(&ballot.from, sent, &summary);
             Vec::new()
         }
-        // The leader has forwarded another candidate's ARP results. This is safe to send to releases before 1.5.0: they
-        // accept a summary only if it carries their own process id, and this one carries the leader's.
+        // The leader has forwarded another candidate's ARP results. Releases before 1.5.0 do not expect such a message,
+        // but safely ignore it, because it carries the leader's process id instead of their own.
         BallotKind::ArpSummary { summary, .. } if election.leader(now) == Some(&ballot.from) => {
             election.address_health.handle_forwarded_summary(&summary);
             Vec::new()

@@ -85,8 +85,8 @@ impl Election {
         };
         let cause = match (reason, exclusion) {
             (Reason::Excluded | Reason::CheckNotPassing, Some(cause)) => cause.clone(),
-            // Either a shutdown or a reload has removed the election. The exact cause is unknown, because an election
-            // without an address or a script is removed before the script thread can report it.
+            // A shutdown or a config reload has removed the election. The script thread normally reports which of the
+            // two it was. An election without an address or a script is removed at once, before that report can arrive.
             (Reason::Excluded, None) if self.is_removed => Cause::Withdrawn,
             _ => Cause::Other(reason),
         };
