@@ -73,8 +73,8 @@ impl DatagramProtocol {
         }
     }
 
-    /// Returns this agent's advertised address at the time of the last incoming ping. Pings that arrive while the agent
-    /// is alone do not count. The result is thus an address at which the cluster has reached this agent.
+    /// Returns an address at which the cluster is known to have reached this agent: the address that it advertised when
+    /// it last received a ping. Pings that arrive while the agent is alone are ignored.
     pub fn last_pinged_address(&self) -> Option<SocketAddr> {
         self.reached_at
     }
@@ -185,14 +185,15 @@ impl DatagramProtocol {
         updates
     }
 
-    /// Stores a user event from a datagram if it is new, and decides whether to deliver it. The decision is made here,
-    /// because a sync could raise the minimum accepted Lamport time before the event thread sees the event.
+    /// Stores a user event from a datagram if it is new, and decides whether to deliver it. This decision cannot wait
+    /// for the event thread. A sync could raise the minimum accepted Lamport time in the meantime, and the event would
+    /// then be skipped as too old.
     ///
-    /// An event's timestamp may refer to a cluster clock that this agent does not have. The agent then requests a sync,
-    /// and stores the event without its timestamp, which receivers could not interpret without the clock.
-    ///
-    /// In two cases, such an event is dropped and left to the sync. A retransmitted event is dropped because it may be
-    /// very old. An event that looks outdated is dropped because its timestamp may later prove that it is new.
+    /// An event's timestamp may refer to a cluster clock that this agent does not have. The agent then requests a sync
+    /// to fetch the clock, and normally stores the event without the timestamp. In two cases, it drops the event
+    /// instead, and lets the sync deliver it:
+    /// * The event is a retransmission. Without the clock, the agent cannot rule out that it is very old.
+    /// * The event looks outdated. With the clock, its timestamp may show that it is new after all.
     fn store_event(
         &mut self,
         mut event: UserEvent,

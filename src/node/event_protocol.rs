@@ -206,9 +206,9 @@ impl EventProtocol {
         self.update_event_receivers();
     }
 
-    /// Leaves it to the script executor to mark user events as handled in the snapshot. This applies only to events
-    /// that match an event handler. If such an event were marked on delivery, a restart could lose it before its
-    /// handler runs.
+    /// Makes the script executor responsible for marking user events as handled in the snapshot, if they match an event
+    /// handler. By default, an event is marked as soon as it is delivered. If the agent then restarted before the
+    /// handler ran, the event would be lost.
     pub fn let_scripts_record_user_events(&mut self) {
         self.recorder = EventRecorder::Scripts;
     }
@@ -292,8 +292,8 @@ impl EventProtocol {
         claimant: Option<SocketAddr>,
         ctx: &mut EventContext,
     ) {
-        // Write the cluster record first. A snapshot that has members but no cluster record would be read as if an
-        // earlier release had written it.
+        // Write the cluster record before any member. Earlier releases write no such record, so a snapshot with members
+        // but without the record would be mistaken for one of theirs.
         self.record_cluster(ctx);
         ctx.output.snapshot_lines.push(Line::Completeness(ctx.members.completeness(ctx.now)));
         ctx.output.snapshot_lines.push(Line::Date(ctx.members.snapshot_time(ctx.now)));
@@ -382,7 +382,8 @@ impl EventProtocol {
         counters::USER_EVENTS.inc();
         metrics::USER_EVENTS_BY_NAME.inc(&event.name.to_lossy());
         let Coalesced { due, replaced } = self.user_coalescer.coalesce(event, ctx.now);
-        // Mark the events that coalescing has replaced as handled. Otherwise a sync after a restart would deliver them.
+        // Coalescing has dropped these events in favour of newer ones. Mark them as handled, so that they are not
+        // delivered when a sync brings them back after a restart.
         replaced.iter().for_each(|event| self.record_handled(event, ctx));
         for event in due {
             self.emit_user_event(event, ctx);
@@ -402,9 +403,9 @@ impl EventProtocol {
     }
 
     fn record_handled(&self, event: &UserEvent, ctx: &mut EventContext) {
-        // Write one snapshot line per event only if a handler or RPC stream receives user events. Without receivers, it
-        // is enough to mark everything up to this Lamport time as handled. A restart may then skip an event that was
-        // never delivered, but nobody would miss it.
+        // If a handler or RPC stream receives user events, record each event individually. Otherwise save space, and
+        // mark all events up to this Lamport time as handled. An older event that arrives after a restart is then
+        // skipped, which is harmless because nothing receives events.
         let line = if self.events.has_receivers() {
             Line::Handled(event.key())
         } else {
@@ -427,9 +428,9 @@ impl EventProtocol {
     ) -> Result<(), EventTooLarge> {
         let event = self.events.create_event(name, payload, coalesce, ctx.now)?;
         self.deliver_user_event(event.clone(), ctx);
-        // Skip the broadcast while this agent is alone. A member that joins a moment later could receive the queued
-        // broadcast before it has the clock needed to interpret the event's timestamp. A sync gives that member both
-        // the event and the clock.
+        // Do not broadcast while this agent is alone. The broadcast would stay queued and reach the next member that
+        // joins, possibly before that member has the cluster clock to interpret the event's timestamp. That member gets
+        // both the event and the clock through a sync instead.
         if ctx.members.num_active() > 1 {
             request_broadcast(event, ctx);
         }
@@ -489,8 +490,8 @@ fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
             Some(Line::Active(member.name.clone(), member.addr, description))
         }
         MemberEventKind::Leave | MemberEventKind::Failed => Some(Line::from_event(event)),
-        // A reap does not remove the member's address from the snapshot. If the member has been silent ever since this
-        // agent restarted, this host may be the one that is cut off, and needs the address to rejoin.
+        // Keep a reaped member's address in the snapshot. If this agent has not reached the member since its own
+        // restart, the fault may lie with this host's network. The agent then still needs the address to rejoin.
         MemberEventKind::Reap => None,
     };
     ctx.output.snapshot_lines.extend(line);

@@ -129,8 +129,8 @@ pub enum EventReply {
     Responded(Result<(), QueryError>),
     /// Responses of all members to a key command, or the reason why the query was not sent.
     Keys(Result<Box<KeyReport>, Problem>),
-    /// Each member's response to a query that is part of a key rotation. If the query was not sent, the reply is
-    /// [`EventReply::Keys`].
+    /// Responses of the individual members to one step of a key rotation. If the query for that step could not be sent,
+    /// [`EventReply::Keys`] reports the error instead.
     Rotation(RotationReport),
     Run(RunProgress),
     /// Result of starting a `serf jobs` or `serf version -all` request. The members' responses follow as

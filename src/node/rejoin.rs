@@ -41,9 +41,9 @@ pub enum NextAttempt {
 
 /// Returns the members to rejoin: those that were `alive` according to the snapshot.
 ///
-/// If all other members had left before this agent stopped, returns those members too, because they may be running
-/// again. This applies only to an encrypted cluster. Without a key, the agent could join a host that has moved to
-/// another cluster, and thereby merge the two clusters.
+/// If this agent was the last member of its cluster, the members that left before it are returned too, because they may
+/// be running again. Such a host may also have moved to another cluster, and joining it would merge the two clusters.
+/// Only an encryption key prevents that, so this fallback requires encryption.
 pub fn choose_former_members(
     mut alive: Vec<(NodeName, SocketAddr)>,
     members: &Members,
@@ -55,9 +55,9 @@ pub fn choose_former_members(
     alive
 }
 
-/// Returns whether `addr` belongs to this agent. After the host is renamed, the snapshot lists its old name at such an
-/// address, and the agent must not try to join itself. A loopback address with the agent's port also counts, because
-/// the agent may have listened on loopback before.
+/// Returns whether `addr` belongs to this agent, which must not try to join itself. Comparing names is not enough:
+/// after the host is renamed, the snapshot lists this agent under its old name. A loopback address with the agent's
+/// port also counts, because the agent may have listened on loopback before.
 fn is_own_address(addr: SocketAddr, own: SocketAddr) -> bool {
     let was_closed = addr.ip().is_loopback() && !own.ip().is_loopback() && addr.port() == own.port();
     addr == own || was_closed

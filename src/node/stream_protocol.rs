@@ -79,8 +79,8 @@ pub struct StreamProtocol {
     /// Whether this process has synced with another member yet. Before the first sync, the members restored from the
     /// snapshot may belong to a different cluster than the one that this agent is joining.
     has_synced: bool,
-    /// Member that has revealed in a sync that this agent was offline for a long time. For a few seconds, lists of
-    /// failed and left members are accepted only from that member.
+    /// Set when a sync reveals that this agent was offline for a long time. For a few seconds, the agent then accepts
+    /// lists of failed and left members only from the peer of that sync, because other lists may be stale.
     sole_source: Option<sole_source::SoleSource>,
     pub seeds: Seeds,
     /// Encryption keys of this member. `serf init` on a new host compares their checksum with that of its own keys.
@@ -203,9 +203,9 @@ impl StreamProtocol {
         }
     }
 
-    /// Handles a push/pull of another member. The received state is merged before the response is built, so that the
-    /// response refutes false information about this agent. The event history in the response does not include the
-    /// merged events.
+    /// Handles a push/pull that another member has started. The received rows are merged before the response is built,
+    /// so that the response can refute false claims about this agent. The received user events are merged later, so the
+    /// response does not contain them.
     fn handle_push_pull(
         &mut self,
         stream: StreamId,
@@ -223,8 +223,9 @@ impl StreamProtocol {
         let is_present = |row: &&PeerRow| matches!(row.state, PeerState::Alive | PeerState::Suspect);
         let supports_delta_sync =
             remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_delta_sync());
-        // A sender that includes cluster clocks supports event timestamps. With the setting `native_only`, however, a
-        // join request never includes clocks, so fall back to the protocol versions of the listed members.
+        // Find out whether the sender supports event timestamps. It does if it has sent cluster clocks. However, a
+        // sender with the setting `native_only` omits the clocks from its join request. So also assume support if all
+        // the members that it lists support timestamps.
         let supports_stamps = remote_state.event_history.cluster.is_some()
             || remote_state.rows.iter().filter(is_present).all(|row| row.versions.supports_stamps());
         let sync =
@@ -345,8 +346,9 @@ impl StreamProtocol {
             PendingSync::OpenPushPull { to, purpose } => {
                 let is_join = matches!(purpose, StreamPurpose::Join(_) | StreamPurpose::JoinAddress(_));
                 if is_join && to.dialect == Dialect::NativeWithoutStamps {
-                    // Send no user events with this join, because the wire format in use would strip their timestamps.
-                    // If the receiver turns out to support timestamps, a later sync sends it the events intact.
+                    // This join uses a wire format without event timestamps. Leave out the user events, so that the
+                    // receiver does not get them without their timestamps. If it supports timestamps, a later sync
+                    // sends it the complete events.
                     event_history.events.clear();
                 }
                 let state = match purpose {
@@ -370,8 +372,8 @@ impl StreamProtocol {
         ctx: &mut StreamContext,
     ) {
         let members = &ctx.table.members;
-        // A partial push/pull has `PARTIAL_PUSH_PULL_ROWS + 1` rows: the sender plus random members, which may include
-        // this agent. So the received state is certain to be complete only if it has fewer rows than that.
+        // A partial push/pull contains exactly `PARTIAL_PUSH_PULL_ROWS + 1` rows. With fewer rows, the peer has sent
+        // its whole table. If this agent's table is small too, both sides have exchanged everything.
         let is_complete = members.len() <= PARTIAL_PUSH_PULL_ROWS + 1 && num_rows <= PARTIAL_PUSH_PULL_ROWS;
         let Some(row) =
             members.active_row_at(peer).filter(|row| row.name != *members.local_name() && !is_complete)
@@ -383,8 +385,8 @@ impl StreamProtocol {
         let sync = if row.versions.supports_delta_sync() {
             PendingSync::DeltaSync { node, to, is_newcomer: was_alone }
         } else if was_alone {
-            // No further sync is needed. The peer does not support delta sync, so it has already sent its whole table.
-            // This agent was alone, so it has nothing more to send either.
+            // Nothing is left to exchange. A peer without delta sync always sends its whole table. This agent was
+            // alone, so its only row was already in the request.
             return;
         } else {
             PendingSync::OpenPushPull { to, purpose: StreamPurpose::PushPull(node) }
@@ -441,9 +443,9 @@ impl StreamProtocol {
                 log::info!(target: "serf", "{display_name} ({peer}) responds");
                 let was_alone = ctx.table.members.num_active() <= 1;
                 let num_rows = remote_state.rows.len();
-                // Only a lone agent checks whether it has just joined an unknown cluster. Other agents would get false
-                // positives: a seed behind NAT is contacted again and again, and its address never matches a known
-                // member.
+                // Check whether the seed belongs to an unknown cluster, but only if this agent was alone. The check
+                // compares addresses, so it fails for a seed behind NAT. An agent that is already in the cluster would
+                // mistake each contact with that seed for a new join.
                 let sync_reason = if was_alone {
                     self.classify_join(peer, &remote_state.rows, ctx)
                 } else {
@@ -454,8 +456,9 @@ impl StreamProtocol {
                 self.continue_with_delta_sync(peer, was_alone, num_rows, ctx);
                 self.push_pull_schedule.schedule_after_join(ctx.now, ctx.rng);
             }
-            // The pinged member had left the cluster. Its ack has no digest, which means that it no longer knows this
-            // agent and has moved to another cluster. Stop trying to reconnect to it.
+            // A member that had left has answered the ping. An agent adds a digest to its ack only if it knows the
+            // sender. This ack has none, so the member has forgotten this agent and moved to another cluster. Stop
+            // reconnecting to it.
             (
                 StreamPurpose::Reconnect { node, has_left: true, .. },
                 StreamMessage::Ack(Ack { digest: None, .. }),

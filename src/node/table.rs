@@ -14,9 +14,9 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::DerefMut;
 
-/// Maximum number of member events that wait for `EventProtocol`. The outbox only fills up if the host is overloaded,
-/// because the thread `serf-events` never blocks. The oldest events are then dropped and counted. The names and tags in
-/// the events share their memory with the table.
+/// Maximum number of member events that wait for `EventProtocol`. Above this limit, the oldest events are dropped and
+/// counted. That happens only on an overloaded host, because the thread that reads them (`serf-events`) never blocks.
+/// Each event takes little memory, because it shares the member's name and tags with the table.
 pub const MAX_WAITING_EVENTS: usize = 30_000;
 
 /// Maximum number of members whose snapshot entries wait for an update by `EventProtocol`. It is large enough for all
@@ -69,8 +69,8 @@ pub struct Table {
     pub broadcasts: BroadcastOutbox,
     /// Member events to deliver to event handlers, RPC streams and the log, oldest first.
     pub events: VecDeque<MemberEvent>,
-    /// Members whose snapshot entries are outdated because of a change that caused no member event. The change is
-    /// either to the record of a failure or leave, or to the Lamport time of the latest intent.
+    /// Members whose snapshot entries need an update although no member event has occurred. For example, the details of
+    /// a member's failure or leave have changed, or a newer join or leave intent has arrived.
     pub relisted: VecDeque<NodeName>,
     /// Address of another process that claims the name of this agent, if `EventProtocol` has not handled the conflict
     /// yet. Only the latest address is kept.

@@ -47,11 +47,11 @@ impl EventProtocol {
         self.handle_query(&query, ctx);
     }
 
-    /// Starts to reject queries that are older than `theirs`, another member's query clock. Then handles the queries
-    /// that were held back until now.
+    /// Sets the minimum Lamport time of accepted queries to `theirs`, the query clock of another member. Then handles
+    /// the queries that were held back while no minimum was known.
     ///
-    /// Only the first sync and joins (`is_joining`) have this effect. A join can raise the limit again because the
-    /// first sync may have been with an agent outside the cluster.
+    /// The minimum is set in the first sync. Only a join (`is_joining`) can raise it later. That is needed because the
+    /// first sync may have been with an agent that was not yet part of the cluster.
     pub(super) fn exclude_earlier_queries(
         &mut self,
         theirs: LamportTime,
@@ -61,8 +61,8 @@ impl EventProtocol {
         if self.admission.min_time.is_some() && !is_joining {
             return;
         }
-        // Cap the limit at the local clock, so that a forged value cannot block all queries. The cap does not affect a
-        // plausible value, because the local clock has already advanced to it.
+        // A forged, huge clock value would make this agent reject all queries, so cap the value at the local clock. A
+        // plausible value is not affected, because the local clock has already been advanced to it.
         let min_time = theirs.min(self.queries.lamport_time());
         self.admission.min_time = self.admission.min_time.max(Some(min_time));
         for (arrived, mut query) in std::mem::take(&mut self.admission.early) {

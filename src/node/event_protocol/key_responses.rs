@@ -32,8 +32,8 @@ impl KeyResponses {
     pub(super) fn add(&mut self, from: NodeName, payload: &[u8]) {
         match self {
             KeyResponses::Summary { report, expected } => {
-                // If the responder was not expected, add it to the total. Otherwise its response could hide that an
-                // expected member has not responded.
+                // Add an unexpected responder to the number of members. Otherwise its response would make up for a
+                // missing one, and the report would look complete.
                 if !expected.remove(&from) {
                     report.nodes += 1;
                 }

@@ -90,9 +90,9 @@ impl EventProtocol {
             .replies
             .extend(output.progress.into_iter().map(|report| (request_id, EventReply::Run(report))));
         for (to, query) in output.queries {
-            // Do not advance the query clock for `_serf_run`. This query is not broadcast, so only this agent's clock
-            // would move ahead. A new member that joins through this agent would adopt that clock as its minimum, and
-            // then drop the other members' queries as too old.
+            // Do not advance the query clock for `_serf_run`. That query is not broadcast, so this agent's clock would
+            // run ahead of all others. A member that joins through this agent rejects all queries older than this
+            // agent's clock, so it would drop the other members' new queries.
             if query.name != RUN_QUERY {
                 self.queries.witness_clock(query.ltime.next(), ctx.now);
             }

@@ -12,8 +12,8 @@ use crate::wire::message::{Message, Query, QueryResponse};
 /// Maximum number of concurrent `serf jobs` and `serf version -all` requests. Read-only clients are counted separately,
 /// so that they cannot lock out the other clients.
 const MAX_SURVEYS: usize = 8;
-/// Maximum size of a member's response with its job history, in bytes. It is twice the size limit of a history, because
-/// entries can grow after that limit was last enforced.
+/// Maximum size of a member's response with its job history, in bytes. A history can temporarily exceed its size limit,
+/// because its entries keep growing after it was trimmed. So twice that limit is accepted.
 const MAX_RESPONSE_BYTES: usize = 2 * MAX_HISTORY_BYTES;
 
 impl EventProtocol {

@@ -10,9 +10,9 @@ use crate::telemetry::{RateLimit, counters};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Delay between a member change and the next read of the Lamport clock for joins and leaves. The clock is read again
-/// because a join or leave intent may advance it just after the change. While changes keep arriving, the file is
-/// written at this interval.
+/// Delay after a member change until the Lamport clock for joins and leaves is saved again. A join or leave intent
+/// often advances that clock just after the change, without triggering a write of its own. If changes keep arriving,
+/// this is also the interval between writes.
 pub const UPDATE_DELAY: Duration = Duration::from_millis(200);
 /// Maximum total size of the lines that wait to be written, in bytes. The limit is reached only if the cluster changes
 /// faster than the disk can write.
@@ -87,8 +87,8 @@ impl SnapshotBuffer {
             retagged: BTreeSet::new(),
             tags_due: Moment::ZERO,
             unwritten_events: HandledEvents::default(),
-            // Start at zero, so that the first write includes a `handled-before` line. A file from an older release
-            // lacks that line, and its value was derived from `event-clock` when the file was loaded.
+            // Start at zero, so that the first write includes a `handled-before` line. If an older release wrote the
+            // file, the value exists only in memory so far: it was computed from the `event-clock` line during loading.
             written_floor: LamportTime::ZERO,
             unwritten_waiting: UnwrittenChanges::default(),
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
@@ -207,9 +207,9 @@ impl SnapshotBuffer {
 
     /// Removes and returns the lines for all changes since the last call.
     ///
-    /// The order of the lines keeps the file consistent even if a crash cuts the write short. An event that waits for a
-    /// handler is stored before the line that marks it as handled. The `event-clock` line advances only after the lines
-    /// for the handled events that it covers.
+    /// A crash can cut the write short, so the order of the lines matters. An event that is queued for a handler is
+    /// stored before it is marked as handled, so that it cannot get lost. Likewise, events are marked as handled before
+    /// the `event-clock` line moves past them.
     pub fn take_lines(&mut self, now: Moment) -> Vec<u8> {
         self.append_tags_if_due(now);
         self.append_date_if_due(now);
@@ -219,16 +219,17 @@ impl SnapshotBuffer {
         let waiting = self.unwritten_waiting.take_lines(&self.state.waiting);
         let has_lines =
             clocks != written || !waiting.is_empty() || !events.is_empty() || !self.lines.is_empty();
-        // The `event-clock` value depends on the cluster record, so rewrite it whenever that record changes. A
-        // compaction may have written a value that was computed from the old record.
+        // The value of the `event-clock` line is computed from the cluster record. If the record has changed, write the
+        // line again even if its value seems unchanged. A compaction may have stored a different value in the meantime,
+        // based on the old record.
         let repeats_event_clock = self.cluster_write == ClusterWrite::Required;
         let cluster = self.take_cluster_line(has_lines, now);
 
         let mut text = Vec::new();
         let mut written_query = written.query;
-        // Start with a `query-clock` line, which earlier releases need to recognize the file as a snapshot. Comments,
-        // `clock` and `leave` lines are not enough for them. After a leave, the file may have been emptied, so write
-        // the line again.
+        // Earlier releases do not recognize a file as a snapshot if it has only comments, `clock` and `leave` lines. So
+        // begin the first write with a `query-clock` line. Repeat it after a leave, because the file may have been
+        // emptied.
         if (has_lines || cluster.is_some()) && (!self.is_recognizable || self.state.has_left()) {
             text.extend(Line::Clock(ClockKind::Query, clocks.query).to_bytes());
             written_query = clocks.query;

@@ -71,10 +71,11 @@ pub(super) fn encode_completeness(completeness: Completeness) -> String {
     match completeness {
         Completeness::Unknown => format!("{FORGOT}{UNDATED}\n"),
         Completeness::KeptSince(date) => format!("{FORGOT}{}\n", to_millis(date)),
-        // Write two lines: `forgot` marks the member list as incomplete, and `complete` overrides that mark. If the
-        // second line is lost, the list is read as incomplete, which is the safe default. Without `forgot`, it would be
-        // read as complete. Release 1.3.0 understands only `forgot`, and its list is indeed incomplete, because it
-        // drops members whose dates seem too old.
+        // Write two lines: `forgot` marks the member list as incomplete, and `complete` overrides that mark. This has
+        // two advantages:
+        // * If a crash cuts off the second line, the list is read as incomplete, which is the safe assumption.
+        // * Release 1.3.0 understands only `forgot`, so it treats the list as incomplete. That is correct, because
+        //   1.3.0 drops members with old dates while loading the file.
         Completeness::Complete => format!("{FORGOT}{UNDATED}\n{COMPLETE}yes\n"),
     }
 }

@@ -19,8 +19,8 @@ pub struct SnapshotState {
     date: Option<Duration>,
     /// Whether the member list is complete. `None` until a line about this has been read or recorded.
     completeness: Option<Completeness>,
-    /// Whether the parser has seen a member line that no date line has followed yet. Only older releases omit the date
-    /// line, so if this flag is set at the end of the file, an older release wrote the file last.
+    /// Whether member lines have been read since the last date line. This release always writes a date line after
+    /// member lines. So if the flag is still set at the end of the file, an older release was the last to write to it.
     has_undated_members: bool,
     clocks: Clocks,
     /// `None` until a cluster line has been read or recorded.
@@ -103,8 +103,8 @@ impl SnapshotState {
             Line::Date(date) => {
                 self.has_undated_members = false;
                 self.date = Some(date);
-                // Assume that the member list is complete unless another line says otherwise. Release 1.3.0 writes date
-                // lines too, but records the completeness only when the list is incomplete.
+                // In a file with date lines, the member list is complete by default. This is needed for release 1.3.0,
+                // which writes a line about completeness only if the list is incomplete.
                 self.completeness.get_or_insert(Completeness::Complete);
             }
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,
@@ -143,8 +143,9 @@ impl SnapshotState {
     /// Applies a new change, and returns whether to append its line to the file. Returns false if the change is already
     /// recorded or outdated, or if the line cannot be encoded.
     ///
-    /// After a leave, changes of members and Lamport clocks are ignored. Handled events are still recorded if the agent
-    /// will rejoin, because handlers run until the process exits, and the next process must not repeat their events.
+    /// After a leave, changes of members and Lamport clocks are ignored. Event handlers keep running until the process
+    /// exits, however. If the agent will rejoin, their events are still recorded, so that the next process does not
+    /// deliver them again.
     pub fn record_change(&mut self, line: &Line) -> bool {
         if self.has_left_permanently() || !line.is_writable() {
             return false;
@@ -158,8 +159,9 @@ impl SnapshotState {
                 self.completeness.replace(*completeness) != Some(*completeness)
             }
             _ if self.left || self.members.lacks_room_for(line) => false,
-            // Advance the event clock indirectly, by marking all events up to `time` as handled. If the clock were
-            // ahead of the handled events, the next process would assume that an older release wrote the file.
+            // Do not set the event clock directly. Mark all events up to `time` as handled, which advances the clock
+            // too. The next process would take a clock that is ahead of the handled events as a sign that an older
+            // release wrote the file.
             Line::Clock(ClockKind::Event, time) => {
                 *time > self.clocks.event && self.handled.raise_floor(time.next())
             }

@@ -15,8 +15,8 @@ pub(super) struct StoredMembers {
     /// Members that are recorded as alive. The entries are boxed to save memory, because names often arrive in sorted
     /// order, which leaves the nodes of the B-tree half empty.
     alive: BTreeMap<NodeName, Box<AliveMember>>,
-    /// Members that have failed, left or been removed. If a member has been silent ever since this agent restarted, it
-    /// is listed both here and in `alive`, which keeps its address for a rejoin.
+    /// Members that have failed, left or been removed. A member that has never responded since this agent restarted is
+    /// listed here, but also stays in `alive`. This keeps its address available for a rejoin.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
 }
 
@@ -46,8 +46,9 @@ impl StoredMembers {
             Some((name.clone(), ActiveMember { member, ltime }))
         });
         let active = active.collect_map();
-        // Find the members that were assumed to have failed because they did not reappear after a restart. They are in
-        // both `alive` and `departed`, whereas a real failed or leave event removes a member from `alive`.
+        // Find the members that are only assumed to have failed, because they never responded after this agent
+        // restarted. Only these members are in both `alive` and `departed`; an observed failure or leave removes a
+        // member from `alive`.
         let assumed_failed = self.alive.keys().filter_map(|name| {
             let Departure { ltime, fate, .. } = &self.departed.get(name)?.departure;
             let member = fate.last_known().filter(|_| fate.is_assumed_failure())?.clone();
@@ -67,8 +68,8 @@ impl StoredMembers {
             Line::Alive(name, _) | Line::Active(name, ..) => {
                 self.alive.len() >= MAX_ACTIVE && !self.alive.contains_key(name)
             }
-            // Allow twice the limit. When a new departure evicts an old one from the table, the line for the new
-            // departure can be written before the `unlisted` line for the old one.
+            // The table holds at most `MAX_DEPARTURES` failed and left members, and evicts an old one to make room for
+            // a new one. The file may record the new member before the eviction, so allow twice that number here.
             Line::Departed(dated) => {
                 self.departed.len() >= 2 * MAX_DEPARTURES
                     && !self.departed.contains_key(&dated.departure.node)
@@ -125,7 +126,8 @@ impl StoredMembers {
         })
     }
 
-    /// Returns whether a line differs from the stored entry of an active member at most in its tags.
+    /// Returns whether `line` describes a member that is already stored as active, and changes nothing except perhaps
+    /// its tags.
     pub(super) fn changes_only_tags(&self, line: &Line) -> bool {
         let Line::Active(name, addr, new) = line else { return false };
         let stored = self.alive.get(name).filter(|stored| stored.addr == *addr);

@@ -3,8 +3,8 @@
 use crate::model::{EventKey, Footprint, HandlerKey, Protection, WaitingEvent};
 use std::collections::VecDeque;
 
-/// Maximum number of stored events. This is enough for four event handlers with full queues, even if no event is in
-/// more than one queue.
+/// Maximum number of stored events. This is enough for the full queues of four event handlers, even if each handler
+/// receives different events.
 pub(super) const MAX_STORED_EVENTS: usize = 4096;
 /// Maximum total memory size of the stored events, in bytes.
 pub const MAX_STORED_BYTES: usize = 4 * 1024 * 1024;
@@ -20,8 +20,8 @@ pub(super) enum Refusal {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
-    /// Key that identifies the event. The same event can arrive with different timestamps, and thus different keys. An
-    /// exact comparison still works, because only one of these copies is ever delivered.
+    /// Key that identifies the event. Copies of one event can arrive with different timestamps, which gives them
+    /// different keys. Only one copy is ever delivered, so comparing keys for equality is sufficient here.
     key: EventKey,
     waiting: WaitingEvent,
 }

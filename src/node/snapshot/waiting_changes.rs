@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 pub(super) struct UnwrittenChanges {
     /// Events that have to be appended.
     queued: BTreeSet<EventKey>,
-    /// Subset of `queued` that is known to be absent from the file. These events need no `dequeued` line. The set is
-    /// cleared when a compaction starts, because a compaction writes all events.
+    /// Events in `queued` that are certainly not in the file yet. When such an event leaves a handler's queue, no
+    /// `dequeued` line is needed to cancel it. A compaction writes all events to the file, so it clears this set.
     absent: BTreeSet<EventKey>,
     /// Pairs of an event and a handler for which a `dequeued` line has to be written.
     dequeued: Vec<(EventKey, HandlerKey)>,

@@ -30,8 +30,8 @@ pub(super) const PREFIXES: [&str; 4] = [WAITING, MORE, PROTECTED, DEQUEUED];
 
 /// Maximum number of bytes of an encoded event body on one line. The rest continues on `more` lines.
 const MAX_PART_BYTES: usize = 900;
-/// Maximum length of an encoded event body, in bytes. The factor 3 covers the handler keys, which grow most in the
-/// encoding: from 8 to 17 bytes.
+/// Maximum length of an encoded event body, in bytes. Encoding less than triples the size of an event. The worst case
+/// is a handler key, which grows from 8 to 17 bytes.
 const MAX_BODY_BYTES: usize = 3 * MAX_EVENT_BYTES;
 
 pub(super) fn encode_event(key: EventKey, waiting: &WaitingEvent, text: &mut Vec<u8>) {

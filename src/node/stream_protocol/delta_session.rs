@@ -3,11 +3,10 @@
 //!
 //! * The table is processed in steps, and unlocked in between. Rows that change in the meantime are found by the next
 //!   sync.
-//! * Only the names of the rows are collected. Each row is read from the table just before it is sent, and each
-//!   received chunk is merged immediately, so that an interrupted sync loses nothing.
-//! * If the other member sends an active row for a member that has failed or left according to this agent, this agent
-//!   responds with its version of the row. These rows are not part of the comparison, because they would differ
-//!   permanently.
+//! * A sync collects only the names of the rows to send, and reads each row from the table just before sending it.
+//! * Each received chunk is merged immediately, so an interrupted sync keeps its progress.
+//! * Rows of failed and left members are not compared, because they could differ between two tables forever. Instead,
+//!   if the peer sends such a member as active, this agent responds with its own row as a correction.
 
 use super::effects::StreamContext;
 use super::table_changes::{change_table, merge_in_chunks};
@@ -388,8 +387,9 @@ fn hash_events(history: &EventHistory) -> u64 {
             current_time = *ltime;
             hashes_at_current_time.clear();
         }
-        // Skip duplicate hashes. Two events hash equally if they differ only in timestamps that the sync omits. Earlier
-        // releases store such events only once, and their digest has to match this one.
+        // Two events can differ only in their timestamps. If this sync omits timestamps, they have the same hash.
+        // Earlier releases store them as one event, so count the hash only once to get the same digest as those
+        // releases.
         if !hashes_at_current_time.contains(&hash) {
             hashes_at_current_time.push(hash);
             digest ^= hash;

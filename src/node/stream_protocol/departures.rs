@@ -1,9 +1,11 @@
-//! Requests for the failures, leaves and prunes (*departures*) that this agent has not observed itself
-//! (`wire/departures.rs`, `membership/departures.rs`).
+//! Asks other members for the *departures* that this agent has missed: members that have failed, left or been pruned.
+//! See also `wire/departures.rs` and `membership/departures.rs`.
 //!
-//! A request is sent after the first sync, and after each join or reconnect. After this process was paused, every sync
-//! triggers a request until a member has replied. As long as the agent lists a failed or left member, a request is also
-//! sent with each delta sync, because an agent cannot tell whether it has missed a prune.
+//! A request is sent:
+//! * after the first sync, and after each join or reconnect;
+//! * with every sync after this process was paused, until a member has replied;
+//! * with every delta sync while the table contains a failed or left member. That member may have been pruned, and this
+//!   agent has no other way to notice a missed prune.
 
 use super::StreamProtocol;
 use super::effects::{DepartureFetch, StreamContext, StreamEffect, StreamId, StreamPurpose};
@@ -61,11 +63,11 @@ impl StreamProtocol {
     pub(super) fn compare_departures(&mut self, peer: &NodeName, ctx: &mut StreamContext) {
         let members = &ctx.table.members;
         let lists_departures = members.num_active() < members.len();
-        // Try to complete the list of failed and left members only if encryption is enabled. Key rotation is the only
-        // feature that needs the complete list.
+        // If this agent's list of failed and left members may have gaps, fetch the peer's list. Only key rotation needs
+        // a complete list, so skip this if encryption is disabled.
         let needs_copy = self.keyring.is_some() && members.completeness(ctx.now) != Completeness::Complete;
-        // Skip members that run release 1.3.0. That release forgets old pruned members, so its checksums would never
-        // match this agent's.
+        // Do not compare lists with release 1.3.0. It drops pruned members from its list after a while, so the two
+        // lists would never match.
         self.is_departure_request_due |=
             (lists_departures || needs_copy) && supports_complete_lists(peer, ctx);
         self.request_due_departures(Some(peer), ctx);
@@ -113,8 +115,8 @@ impl StreamProtocol {
             });
         });
         if has_learned {
-            // Other members may also lack the entries that were just merged. Schedule a request to another member,
-            // which prompts that member to fetch this agent's list in return.
+            // This agent has learned of new failures or leaves, which other members may have missed too. To spread
+            // them, schedule a request for another member's list. That member then fetches this agent's list in return.
             self.schedule_departure_request(ctx);
         }
         fetch.pages += 1;

@@ -121,8 +121,8 @@ impl PendingSync {
         match self {
             PendingSync::Respond { supports_stamps, .. } => *supports_stamps,
             PendingSync::RespondToHello { hello, .. } => hello.cluster.is_some(),
-            // Delta sync always uses the native wire format. Include timestamps only if the member supports the version
-            // of that format that has them.
+            // Delta sync uses the native wire format, which exists with and without timestamps. `Dialect::Native` is
+            // the version with timestamps.
             PendingSync::DeltaSync { to, .. } => to.dialect == Dialect::Native,
             PendingSync::OpenPushPull { to, .. } => to.dialect != Dialect::NativeWithoutStamps,
         }

@@ -43,25 +43,27 @@ impl From<SocketAddr> for JoinTarget {
 
 impl JoinTarget {
     /// Returns whether the target is this agent itself. `bound` and `advertised` are the agent's own addresses, and
-    /// `host_ips` are the IP addresses of its host. Only the target's primary address is checked: even if the fallback
-    /// address is this agent's, the primary address may belong to another agent.
+    /// `host_ips` are the IP addresses of its host.
+    ///
+    /// The target's fallback address is ignored. It may point to this agent while the primary address belongs to
+    /// another agent, which should still be joined.
     pub fn is_own(self, bound: SocketAddr, advertised: SocketAddr, host_ips: &[IpAddr]) -> bool {
         // Many hosts resolve their own name to a loopback address that no interface lists.
         let is_this_host = self.addr.ip().is_loopback() || host_ips.contains(&self.addr.ip());
         is_this_host && self.may_be_other_address_of(bound) || [bound, advertised].contains(&self.addr)
     }
 
-    /// Returns whether a target on this host may be another address of the agent that listens at `bound`. That is the
-    /// case if the ports match, and `bound` is either a wildcard address or of the other IP version. For example,
-    /// `localhost` usually resolves to both `127.0.0.1` and `::1`.
+    /// Returns whether this target, an address of the local host, probably refers to the agent that listens at `bound`.
+    /// The ports must match. In addition, either the agent listens on all addresses, or the target uses the other IP
+    /// version. The second case covers `localhost`, which usually resolves to both `127.0.0.1` and `::1`.
     pub fn may_be_other_address_of(self, bound: SocketAddr) -> bool {
         self.addr.port() == bound.port()
             && (bound.ip().is_unspecified() || self.addr.is_ipv6() != bound.is_ipv6())
     }
 
-    /// Returns the addresses to remember for this seed. Normally, these are the primary and the fallback address. If an
-    /// active member is known at one of them, the other is dropped. Otherwise this agent would keep looking for a seed
-    /// at the unused address forever.
+    /// Returns the addresses to remember for this seed: its primary and its fallback address. If a member is already
+    /// known to be active at one of the two, returns only that one. The other address is then a wrong guess, which this
+    /// agent would keep retrying forever.
     pub fn seed_addrs(self, members: &Members) -> Vec<SocketAddr> {
         let guesses: Vec<SocketAddr> = [self.addr].into_iter().chain(self.fallback).collect();
         match guesses.iter().find(|addr| members.active_row_at(**addr).is_some()) {

@@ -79,8 +79,8 @@ impl StreamProtocol {
             if join.origin == JoinOrigin::Agent {
                 ctx.table.members.join_error = join.summarise_errors().filter(|_| is_alone);
             }
-            // If the join reached only this agent's own address, it is reported as a success although the agent is
-            // still alone. Log the errors for the other addresses, because the caller will not see them.
+            // A seed list may include this agent's own address. If only that address responded, the join counts as
+            // successful, so the caller sees no errors. Log them here, because the agent is still alone.
             if let Some(errors) = join.errors_despite_success().filter(|_| is_alone) {
                 log::warn!(target: "serf", "This agent is still alone after its join: {errors}");
             }

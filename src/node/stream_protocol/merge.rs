@@ -33,8 +33,8 @@ impl StreamProtocol {
                 && self.user_events.cluster_attachment() == ClusterAttachment::Alone;
             let completeness = ctx.table.members.completeness(ctx.now);
             self.handle_peer_clocks(sender.map(|row| &row.node), &event_history, sync_reason, ctx);
-            // `handle_peer_clocks` may have marked the member list as incomplete. Undo that if two lone agents have
-            // just formed a new cluster, because this agent cannot have missed any failures or leaves in it.
+            // On entering a cluster, `handle_peer_clocks` notes that this agent may have missed earlier failures and
+            // leaves. If two lone agents have only just formed the cluster, there is nothing to miss, so undo that.
             if founds_cluster {
                 change_table(ctx, |members, _, effects| members.set_completeness(completeness, effects));
             }
@@ -50,9 +50,9 @@ impl StreamProtocol {
             change_table(ctx, |members, now, effects| members.merge_intents(intents, now, effects));
         });
         if !is_from_myself {
-            // Request the list of failed and left members, unless the push/pull was partial. A partial push/pull is
-            // followed by a delta sync, which sends this request itself, and can pick another member if the seed is
-            // overloaded by joins.
+            // Ask the peer for its failed and left members. Skip this if the push/pull contained only part of the
+            // table, because a delta sync then follows and sends the request. The delta sync can also go to another
+            // member, which spares a seed that is busy with many joins.
             if sender.is_none() || rows.len() <= PARTIAL_PUSH_PULL_ROWS {
                 self.request_due_departures(sender.map(|row| &row.node), ctx);
             }

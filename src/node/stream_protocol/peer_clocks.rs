@@ -13,9 +13,10 @@ use crate::wire::message::{EventHistory, PeerRow, PeerState};
 use std::net::SocketAddr;
 
 impl StreamProtocol {
-    /// Merges the cluster clocks of `sender` into those of this agent. If the clocks show that this host has moved to
-    /// another cluster, the members restored from the snapshot are dropped. If they show how long this agent was
-    /// stopped, that time is added to the ages of the restored members.
+    /// Merges the cluster clocks of `sender` into those of this agent, and corrects the members that were restored from
+    /// the snapshot:
+    /// * If the clocks show that this host has moved to another cluster, those members are dropped.
+    /// * If the clocks show how long this agent was stopped, that downtime is added to the ages of those members.
     ///
     /// Call this before the rows of the sync are merged, and before the response is built.
     pub(super) fn handle_peer_clocks(
@@ -25,14 +26,14 @@ impl StreamProtocol {
         sync_reason: SyncReason,
         ctx: &mut StreamContext,
     ) {
-        // Pick the row whose age determines since when this agent has been in the sender's cluster. Normally, that is
-        // the sender's row. On a reconnect, use this agent's own row: the agent has restarted, but the cluster has
-        // listed it all along, so it should deliver the events that were sent since its start.
+        // Estimate how long this agent has been in the sender's cluster, because it should deliver the user events from
+        // that period. Normally, this is how long it has known the sender. On a reconnect, the agent has restarted but
+        // never left the cluster. The period then begins at its start, which its own row records.
         let known =
             if sync_reason == SyncReason::Reconnect { Some(ctx.table.members.local_name()) } else { sender };
         let row = known.and_then(|name| ctx.table.members.row(name)).filter(|row| row.is_active());
-        // If a pending join has asked to replay past user events, replay them in any sync. Another member may start a
-        // sync before the response to the join arrives.
+        // A join can ask to replay past user events. While such a join is pending, apply that to every sync, because
+        // the events may arrive in another member's sync before the response to the join.
         let wants_replay = self.joins.values().any(|join| join.replay);
         let peer_clocks = PeerClocks {
             cluster: theirs.cluster.as_ref(),
@@ -48,8 +49,9 @@ impl StreamProtocol {
             if is_first && has_entered_cluster(attachment, &peer_clocks, comparison) {
                 return members.forget_previous_cluster(now, effects);
             }
-            // A lagging clock shows that the cluster kept running while this agent was stopped. Check for a lag in
-            // every sync, because the first peer may have been switched off for just as long as this agent.
+            // If this agent's cluster clock is behind the peer's, the difference is the time for which this agent was
+            // stopped. Check this in every sync, not just the first. The first peer may have been switched off too, so
+            // its clock may be just as far behind.
             if !comparison.lag.is_zero() {
                 members.age_restored_members(comparison.lag, now, effects);
                 self.is_departure_request_due = true;
@@ -58,8 +60,9 @@ impl StreamProtocol {
                 self.sole_source = sender.map(|name| SoleSource::new(name.clone(), now));
             }
             if !is_first && attachment == ClusterAttachment::Connected && comparison.has_changed_cluster {
-                // This agent has moved to another cluster, so it may have missed failures and leaves there. This
-                // happens when new hosts start together, and form their own cluster before they reach the existing one.
+                // This agent has switched to another cluster, and does not know which members failed or left there
+                // earlier. For example, new hosts that start together may form their own cluster before they reach the
+                // existing one.
                 members.mark_incomplete(now, effects);
             }
         });
@@ -87,9 +90,9 @@ impl StreamProtocol {
     ) -> SyncReason {
         let members = &ctx.table.members;
         let was_former = |addr: &SocketAddr| self.former_addrs.contains(addr);
-        // The cluster is also known if the response lists a member from the snapshot. This covers a seed that
-        // advertises a different address than the one that was contacted. The check is valid only while this agent is
-        // alone, because later the response may simply echo rows that this agent has sent.
+        // A seed may advertise a different address than the one that was contacted. So also recognize the cluster by
+        // any member in the response that is in this agent's snapshot. Do this only before the agent has met another
+        // member. Later, the response may contain such a member only because this agent has passed it on.
         let lists_former = || members.has_witnessed_nobody() && rows.iter().any(|row| was_former(&row.addr));
         if members.lists_address(peer) || was_former(&peer) || lists_former() {
             SyncReason::Other
@@ -106,8 +109,8 @@ fn has_entered_cluster(
     peer_clocks: &PeerClocks<'_>,
     comparison: ClockComparison,
 ) -> bool {
-    // A peer that has never met another member has no cluster that this agent could enter. Instead, that peer joins
-    // this agent's cluster, whichever side opened the connection.
+    // If the peer has never met another member, this agent has not moved to a new cluster. The peer is joining this
+    // agent's cluster instead, even if this agent opened the connection.
     let is_in_cluster =
         peer_clocks.cluster.is_none_or(|theirs| theirs.attachment != ClusterAttachment::Alone);
     let has_joined_stranger = peer_clocks.sync_reason == SyncReason::JoinOfStranger && is_in_cluster;

@@ -8,11 +8,12 @@ use std::time::Duration;
 /// were already in progress have ended.
 const SOLE_SOURCE_TIME: Duration = Duration::from_secs(5);
 
-/// The only member from which this agent temporarily accepts lists of failed and left members. It is the member whose
-/// sync has just revealed that this agent was offline for a long time.
+/// The only member from which this agent accepts lists of failed and left members for a few seconds. It is set when a
+/// sync with that member reveals that this agent was offline for a long time.
 ///
-/// Other members may have been offline too, so their lists may contain members that the cluster has long reaped. A new
-/// sync with this agent corrects such a list, but a sync that is already in progress could still deliver it.
+/// Other hosts may have been offline too, and may still list members that the cluster reaped long ago. From now on, a
+/// sync with this agent makes such a host drop those members first. However, a sync that began earlier could still
+/// deliver the stale list.
 #[derive(Debug)]
 pub(super) struct SoleSource {
     name: NodeName,
