@@ -52,9 +52,9 @@ pub struct MemberCoalescer {
 impl MemberCoalescer {
     /// Adds an event. Returns the events that have to be delivered at once.
     pub fn coalesce(&mut self, event: MemberEvent, now: Moment) -> Vec<MemberEvents> {
-        // The first event after startup, which is the agent's own join, is never delivered at once. Delaying it gives
-        // the agent time to discover the other members. Otherwise a handler that builds a server pool from
-        // `serf members` would write an empty pool.
+        // Never deliver the first event after startup at once. That event is the agent's own join, and the agent has
+        // not discovered the other members yet. A handler that builds a server pool from `serf members` would write an
+        // empty pool.
         let is_quiet = self.last_event.is_some_and(|last| now.since(last) >= QUIESCENT_PERIOD);
         self.last_event = Some(now);
         let is_due = is_quiet && self.pending.num_events() == 0 || event.is_drain();

@@ -53,8 +53,8 @@ use tree::{TreeChild, all_ring_members, split_range};
 
 /// Maximum time between the first receipt of a broadcast and its forwarding.
 pub const FORWARD_WINDOW: Duration = Duration::from_secs(2);
-/// Tree broadcast is used only if at least one in this many active members supports it. With fewer supporters, all
-/// broadcasts are gossiped.
+/// Threshold for using tree broadcast: at least one in five active members must support it. Otherwise all broadcasts
+/// are gossiped.
 const MAX_MEMBERS_PER_PARTICIPANT: usize = 5;
 /// Maximum ring size, including this agent, at which the origin of a broadcast sends it directly to every member
 /// instead of through a tree.
@@ -93,12 +93,12 @@ pub enum Delivery {
 }
 
 impl ReceivedPacket {
-    /// Returns whether the packet carries original broadcasts or retransmissions. Original broadcasts normally come
-    /// with a `Forward` instruction.
+    /// Returns whether the packet carries original broadcasts or retransmissions. Original broadcasts are recognised by
+    /// the `Forward` control message in the packet.
     ///
-    /// An agent that lists no other active member treats every packet as original. Such an agent may have restarted
-    /// while its peers still list it as stopped. The peers then send it new broadcasts directly, without a `Forward`
-    /// instruction. Real retransmissions reach such an agent only in the first moments after a crash.
+    /// There is one exception. Right after this agent restarts, its peers still list it as stopped, and send it
+    /// original broadcasts without `Forward`. So while this agent lists no other active member, every packet is treated
+    /// as original. That is wrong only in the first moments after a crash, when real retransmissions can still arrive.
     pub fn delivery(&self, members: &Members) -> Delivery {
         let is_broadcast = forward_range_end(&self.control_messages).is_some() || members.num_active() == 1;
         if is_broadcast { Delivery::Broadcast } else { Delivery::Repair }
@@ -158,8 +158,9 @@ impl Disseminator {
             .min(self.store.next_deadline())
     }
 
-    /// Returns whether a new broadcast would be held back and sent with a batch that is already scheduled. Always false
-    /// if some member does not support tree broadcast, because such members are sent their copies immediately.
+    /// Returns whether a batch of tree broadcasts is already scheduled, so that a new broadcast would wait for that
+    /// batch. Returns false if any member lacks support for tree broadcast, because new broadcasts go to such members
+    /// immediately.
     pub fn delays_new_broadcasts(&self, members: &Members) -> bool {
         self.pending_tree_broadcasts.len() > 0 && members.rings().num_without_tree_broadcast() == 0
     }
@@ -176,8 +177,8 @@ impl Disseminator {
         std::mem::take(&mut self.finished)
     }
 
-    /// Takes the Lamport clocks that another member has reported, if they were far ahead of this agent's clocks. The
-    /// caller uses them to advance the local clocks.
+    /// Returns and clears the Lamport clocks of a peer that is far ahead of this agent, if such a peer was seen. The
+    /// caller advances the local clocks to these values.
     pub fn take_clocks_ahead(&mut self) -> Option<EventHistory> {
         self.clocks_ahead.take()
     }
@@ -248,9 +249,10 @@ impl Disseminator {
             };
             let message = broadcast.message();
             let age = self.received_age((id, message), from, &packet.control_messages, ctx);
-            // After a pause of this process, the query may have waited in the socket buffer, so `age.total()` includes
-            // the whole pause. This can make a valid query look expired. Do not store such a query, so that a neighbour
-            // resends it with its exact age.
+            // If this process was just paused, it cannot tell how long a query sat in the socket buffer, so
+            // `age.total()` assumes the whole pause. A query that looks expired only for this reason may still be
+            // valid. Do not store it. A neighbour will then notice that the query is missing here, and resend it with
+            // its exact age.
             let is_uncertain = is_expired(message, age.total()) && !is_expired(message, age.when_sent);
             let is_new = if is_uncertain {
                 !self.store.contains(id, message)
@@ -293,9 +295,9 @@ impl Disseminator {
         let now = ctx.now;
         let has_lamport_time = store::lamport_time_of(message).is_some();
         if let Some(item) = self.store.get(id) {
-            // Events and queries are delivered only once. A duplicate membership message is processed again if it
-            // arrives at least `FORWARD_WINDOW` after the first copy, because the member's state may have changed since
-            // then.
+            // This is a duplicate. Duplicate events and queries are never processed. A duplicate membership message is
+            // processed if the first copy is at least `FORWARD_WINDOW` old, because the member's state may have changed
+            // in the meantime.
             return now.since(item.received_at) >= FORWARD_WINDOW && !has_lamport_time;
         }
         if self.store.contains(id, message) {
@@ -305,8 +307,8 @@ impl Disseminator {
         item.age = age;
         let ceiling = ctx.members.config().ceilings.max_lamport_time(now);
         if has_lamport_time && !self.store.is_plausible(message, ctx.clocks, ceiling) {
-            // The event or query is invalid or too old, so do not store or forward it. Return it anyway, so that the
-            // code for events and queries can reject it and report the reason.
+            // The event or query is invalid or too old, so do not store or forward it. Still pass it on to the local
+            // event or query handling, which rejects it and reports the reason.
             return true;
         }
         // When many members join, a push/pull can add a member to the table before its alive message arrives. Forward
@@ -340,8 +342,9 @@ impl Disseminator {
         }
         let ring_size = ctx.members.rings().len();
         if ring_size > 1 && ring_size >= 2 * self.last_ring_size {
-            // This agent has just joined, or a merge has doubled the size of the cluster. The agent has not received
-            // the earlier broadcasts, so exclude them from digest comparisons.
+            // The ring has at least doubled, so this agent has just joined, or two clusters have merged. This agent
+            // never received the earlier broadcasts of the new members. Exclude those broadcasts from digest
+            // comparisons.
             self.store.raise_digest_floor(ctx.clocks);
         }
         self.last_ring_size = ring_size;
@@ -398,8 +401,10 @@ impl Disseminator {
         }
     }
 
-    /// Marks a broadcast as valid, and schedules its transmission. If it arrived by tree broadcast, the caller must
-    /// forward it to a range of members on the hash ring. In that case, returns the end of the range.
+    /// Marks a broadcast as valid, and schedules its transmission.
+    ///
+    /// A broadcast that arrived by tree broadcast has to be forwarded to a range of members on the hash ring. The
+    /// caller does that, so this function returns the end of the range.
     #[must_use]
     fn accept_broadcast(&mut self, id: BroadcastId, ctx: &mut DisseminationContext) -> Option<u64> {
         let item = self.store.get_mut(id)?;
@@ -478,8 +483,8 @@ impl Disseminator {
         if let Some(ids) = self.pending_tree_broadcasts.take_if_due(now) {
             counters::TREE_BROADCASTS_STARTED.inc();
             self.start_tree_broadcast(&ids, ctx);
-            // Repair begins after the tree broadcast. Otherwise neighbours would request messages that are about to
-            // reach them.
+            // Start repair only after sending the tree broadcast. Repair announces the message ids to the neighbours,
+            // and an early announcement would make them request messages that are about to arrive anyway.
             for id in ids {
                 self.schedule_repair(id, ctx);
             }
@@ -528,8 +533,8 @@ fn fits_in_datagram(broadcast: &EncodedMessage, members: &Members) -> bool {
         <= datagram::max_broadcast_size(members.config().datagram_budget)
 }
 
-/// Encodes a new broadcast. If a user event is too large for a datagram, drops its timestamp to try to make it fit. An
-/// oversized event could spread only by push/pull.
+/// Encodes a new broadcast. If a user event is too large for a datagram, removes its timestamp to save a few bytes. An
+/// event that still does not fit can spread only by push/pull.
 fn encode_to_fit(message: Message, members: &Members) -> EncodedMessage {
     let broadcast = EncodedMessage::new(message);
     match broadcast.message() {

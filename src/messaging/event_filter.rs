@@ -68,8 +68,8 @@ impl EventFilter {
         }
     }
 
-    /// Returns whether the filter selects the `serf run` job with this name. Only a filter with exactly that name
-    /// matches, not a wildcard, so that a misspelled job name runs no script.
+    /// Returns whether the filter selects the `serf run` job with this name. The filter must name the job explicitly.
+    /// If wildcards matched, a misspelled job name would still run the catch-all handlers.
     pub fn matches_job(&self, name: &Text) -> bool {
         matches!(self, EventFilter::Query(Some(wanted)) if wanted == name)
     }

@@ -17,8 +17,8 @@ use std::time::Duration;
 /// Broadcasts that arrive in the meantime are sent together.
 const BURST_SPACING: Duration = Duration::from_millis(5);
 
-/// Factor by which the gossip interval is multiplied if gossip only supplements tree broadcast. The cost of gossip
-/// depends on the number of datagrams, and a longer interval packs more broadcasts into each one.
+/// Multiplier for the gossip interval when gossip is only a backup for tree broadcast. A longer interval packs more
+/// broadcasts into each datagram, and fewer datagrams make gossip cheaper.
 const SECONDARY_INTERVAL_FACTOR: u32 = 5;
 /// Maximum number of rounds on one gossip tick. In each round, a few members are sent one datagram each.
 const MAX_ROUNDS: usize = 8;
@@ -56,9 +56,9 @@ fn is_gossip_supplementary(members: &Members) -> bool {
     members.rings().num_without_tree_broadcast() == 0
 }
 
-/// Returns how many times each broadcast is gossiped. One round is enough if gossip is only a backup for tree
-/// broadcast. During a suspected Sybil attack, the full retransmit limit applies, because most copies go to forged
-/// members.
+/// Returns how many times each broadcast is gossiped. If gossip is only a backup for tree broadcast, one round is
+/// enough. The exception is a suspected Sybil attack: most copies then go to fake members and are lost, so the full
+/// retransmit limit applies.
 fn retransmit_limit(members: &Members) -> u32 {
     let config = members.config();
     let min_transmissions = config.gossip_nodes as u32;
@@ -80,8 +80,10 @@ impl Gossip {
         if is_gossip_supplementary(members) { gossip_interval(members) } else { Duration::ZERO }
     }
 
-    /// Queues a broadcast and schedules its first transmissions. A broadcast that is too large for a datagram is
-    /// dropped and reported as finished. It could never be sent, and in the queue it would hold up smaller broadcasts.
+    /// Queues a broadcast and schedules its first transmissions.
+    ///
+    /// A broadcast that is too large for a datagram could never be sent, and would block smaller broadcasts in the
+    /// queue. It is therefore dropped and reported as finished.
     pub fn push(
         &mut self,
         message: EncodedMessage,
@@ -178,8 +180,8 @@ impl Gossip {
     /// Selects a few random members, and prefers members that were not selected recently.
     fn select_targets<'a>(&mut self, members: &'a Members, now: Moment, rng: &mut Rng) -> Vec<&'a Row> {
         let num_targets = members.config().gossip_nodes;
-        // During a suspected Sybil attack, only the few members that respond to pings are known to be real. Allow
-        // recent targets to be picked again, so that all datagrams go to those members.
+        // Recent targets are normally skipped. In a Sybil attack, however, most members are fake, and skipping the few
+        // real ones would waste the datagrams. So allow repeats if such an attack is suspected.
         let allows_repeats = members.is_sybil_attack_likely();
         let mut targets = members.gossip_targets(num_targets, now, rng, |row| {
             allows_repeats || !self.recent_targets.contains(&row.name)
@@ -203,8 +205,8 @@ impl Gossip {
         }
         let dialect = members.least_compact_dialect();
         let limit = retransmit_limit(members);
-        // Passing `Moment::NEVER` excludes all queries that can expire. If this process is paused, the ping could be
-        // sent long after their timeout.
+        // Never piggyback a query that can expire. If this process is paused, the ping could go out long after the
+        // query's timeout. Passing `Moment::NEVER` as the send time makes the queue skip these queries.
         Some(self.queue.select_broadcasts(
             PIGGYBACK_ROOM,
             MAX_PIGGYBACKED,

@@ -13,15 +13,15 @@ pub const CONFLICT_QUERY: &str = "_serf_conflict";
 /// Name of the query that asks all members for an ack.
 pub const PING_QUERY: &str = "_serf_ping";
 
-/// Builds the response to `_serf_conflict`, which tells the sender who holds `name`. Returns `None` for this agent's
-/// own name.
+/// Builds the response to a `_serf_conflict` query, which asks which member holds `name`. The response is this agent's
+/// vote in a name conflict. Returns `None` for this agent's own name.
 ///
-/// If the holder might be an impostor, it is reported as failed, so that the response does not count as a vote for it.
-/// (HashiCorp agents ignore the status and only compare the address.) There are two such cases:
+/// If the listed member might be an impostor, this agent abstains by reporting the member as failed. (HashiCorp agents
+/// ignore that status, and only compare the address.) The member might be an impostor in two cases:
 ///
-/// * The holder has not acked this agent's last ping. Any process can claim the name of an unreachable member. A
-///   push/pull is no substitute for the ack, because any member at the same address could have responded to it.
-/// * The holder was added shortly after a member was evicted from the full table, and may have taken that member's
+/// * The member has not acked this agent's last ping. While a member is unreachable, any process can claim its name. A
+///   successful push/pull is not enough, because a different member at the same address could have responded.
+/// * The member was added shortly after the full table evicted another member. It may have taken the evicted member's
 ///   name.
 pub fn conflict_response(name: &Text, members: &Members) -> Option<Vec<u8>> {
     if name.as_bytes() == members.local_name().as_bytes() {

@@ -84,9 +84,10 @@ impl KeyChange {
         Some(read_key_request(payload).map(|request| KeyChange { step, request }))
     }
 
-    /// Applies the change to the keyring. A change that is part of a key rotation lists the keys that it expects, and
-    /// is refused if the keyring has any other key. Such a key may come from a newer rotation, which is about to remove
-    /// the key that the older rotation has installed.
+    /// Applies the change to the keyring.
+    ///
+    /// A step of a key rotation lists all keys that the rotation knows. If the keyring contains any other key, a newer
+    /// rotation may be running, and may be about to remove this rotation's key. The step is refused in that case.
     pub fn apply(&self, ring: &mut Keyring) -> Result<(), KeyError> {
         if let Some(known_keys) = &self.request.known_keys {
             for key in ring.keys() {
@@ -110,12 +111,12 @@ impl KeyChange {
 /// Maximum number of changes that [`KeyOrder`] stores.
 const MAX_ORDERED_CHANGES: usize = 64;
 
-/// Recent key changes, in the order of their queries. Changes can arrive out of order, and an older change must not
-/// undo a newer one. Otherwise this member could switch back to a key that the others have removed. The order is the
-/// same on all members, even for changes that were sent at the same time.
+/// Recent key changes, sorted in the same order on all members, even if they were sent at the same time. Used to reject
+/// a change that arrives late and would undo a newer one. For example, a late `use-key` could switch this member back
+/// to a key that the other members have removed.
 ///
-/// The order does not need to be persisted, because a restarted agent drops all queries that were sent before its first
-/// sync.
+/// The list is not persisted. A restarted agent drops all queries that were sent before its first sync, so old changes
+/// cannot reach it.
 #[derive(Debug, Default)]
 pub struct KeyOrder {
     /// For each change, its operation and a hash of its key. Only a hash is kept, so that a key does not stay in memory

@@ -97,15 +97,16 @@ impl VoteTally {
         (self.votes.get(&ours).copied().unwrap_or(0), self.votes.values().sum())
     }
 
-    /// Returns whether the agent at the address `ours` loses the name. Undecided voters count in that agent's favour.
-    /// If they were ignored, an attacker could forge a message that briefly makes all other voters undecided, and then
-    /// win with its own single vote.
+    /// Returns whether the agent at the address `ours` loses its name. Losing takes a majority of all voters, including
+    /// those that abstain. With a majority of only the votes cast, an attacker could forge messages that make all other
+    /// voters abstain, and then win with a single vote.
     fn is_lost_by(&self, ours: SocketAddr) -> bool {
         let (matching, responses) = self.count_votes(ours);
         let against = responses - matching;
         let lowest = self.votes.keys().next() == Some(&ours);
-        // On a tie, the agent with the lower address keeps the name (in Serf, both agents exit). On a tie of 1:1, both
-        // keep running, so that a single malicious member cannot stop every agent of a small cluster.
+        // On a tie, the agent with the lower address keeps the name (in Serf, both agents exit). A 1:1 tie is the
+        // exception: both agents keep running. Otherwise, in a small cluster, the vote of one malicious member would be
+        // enough to shut down an agent.
         let is_lost_tie = against == matching && against > 1 && !lowest;
         2 * against > self.voters || 2 * against == self.voters && is_lost_tie
     }
@@ -230,8 +231,8 @@ impl NameVote {
                  agent at {ours}"
             );
         } else if members.local_status() == LocalStatus::Alive {
-            // Report the rival address with the most votes as the winner. It may differ from the address that caused
-            // the vote.
+            // Report the competing address with the most votes as the winner. If several processes claim the name, the
+            // winner may differ from `claimant`, which triggered the vote.
             let others = tally.votes.iter().filter(|(addr, _)| **addr != ours);
             let theirs = others.max_by_key(|(_, votes)| **votes).map_or(claimant, |(addr, _)| *addr);
             return Some(NameLost { name: name.clone(), ours, theirs, matching, responses });
@@ -252,18 +253,19 @@ fn log_undecided(members: &Members, claimant: SocketAddr) {
 
 /// Maximum number of members that are asked which process holds the name.
 pub const MAX_VOTERS: usize = 16;
-/// A single voter can decide a name conflict only if it joined at most this long after this agent. A later member
-/// cannot know which process had the name first.
+/// Limit for name conflicts with only one voter. If that voter joined more than this long after this agent, its vote is
+/// not enough, because the voter cannot know which process had the name first.
 const MAX_VOTER_JOIN_DELAY: Duration = Duration::from_secs(60);
 /// Maximum number of voters if all members are on one host.
 const MAX_VOTERS_ON_ONE_HOST: usize = 3;
 
-/// Selects the members to ask, and returns them with the total number of voters. Each host has one vote, so an attacker
-/// gains no votes by running many members on one host. Members that have been in the table longest are preferred. If
-/// all members are on one host, up to three of them vote.
+/// Selects the voters for a name conflict. Returns the members to ask, and the total number of voters.
 ///
-/// Members that have never responded to a probe are not asked, because an attacker may have forged them. They still
-/// count as undecided voters, because a new agent has probed only a few of the real members.
+/// Each host gets one vote, so that an attacker gains nothing by running many members on one host. If all members are
+/// on one host, up to three of them vote. Long-standing members are preferred.
+///
+/// A member that has never responded to a probe may be forged, so it is not asked. It may also be a real member that
+/// this agent has not probed yet, so it is still included in the total.
 fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
     // Include members that have recently failed or left. Otherwise an attacker could report all other members as
     // failed, and become the only voter.
@@ -281,8 +283,9 @@ fn select_voters(members: &Members, now: Moment) -> (Vec<NodeName>, u32) {
     voters.truncate(MAX_VOTERS);
     let mut count = voters.len();
     if let [voter] = voters[..] {
-        // A single voter could be an attacker that joined while this agent was alone, or that waited until all other
-        // members were down. If either is possible, count one extra voter, so that one vote is not a majority.
+        // The only voter could be an attacker. It may have joined while this agent was alone, or waited until all other
+        // members were down. If either is possible, add one to the number of voters, so that its vote is not a
+        // majority.
         let came_later = voter.known_since > members.local_row().known_since + MAX_VOTER_JOIN_DELAY;
         let was_known =
             |row: &Row| is_recent(&row) || row.state_since > row.known_since + MAX_VOTER_JOIN_DELAY;

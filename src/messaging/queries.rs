@@ -53,11 +53,12 @@ const TIMEOUT_MULT: u32 = 16;
 pub const MAX_RELAY_FACTOR: u8 = 5;
 /// Maximum timeout of a query. Longer ones are reduced.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Maximum number of queries per second from one source whose responses are also sent through relays. Without this
-/// limit, an attacker could flood an agent with responses by forging queries from that agent.
+/// Maximum number of queries per second and sender for which this agent uses relays to respond. Each relay adds a copy
+/// of the response. Without a limit, an attacker could forge queries in a victim's name, and flood the victim with
+/// responses.
 const MAX_RELAYED_QUERIES_PER_SECOND: u32 = 16;
-/// Maximum number of responses per [`CLAIMANT_INTERVAL`] to a claimant: an agent that is not a member, because another
-/// member already has its name.
+/// Maximum number of responses per [`CLAIMANT_INTERVAL`] to a claimant. A claimant is an agent that uses the name of an
+/// existing member, and is therefore not in the membership table.
 const MAX_CLAIMANT_RESPONSES: u32 = 2;
 const CLAIMANT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -88,8 +89,8 @@ pub struct Queries {
     /// Filters that were compiled in advance, see [`Queries::compile_filters`].
     compiled_filters: Option<(Vec<QueryFilter>, Result<CompiledFilters, BadExpression>)>,
     limits: QueryLimits,
-    /// Rate limit for responses to agents that claim the name of another member. It keeps an attacker from using forged
-    /// claims to amplify traffic.
+    /// Rate limit for responses to agents that claim the name of another member. These agents are not members, so their
+    /// addresses are unverified. Without a limit, an attacker could use the responses for traffic amplification.
     claimants: RateLimit<SocketAddr>,
     /// Rate limit for relayed responses.
     relayed: RateLimit<SocketAddr>,
@@ -130,8 +131,8 @@ impl Queries {
 
     /// Updates the Lamport clock with the clock of another member.
     pub fn witness_clock(&mut self, theirs: LamportTime, now: Moment) {
-        // `theirs` is the time of the member's next query, so witness the time before it. Implausibly high times are
-        // ignored.
+        // `theirs` is the Lamport time that the peer will give its next query, so the last time it has used is one
+        // lower. `witness` rejects implausibly high times, and that error can be ignored.
         let _ = self.clock.witness(theirs.previous(), now);
     }
 
@@ -409,7 +410,7 @@ impl Queries {
             return Ok(Some(response));
         }
         let Some(versions) = source_versions else {
-            // Responses are sent only to addresses of members. The source address of a query can be forged.
+            // The query's source address may be forged, so refuse to respond unless it is the address of a member.
             counters::REFUSED_UNKNOWN_SENDER.inc();
             return Err(QueryError::SourceGone);
         };
@@ -448,8 +449,8 @@ fn fits_in_datagram(response: &QueryResponse, versions: &Versions, budget: usize
 /// source, returns the response.
 pub fn relay_response(msg: Relay, members: &Members, effects: &mut Effects) -> Option<QueryResponse> {
     if msg.to == members.local_source() {
-        // Mark the response as relayed, because the relaying member could have forged it. The responder also sends the
-        // response directly.
+        // Mark the response as relayed, because the relaying member could have forged it. The query then keeps waiting
+        // for the copy that the responder sends directly.
         return Some(QueryResponse { is_relayed: true, ..msg.response });
     }
     match members.member_versions(&msg.to) {

@@ -85,9 +85,11 @@ fn subject_of(message: &EncodedMessage) -> Option<(BroadcastKind, NodeName)> {
     }
 }
 
-/// Returns the time after which a broadcast must not be sent. Only ordinary queries expire: gossip does not carry a
-/// query's age, so a late receiver would start the full timeout again. Internal queries, such as key changes, are
-/// needed even if they are late.
+/// Returns the time after which a queued broadcast must no longer be sent.
+///
+/// A query expires after its timeout. Gossip does not tell the receiver how old a query is, so the receiver would treat
+/// a stale query as new. Internal queries, such as key changes, never expire, because they are needed even if they
+/// arrive late. Other broadcasts do not expire either.
 fn expiry_time(message: &Message, now: Moment) -> Moment {
     match message {
         Message::Serf(SerfMessage::Query(query)) if !query.name.starts_with(INTERNAL_PREFIX) => {
@@ -181,10 +183,13 @@ impl BroadcastQueue {
         }
     }
 
-    /// Selects up to `parts` broadcasts for one datagram, and counts a transmission for each. `room` is the number of
-    /// bytes available for the next message in the datagram. Broadcasts are skipped if they were already sent
-    /// `sent_below` times, or if they expire before `sent_by`. A broadcast is removed from the queue after `limit`
-    /// transmissions.
+    /// Selects the broadcasts for one datagram, and increments their transmission counts.
+    ///
+    /// * `room`: bytes available for the next message in the datagram.
+    /// * `parts`: maximum number of broadcasts to select.
+    /// * `sent_below`: only broadcasts with fewer transmissions than this are selected.
+    /// * `limit`: number of transmissions after which a broadcast leaves the queue.
+    /// * `sent_by`: broadcasts that expire before this time are skipped.
     pub fn select_broadcasts(
         &mut self,
         room: usize,

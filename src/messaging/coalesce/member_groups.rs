@@ -18,9 +18,9 @@ use crate::model::{MemberEvent, MemberEventKind, MemberEvents, NodeName, compact
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Maximum number of waves in which a burst is delivered. A wave is a series of departures with the joins and updates
-/// that follow them. If a burst has more waves, adjacent waves are merged evenly, so that restarting many hosts runs
-/// the handlers only a few times.
+/// Maximum number of waves in which a burst of member events is delivered. A wave is a series of departures, followed
+/// by joins and updates. A rolling restart of many hosts causes many waves, each of which would run the handlers.
+/// Adjacent waves are therefore merged to stay within this limit.
 const MAX_WAVES: usize = 4;
 
 /// A member event, paired with a sequence number that records the order of arrival.
@@ -74,9 +74,9 @@ impl MemberGroups {
 fn supersede(earlier: &mut Vec<NumberedEvent>, event: &MemberEvent) {
     match event.kind {
         MemberEventKind::Join => {
-            // If a member joins twice at the same address, drop the first join and the events after it. If the address
-            // has changed, keep them. A handler may need the leave event to remove an entry for the old address that
-            // was created before a restart.
+            // A member that joins twice at the same address is flapping, so drop its first join and the events since
+            // then. If the second join has a new address, drop nothing. A handler may still have an entry for the old
+            // address from before a restart, and needs the leave event to remove that entry.
             let is_same_join =
                 |(_, it): &NumberedEvent| it.kind == event.kind && it.member.addr == event.member.addr;
             if let Some(first_join) = earlier.iter().position(is_same_join) {
@@ -106,18 +106,18 @@ fn merged_waves(events: &[NumberedEvent]) -> Vec<usize> {
         } else if !event.is_missed_departure() && std::mem::take(&mut has_arrivals) {
             wave += 1;
         }
-        // If the member departed while this agent was down, the departure precedes all other events of the burst.
-        // Deliver it in the first wave.
+        // A "missed departure" happened while this agent was down, and thus before all other events of the burst. Put
+        // it into wave 0, which is delivered first.
         waves.push(if event.is_missed_departure() { 0 } else { wave });
     }
     waves.into_iter().map(|it| it * MAX_WAVES / (wave + 1)).collect()
 }
 
-/// Sort key that determines when a group of member events is delivered.
+/// Position of a member event in the delivery order. Events with the same position are delivered as one group.
 ///
-/// A `wave` is a series of departures plus the joins and updates after them. A wave consists of rounds. Each `round`
-/// delivers at most one group per event kind, in the order of `rank`, departures first. Further rounds are needed to
-/// keep the events about one name or address in order.
+/// A `wave` is a series of departures, followed by joins and updates. Within a wave, `rank` sorts the events by kind,
+/// departures first. If that would reorder two events about the same name or address, the later event moves to the next
+/// `round`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     wave: usize,

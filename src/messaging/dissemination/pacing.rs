@@ -9,20 +9,20 @@ use std::time::Duration;
 
 /// Rate limit for tree broadcasts that this agent starts. Messages delayed by the limit are sent together.
 const TREE_BROADCAST_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_millis(50), burst: 4 };
-/// Divided by the cluster size, this gives the maximum number of membership messages per second that use tree
-/// broadcast. The division is needed because every member handles every message. Above that rate, for example when
+/// Cluster-wide budget for membership messages sent by tree broadcast, in deliveries per second. Each message is
+/// delivered to every member, so a cluster of 100 may send 50 messages per second. Above that rate, for example when
 /// hundreds of members join at once, the messages are gossiped in large batches instead.
 const MAX_MEMBERSHIP_PER_SECOND: usize = 5000;
 /// Number of membership messages per second that may always use tree broadcast, however large the cluster is.
 const MIN_MEMBERSHIP_PER_SECOND: usize = 10;
-/// Time for which the load is still considered heavy after the message rate has exceeded its limit. Congestion itself
-/// lowers the rate of new messages. Without this delay, tree broadcast and repair would resume while the members are
-/// still overloaded.
+/// Time for which the load still counts as heavy after the message rate was last above its limit. Overloaded members
+/// send fewer messages, so a falling rate does not prove that the overload is over. The delay keeps tree broadcast and
+/// repair from resuming too early.
 const HEAVY_LOAD_AFTERMATH: Duration = Duration::from_secs(5);
 /// Delay between receiving a broadcast and announcing its id to the neighbours on the repair ring, in milliseconds.
 const REPAIR_DELAY_MS: std::ops::Range<u64> = 15..25;
-/// Maximum time by which an announcement (IHAVE) is sent early if the agent is already awake. This saves a wake-up,
-/// which costs more than sending the message.
+/// Maximum time by which an announcement (IHAVE) may be sent ahead of schedule. If the thread is already awake, sending
+/// early avoids a separate wake-up, which costs more than the message itself.
 const REPAIR_LEEWAY: Duration = Duration::from_millis(9);
 /// Rate limit for announcing broadcast ids (IHAVE) to the neighbours on the repair ring.
 const ANNOUNCEMENT_LIMIT: BurstLimit = BurstLimit { spacing: Duration::from_millis(150), burst: 8 };
@@ -67,8 +67,8 @@ struct BurstLimit {
 }
 
 impl BurstLimit {
-    /// Charges an action at `now` to the rate limit, and returns when the next action is allowed. `free_at` is the
-    /// result of the previous call.
+    /// Records an action at `now`, and returns the earliest time at which the rate limit allows the next one. Pass the
+    /// result of the previous call as `free_at`.
     fn next_allowed_at(&self, free_at: Moment, now: Moment) -> Moment {
         let earliest = now.since_start().saturating_sub(self.spacing * (self.burst - 1));
         free_at.max(Moment::from_start(earliest)) + self.spacing

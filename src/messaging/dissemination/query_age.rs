@@ -69,12 +69,13 @@ impl Transmission {
         self.message.bytes_in(Dialect::Native).len() + if self.age.is_some() { AGE_BYTES } else { 0 }
     }
 
-    /// Returns whether the broadcast may be sent to the member. A delayed query is withheld if its age cannot be sent
-    /// along, because the receiver would restart the query's timeout.
+    /// Returns whether the broadcast may be sent to the member. Only old queries are ever withheld, and only if the
+    /// member cannot be told their age. The member would treat such a query as new, and give it the full timeout again.
     pub(super) fn may_be_sent_to(&self, row: &Row) -> bool {
         if row.versions.supports_query_ages() || row.versions == Versions::STOPPED {
-            // Messages to suspected and stopped members use HashiCorp's dialect, which cannot carry a query's age.
-            // Repair delivers the query after the member has refuted the suspicion or restarted.
+            // A suspected or stopped member is sent messages in HashiCorp's wire format, which has no field for a
+            // query's age. Withhold a delayed query from such a member. The query is retransmitted once the member has
+            // refuted the suspicion or restarted.
             self.age.is_none() || row.target().dialect != Dialect::Hashicorp
         } else {
             !self.is_expired

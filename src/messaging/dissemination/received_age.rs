@@ -12,7 +12,8 @@ use std::time::Duration;
 
 /// If this process wakes up at least this much later than scheduled, it assumes that it was paused (stalled).
 const MIN_STALL: Duration = Duration::from_millis(250);
-/// Datagrams read within this time after a stall are assumed to have waited in the socket buffer during the stall.
+/// Time that this process is assumed to need to empty its socket buffer after it was paused. Datagrams read within this
+/// time may have been waiting in the buffer for the whole pause.
 const STALL_BACKLOG: Duration = Duration::from_millis(200);
 
 impl Disseminator {
@@ -50,10 +51,11 @@ impl Disseminator {
         ReceivedAge { when_sent, waited: stall.map_or(Duration::ZERO, |stall| stall.length) }
     }
 
-    /// Estimates the age of a query that an earlier release has resent without stating its age. Normally the query must
-    /// be recent, because it would otherwise have arrived long ago. That does not hold if the query's origin was
-    /// recently unreachable or this process was recently paused. In those cases, assumes the maximum age,
-    /// [`MESSAGE_RETENTION`].
+    /// Estimates the age of a retransmitted query whose sender runs an earlier release, which does not report ages.
+    ///
+    /// Lost queries are normally resent quickly, so the estimate is zero. But if the query's origin was recently
+    /// unreachable, or this process was recently paused, the query may have been held up for long. The estimate is then
+    /// the maximum, [`MESSAGE_RETENTION`].
     fn assumed_age(&self, query: &Query, ctx: &DisseminationContext) -> Duration {
         let is_recent = |at: Moment| ctx.now.since(at) < MESSAGE_RETENTION;
         let origin = ctx.members.row(&query.source.node);
@@ -62,9 +64,11 @@ impl Disseminator {
         if was_reachable && !has_stalled { Duration::ZERO } else { MESSAGE_RETENTION }
     }
 
-    /// Returns a copy of a received broadcast for local delivery. For a query, the age is subtracted from the timeout.
-    /// Returns `None` if the query was sent before this process started, because the agent may already have handled it
-    /// before a restart.
+    /// Returns a copy of a received broadcast for local delivery. For a query, the copy's timeout is shortened by the
+    /// query's age.
+    ///
+    /// Returns `None` for a query that is older than this process, because the agent may have handled that query before
+    /// it restarted.
     pub(super) fn deduct_query_age(
         &self,
         message: &Message,

@@ -40,7 +40,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(20);
 const MAX_REQUESTED: usize = 1024;
 /// Minimum time between two comparisons of broadcast ids after a digest mismatch.
 const MIN_COMPARE_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of members that forward broadcasts directly to each member that does not support tree broadcast.
+/// Number of senders for each member that does not support tree broadcast. The tree does not reach such a member, so
+/// these senders forward broadcasts to it directly.
 const SENDERS_PER_OFF_RING_MEMBER: usize = 3;
 /// Limit on the number of members without tree broadcast to which this agent sends broadcasts directly.
 const MAX_OFF_RING_TARGETS: usize = 8;
@@ -132,8 +133,8 @@ impl Disseminator {
             let is_skipped = busy && RetryClass::from_broadcast(item, ctx.members) != RetryClass::Essential;
             let confirmed = is_skipped || confirmer.is_none_or(|confirmer| item.is_confirmed_by(confirmer));
             item.repair_states[side].done = confirmed;
-            // Announce the id even if the neighbour is known to have the broadcast. The neighbour needs the
-            // announcement as confirmation that this agent has the broadcast too.
+            // Announce the id even if the neighbour already has the broadcast. The neighbour treats the announcement as
+            // an ack, and would otherwise resend the broadcast to this agent.
             announced.push(*id);
             if !confirmed {
                 item.repair_states[side].retry_at = Some(retry_at);
@@ -213,8 +214,8 @@ impl Disseminator {
         send_with_ihave(row, packed, ctx);
     }
 
-    /// Reports each broadcast as finished once both neighbours have confirmed it and it no longer has to be sent to
-    /// members that do not support tree broadcast.
+    /// Reports the broadcasts in `ids` that are finished. A broadcast is finished when both ring neighbours have
+    /// confirmed it, and no copy is still scheduled for members without tree broadcast.
     pub(super) fn report_confirmed_broadcasts(&mut self, ids: &[BroadcastId], members: &Members) {
         for id in ids {
             let Some(item) = self.store.get_mut(*id).filter(|item| item.notify_id.is_some()) else {
@@ -327,9 +328,12 @@ impl Disseminator {
         send_ihave(row, &ids, ctx);
     }
 
-    /// Compares another member's digests with the local events and queries. A mismatch means that one of the two
-    /// members has missed a broadcast, so this agent exchanges broadcast ids in both directions. The other member may
-    /// never notice the mismatch itself, because it ignores digests that reach back to before its join.
+    /// Compares another member's digests of events and queries with the local ones. A mismatch means that one side has
+    /// missed a broadcast.
+    ///
+    /// On a mismatch, this agent both requests the other member's broadcast ids and sends its own. It cannot rely on
+    /// the other member to notice the mismatch too, because a member that has joined recently ignores digests that
+    /// cover older messages.
     fn compare_digests(&mut self, row: &Row, theirs: &Digests, ctx: &mut DisseminationContext) {
         let clock =
             |digest: Option<BroadcastDigest>| digest.map_or(LamportTime::ZERO, |d| d.from.max(d.to.next()));
@@ -377,9 +381,9 @@ impl Disseminator {
             let Some(row) = members.row(name) else { continue };
             let confirmer = Confirmer::new(name);
             let items = due.iter().filter_map(|id| Some((*id, self.store.get(*id)?)));
-            // A member that supports event timestamps gets these direct copies only while it is listed as stopped. It
-            // may have restarted without a snapshot, and would then run an old event as if it were new. So skip the
-            // broadcasts that this agent received as retransmissions, because they may be old.
+            // A member that supports event timestamps gets direct copies only while it is listed as stopped. If it has
+            // since restarted without a snapshot, it would run an old event as if it were new. Broadcasts that reached
+            // this agent by retransmission may be old, so do not send them to such a member.
             let may_be_old = |item: &StoredBroadcast| {
                 row.versions.supports_stamps() && item.received_via == ReceivedVia::Repair
             };
@@ -395,8 +399,9 @@ impl Disseminator {
 
     /// Returns the digests of recent events and queries, which are piggybacked on pings and acks.
     ///
-    /// If a local Lamport clock is far ahead of the last message in its digest, an extra message announces the clock.
-    /// Other members need to catch up with it, or this agent would reject their new events and queries as too old.
+    /// A digest also shows the receiver how far this agent's Lamport clock has advanced. If the clock is far ahead of
+    /// the digest, an extra message reports the clock. Without it, other members would keep using low Lamport times,
+    /// and this agent would reject their new events and queries as too old.
     pub fn digests(&self, clocks: [LamportTime; 2]) -> impl Iterator<Item = Digests> {
         let recent = [LamportKind::Events, LamportKind::Queries].map(|kind| self.store.digest(kind));
         let clocks = [LamportKind::Events, LamportKind::Queries]

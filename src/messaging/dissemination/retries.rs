@@ -20,12 +20,12 @@ const MAX_FIRST_DELAY: Duration = Duration::from_millis(500);
 /// Number of retries that every membership message gets, unless the load is heavy. With fewer retries, packet loss
 /// would delay some membership messages by many seconds.
 const EARLY_RETRIES: u8 = 2;
-/// Number of the first late retry, counted from 1. The two late retries are due 1.6 and 3.2 seconds after the
-/// broadcast.
+/// Retry number (counted from 1) at which the late retries begin. The two late retries come 1.6 and 3.2 seconds after
+/// the broadcast. They let a change of this agent, such as new tags, survive a short network outage.
 const FIRST_LATE_RETRY: u8 = 6;
-/// Maximum cluster size at which a refutation gets all retries. In a small cluster, avoiding a false failure is worth
-/// the extra traffic. In a larger cluster, packet loss soon causes so many membership messages that retries are
-/// suspended anyway.
+/// Maximum cluster size at which a refutation is retried as often as possible. A lost refutation gets a healthy member
+/// declared failed, so the extra traffic is worthwhile. In larger clusters, the retries would not help: packet loss
+/// there causes a flood of membership messages, which suspends retries anyway.
 const MAX_MEMBERS_FOR_REFUTATION_RETRIES: usize = 100;
 /// Maximum number of neighbours on each side to which a broadcast is resent.
 pub(super) const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
@@ -35,12 +35,14 @@ pub(super) const MAX_NEIGHBOURS_PER_SIDE: usize = 4;
 pub(super) enum RetryClass {
     /// An event, a query, or a message whose confirmation a local caller is waiting for.
     Essential,
-    /// A leave message. It gets more retries than most membership messages, because overload does not produce leaves.
+    /// A leave message. Most membership messages get few retries, because overload multiplies them and retries would
+    /// add to the load. Overload does not make members leave, so leave messages can safely get more retries.
     Leave,
     /// An alive message that refutes a suspect or dead message. If it is lost, a healthy member is declared failed.
     Refutation,
-    /// Any other alive message about this agent, for example with new tags. It gets extra retries after a few seconds.
-    /// A short outage could drop all earlier copies, and no other member could then resend the message.
+    /// An alive message about this agent that is not a refutation, for example after a change of tags. If a short
+    /// outage drops the first copies, no other member has the message and can resend it. It therefore gets extra
+    /// retries a few seconds later.
     OwnChange,
     /// Any other membership message.
     Ordinary,
@@ -49,8 +51,8 @@ pub(super) enum RetryClass {
 impl RetryClass {
     pub(super) fn from_broadcast(item: &StoredBroadcast, members: &Members) -> RetryClass {
         let Message::Membership(message) = item.message.message() else { return RetryClass::Essential };
-        // An alive message does not say whether it is a refutation, so look that up in the membership table. The row
-        // still describes this message, because a newer alive message would have removed this one from the store.
+        // An alive message has no flag for refutations, but the member's row records why it was last marked alive. That
+        // record refers to this message: if a newer alive message had arrived, this one would no longer be stored.
         let is_refutation =
             |node| members.row(node).is_some_and(|row| row.alive_cause == AliveCause::Refutation);
         match message {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// Time for which a broadcast is stored so that it can be resent.
 pub(super) const MESSAGE_RETENTION: Duration = Duration::from_secs(45);
-/// Maximum age at which a membership message is still resent. Older messages may be outdated. If a member has missed
-/// one, the membership digests in acks reveal this.
+/// Maximum age at which a membership message is still resent, because an older message may be outdated. A member that
+/// has missed the message detects the gap later, through the membership digests in acks.
 const MEMBERSHIP_RETENTION: Duration = Duration::from_secs(5);
 /// Maximum number of stored broadcasts.
 const MAX_ITEMS: usize = 8192;
@@ -31,15 +31,15 @@ const SEEN_TIMES: usize = user_events::MAX_EVENTS;
 /// Maximum number of stored event ids, and likewise of query ids. It exceeds `SEEN_TIMES` because several messages can
 /// have the same Lamport time.
 const MAX_SEEN: usize = SEEN_TIMES + 4096;
-/// Number of ids at which the hash table for duplicate detection grows straight to its full size, [`MAX_SEEN`]. Most
-/// clusters never reach this number.
+/// Threshold for preallocating the hash table of seen ids. Above this many ids, the table is resized once to hold
+/// [`MAX_SEEN`] ids, instead of growing step by step. Most clusters never reach the threshold.
 const FEW_SEEN: usize = 1024;
 /// Maximum memory for the stored event ids, and likewise for the query ids, in bytes. Each list entry takes 16 bytes,
 /// and each hash table slot takes 9.
 #[cfg(any(test, feature = "internals"))]
 pub const MAX_SEEN_BYTES: usize = MAX_SEEN * 16 + MAX_SEEN.next_power_of_two() * 9;
-/// Lamport times that are too recent for the digests wait in `Store::settling`. Messages that arrive within this
-/// interval share one entry there.
+/// Granularity of the queue `Store::settling`, which keeps new messages out of the digests for a second. All messages
+/// that arrive within this interval share one queue entry.
 const SETTLING_STEP: Duration = Duration::from_millis(50);
 /// Number of Lamport times that a digest covers.
 const DIGEST_TIMES: u64 = 256;
@@ -161,10 +161,11 @@ struct SeenIds {
     ids: HashSet<BroadcastId>,
     /// Ids with a Lamport time below this value may have been evicted.
     forgotten: LamportTime,
-    /// Ids with a Lamport time below this value may be missing: they were evicted, or were sent before this agent
-    /// joined.
+    /// Lowest Lamport time from which the list of ids is complete. Earlier ids may have been evicted, or may belong to
+    /// messages from before this agent joined.
     floor: LamportTime,
-    /// Highest Lamport time that digests cover. It includes only messages that were received at least a second ago.
+    /// Highest Lamport time that digests cover. It advances only a second after a message was received, so that
+    /// messages that are still spreading do not cause mismatches.
     settled: LamportTime,
 }
 
@@ -207,8 +208,8 @@ fn is_within_lamport_window(kind: LamportKind, ltime: LamportTime, clocks: [Lamp
     ltime.0.saturating_add(SEEN_TIMES as u64) > clocks[kind as usize].0
 }
 
-/// Returns whether `time` is so far behind `other` that a member whose Lamport clock is at `other` may reject a message
-/// sent at `time` as too old.
+/// Returns whether the Lamport time `time` lags far behind the clock `other`. A member with that clock may reject a
+/// message with that time as too old.
 pub(super) fn is_far_behind(time: LamportTime, other: LamportTime) -> bool {
     time.0.saturating_add(user_events::EVENT_BUFFER_SIZE as u64) < other.0
 }
@@ -271,8 +272,8 @@ impl Store {
         self.seen[kind as usize].insert(id, ltime);
         let last = self.settling.iter_mut().rev().take(2).find(|(_, of, _)| *of == kind);
         match last {
-            // Messages that arrive within `SETTLING_STEP` share one entry, which keeps their highest Lamport time. As a
-            // result, the digest may cover this message slightly earlier than usual.
+            // The queue's last entry is less than `SETTLING_STEP` old, so raise its Lamport time instead of adding an
+            // entry. The message then enters the digest slightly earlier than usual.
             Some((at, _, latest)) if now < *at => *latest = (*latest).max(ltime),
             _ => self.settling.push_back((now + SETTLING_STEP, kind, ltime)),
         }
@@ -375,8 +376,8 @@ impl Store {
         self.order.iter().rev().take(SEARCH_FACTOR * limit).map(|(_, id)| *id).filter(is_useful).take(limit)
     }
 
-    /// Returns an empty digest that only announces this agent's Lamport clock. Returns `None` if the regular digest
-    /// already shows roughly how far the clock has advanced.
+    /// Returns a digest that covers no messages, and only reports this agent's Lamport clock. It is needed when the
+    /// clock is far ahead of the messages in the regular digest. Returns `None` otherwise.
     pub(super) fn clock_digest_if_ahead(
         &self,
         kind: LamportKind,
@@ -429,9 +430,10 @@ impl SeenIds {
         }
     }
 
-    /// Rebuilds the hash table if it is full and holds at least [`FEW_SEEN`] ids. The new table is large enough for the
-    /// maximum number of ids. Removed ids leave tombstones that use up capacity, so without a rebuild the table would
-    /// keep growing even though the number of ids is limited.
+    /// Rebuilds a full hash table at its final size, once it holds at least [`FEW_SEEN`] ids.
+    ///
+    /// Removed ids leave tombstones that use up capacity. Without the rebuild, the table would keep growing, even
+    /// though the number of ids is limited.
     fn rebuild_if_full(&mut self) {
         if self.ids.len() == self.ids.capacity() && self.ids.len() >= FEW_SEEN {
             let ids: Vec<BroadcastId> = self.ids.drain().collect();

@@ -40,13 +40,14 @@ use relation::{Relation, relation_from_shared_clock};
 use std::cmp::Ordering;
 use std::time::Duration;
 
-/// Maximum age of a cluster clock: a thousand years. A clock gets that far only if another member reports a bogus time.
-/// The members then replace the clock, so that it never gets stuck at the largest representable time.
+/// Maximum time on a cluster clock: a thousand years. Only a bogus time from another member can push a clock that far.
+/// Such a clock is replaced with a new one, so that it cannot get stuck at the largest representable time.
 pub const MAX_AGE: ClusterTime = ClusterTime::from_micros(1000 * 365 * 86_400 * 1_000_000);
-/// Minimum forward jump of a clock that is written to the snapshot. Smaller jumps only correct for network latency.
+/// Minimum forward jump of a cluster clock that triggers a snapshot write. Smaller jumps are routine corrections for
+/// network latency, and are not worth a write.
 const MIN_RECORDED_JUMP: Duration = Duration::from_millis(100);
-/// Maximum time by which this member's copy of a running cluster clock is assumed to lag because of network latency,
-/// even on a slow network.
+/// Assumed upper bound on how far network latency makes this member's copy of a cluster clock lag behind the other
+/// copies. It is generous enough for slow networks.
 const MAX_LAG: Duration = Duration::from_secs(1);
 /// Maximum number of clocks of former clusters that are kept in `ClusterClocks::given_up`.
 const MAX_GIVEN_UP: usize = 8;
@@ -59,8 +60,8 @@ pub enum Dating {
     /// The event was sent this long before this member joined.
     BeforeJoin(Duration),
     AfterJoin,
-    /// The event was sent after the agent joined, and the agent has not restarted since that join. The event therefore
-    /// cannot have been handled before a restart.
+    /// The event was sent after the agent joined, and the agent has been running ever since. No earlier process can
+    /// have handled the event.
     AfterJoinOfThisProcess,
 }
 
@@ -69,11 +70,11 @@ pub enum Dating {
 pub struct ClockComparison {
     pub had_common_clock: bool,
     pub has_new_clock: bool,
-    /// Whether this member has moved to another cluster or merged with an older one. Detected by the adoption of a
-    /// clock that is older than all of the member's own clocks.
+    /// Whether this member has moved to another cluster, or has merged with an older cluster. True if the member has
+    /// adopted a clock that is older than all the clocks it had before.
     pub has_changed_cluster: bool,
-    /// Downtime of this member, measured by how far its cluster clock had to jump forward. Zero if no such jump has
-    /// happened since the previous sync.
+    /// How long this member was down. A restarted member resumes its cluster clock where it stopped, and the first peer
+    /// then moves the clock forward by the downtime. Zero if that has not happened since the previous sync.
     pub lag: Duration,
 }
 
@@ -83,15 +84,15 @@ pub struct ClusterClocks {
     /// Clocks of the cluster; never empty. The first [`MAX_MAIN_CLOCKS`] are the main clocks, which identify the
     /// cluster in the snapshot and in every sync.
     current: Vec<Clock>,
-    /// Clocks that this process has stopped using, usually because it changed to another cluster. A restarted member
-    /// may meet a group of new hosts before it reaches its own cluster. When it returns, it needs the old clocks to run
-    /// the events that it has missed.
+    /// Clocks of clusters that this member has left, kept in case it returns. For example, a restarted member may first
+    /// join a group of new hosts, and only then find its own cluster again. It then needs that cluster's clocks to tell
+    /// which of the missed events to run.
     given_up: Vec<Clock>,
     attachment: ClusterAttachment,
     /// Whether the clocks have changed since they were last passed to the snapshot.
     has_changed: bool,
-    /// Downtime of this member, measured by how far its cluster clock had to jump forward. A datagram can cause the
-    /// jump, so the value is kept until the next sync reports it as [`ClockComparison::lag`].
+    /// How long this member was down, measured by the forward jump of its cluster clock after a restart. The jump can
+    /// happen between syncs, so the value is kept here until the next sync returns it as [`ClockComparison::lag`].
     lag: Duration,
     started_at: Moment,
     rng: Rng,
@@ -135,7 +136,8 @@ impl ClusterClocks {
         self.ensure_usable_clock(now);
     }
 
-    /// Moves all current clocks to `given_up`. The main clocks are added last, so that they are evicted last.
+    /// Moves all current clocks to `given_up`. That list evicts from the front, so the order is reversed to keep the
+    /// most important clocks longest.
     fn give_up_current(&mut self) {
         self.given_up.extend(self.current.drain(..).rev());
     }
@@ -149,8 +151,8 @@ impl ClusterClocks {
     /// Returns the cluster membership and the main clocks, as the snapshot stores them.
     pub fn belonging(&self, now: Moment) -> Belonging {
         match self.attachment {
-            // The clock of a member that has never synced is not stored. If it were, all hosts cloned from a machine
-            // image with a fresh installation would share that clock.
+            // Do not store the clock of a member that has never synced. A machine image may be made from such a fresh
+            // installation, and all clones would then share the clock and appear to be one cluster.
             ClusterAttachment::Alone => Belonging::Alone,
             ClusterAttachment::Undated => Belonging::Undated,
             ClusterAttachment::Resumed | ClusterAttachment::Connected => {
@@ -183,9 +185,10 @@ impl ClusterClocks {
         self.present(now)
     }
 
-    /// Returns the current cluster time, read from the oldest clock whose time is exact. Returns `None` if the other
-    /// members know none of this member's clocks ([`ClusterAttachment::Undated`]). They would take the timestamp for
-    /// that of another cluster.
+    /// Returns the current cluster time, read from the oldest clock whose time is exact.
+    ///
+    /// Returns `None` while this member shares no clock with its cluster ([`ClusterAttachment::Undated`]). The other
+    /// members would not recognise the clock, and would conclude that the timestamp comes from a different cluster.
     pub fn present(&self, now: Moment) -> Option<Stamp> {
         let clock = self.oldest_running(now).filter(|_| self.attachment != ClusterAttachment::Undated)?;
         Some(clock.stamp(now))
@@ -208,9 +211,10 @@ impl ClusterClocks {
         self.current.iter_mut().chain(&mut self.given_up).find(|clock| clock.id() == id)
     }
 
-    /// Returns whether this member knows the exact time of the cluster clock that `stamp` refers to. If not, the event
-    /// must be stored without its timestamp, because a sync may pass on a timestamp only together with the exact time
-    /// of its clock.
+    /// Returns whether this member knows the exact time of the cluster clock that `stamp` refers to.
+    ///
+    /// If not, the event must be stored without its timestamp. Stored events are passed on in syncs, and the receiver
+    /// can interpret a timestamp only if this member also sends the exact time of its clock.
     pub fn has_running_clock_for(&self, stamp: Stamp) -> bool {
         self.find(stamp.cluster).is_some_and(|clock| clock.accuracy() == Accuracy::Running)
     }
@@ -218,11 +222,11 @@ impl ClusterClocks {
     pub fn date(&self, stamp: Stamp) -> Dating {
         match self.find(stamp.cluster) {
             None => Dating::OtherCluster,
-            // Reject a stamp at or beyond `MAX_AGE`. No clock advances that far, so the event would look new to every
-            // member that ever joins, and each of them would run it.
+            // Reject a bogus timestamp of `MAX_AGE` or more. It would be later than every future join, so every member
+            // that ever joins would run the event.
             Some(_) if stamp.time >= MAX_AGE => Dating::OtherCluster,
-            // This clock was copied from a member that did not know the exact time, so the real join may be much later
-            // than recorded. Assume that the event was sent long before the join.
+            // A `Borrowed` clock was copied from a member whose own copy may have been behind. This member may
+            // therefore have joined much later than recorded. To be safe, treat the event as sent long before the join.
             Some(clock) if clock.accuracy() == Accuracy::Borrowed => Dating::BeforeJoin(Duration::MAX),
             Some(clock) if stamp.time < clock.joined() => {
                 Dating::BeforeJoin(clock.joined().since(stamp.time))
@@ -246,8 +250,8 @@ impl ClusterClocks {
             return;
         }
         self.has_changed = true;
-        // After a restart, the oldest clock is behind by this member's downtime, so its jump measures that downtime.
-        // Other clocks are unreliable for this: they may have been copied from a peer that was itself behind.
+        // A restarted member resumes its clocks where they stopped, so the size of this jump is its downtime. Measure
+        // the downtime only on the oldest clock. Newer clocks may have been copied from a peer that was itself behind.
         let is_outdated =
             |oldest: &Clock| oldest.id() == stamp.cluster && oldest.accuracy() != Accuracy::Running;
         if self.oldest(now).is_some_and(is_outdated) {
@@ -278,8 +282,9 @@ impl ClusterClocks {
         let Some(their_age) = readings.iter().map(|reading| reading.time).max() else {
             return ClockComparison::default();
         };
-        // If a local clock has exceeded `MAX_AGE` but the peer's copy has not, a bogus time has corrupted the local
-        // copy. Discard it.
+        // A bogus time may have pushed this member's copy of a clock past `MAX_AGE`, so that the copy was retired to
+        // `given_up`. If the peer still uses that clock, delete the corrupt copy, so that the peer's copy can be
+        // adopted.
         let is_in_use = |clock: &Clock| readings.iter().any(|reading| reading.cluster == clock.id());
         self.given_up.retain(|clock| clock.time(now) <= MAX_AGE || !is_in_use(clock));
         for reading in &readings {
@@ -287,7 +292,8 @@ impl ClusterClocks {
         }
         let before = self.current.clone();
         let shared_relation = relation_from_shared_clock(&self.current, &readings, now);
-        // If this member returns to a cluster whose clocks it had given up, it keeps its original join time.
+        // This member may be returning to a cluster that it has left. Check the clocks that it has kept from former
+        // clusters, so that it gets its original join time back.
         let former_relation = relation_from_shared_clock(&self.given_up, &readings, now);
         let relation = shared_relation.or_else(|| self.compare_ties(theirs.attachment, their_age, now));
         for reading in readings.iter().filter(|reading| reading.accuracy == Accuracy::Running) {
@@ -298,9 +304,9 @@ impl ClusterClocks {
                 self.give_up_current();
             }
             for mut theirs in readings {
-                // A peer that has just restarted can report a time that is far behind. If this member has its own copy
-                // of the clock, calculate the join time from that copy instead, because that is the copy it keeps
-                // using.
+                // If this member already has a copy of the clock, use that copy's time instead of the peer's. A peer
+                // that has just restarted can report a time that is far behind, which would make the calculated join
+                // time too early.
                 theirs.time = self.find(theirs.cluster).map_or(theirs.time, |clock| clock.time(now));
                 let mut reading = relation.own_reading(theirs, known_for);
                 if let Some(former) = former_relation {
@@ -312,8 +318,8 @@ impl ClusterClocks {
         let is_new = |clock: &Clock| before.iter().all(|old| old.id() != clock.id());
         let has_changed_cluster = self.oldest(now).is_some_and(is_new);
         if shared_relation.is_none() {
-            // This member has just met another cluster, and must record the exact time of that join. Clocks restored
-            // from a snapshot may be behind, so start a new clock if no exact one exists.
+            // The peer belongs to a different cluster, so this is a join, and its time has to be recorded on an exact
+            // clock. Clocks restored from a snapshot may be behind. If this member has only those, start a new clock.
             self.ensure_running_clock(now);
         }
         self.enforce_limits(now);
@@ -329,7 +335,8 @@ impl ClusterClocks {
         }
     }
 
-    /// Marks this member's copy of a clock as running, after another member has reported the clock as running.
+    /// Marks this member's copy of a clock as exact (`Running`). Called after the copy was synchronised with a peer
+    /// that knows the exact time.
     fn confirm_clock(
         &mut self,
         theirs: ClockReading,
@@ -340,8 +347,9 @@ impl ClusterClocks {
         if clock.accuracy() == Accuracy::Borrowed
             && let Some(relation) = shared_relation
         {
-            // This clock was copied from a member that did not know the exact time, so the recorded join time is an
-            // estimate and may be too late. Recalculate it now that the exact time is known.
+            // A `Borrowed` clock was copied from a member that did not know the exact time, so the join time recorded
+            // on it is an estimate. This peer knows the exact time. Recalculate the join time, and keep the earlier
+            // value.
             clock.keep_earlier_join_and_link_times(relation.own_reading(theirs, known_for));
         }
         if clock.confirm() {
@@ -385,9 +393,9 @@ impl ClusterClocks {
 
     /// Sorts the clocks by importance, and drops the least important ones if there are too many.
     ///
-    /// The oldest clock comes first because it identifies the cluster, together with the clock that timestamps new
-    /// events. The rest are sorted by when the cluster adopted them, newest first, because stored events are most
-    /// likely to refer to those.
+    /// Two clocks come first: the oldest one, which identifies the cluster, and the one that timestamps new events. The
+    /// others follow with the most recently adopted first, because stored events are most likely to refer to recent
+    /// clocks.
     fn enforce_limits(&mut self, now: Moment) {
         if self.current.len() > MAX_MAIN_CLOCKS {
             let first = [self.oldest(now).map(Clock::id), self.oldest_running(now).map(Clock::id)];

@@ -4,8 +4,9 @@ use crate::model::{ClockReading, EventKey, LamportTime};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Maximum number of handled events that are remembered individually. It is twice the number of events that members
-/// keep regardless of age, so it covers the old events that a sync can still deliver.
+/// Maximum number of handled events that are remembered individually, so that they do not run again after a restart.
+/// Peers keep their latest 512 events indefinitely, and can resend them in any sync. Twice that number is enough to
+/// cover them.
 pub const MAX_HANDLED_EVENTS: usize = 1024;
 
 /// State of user events that a restarted agent restores from its snapshot.
@@ -20,8 +21,8 @@ pub struct EventMemory {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRecord {
     pub belonging: Belonging,
-    /// Events with a lower Lamport time are skipped as sent before the join. Used only if an event's timestamp is
-    /// missing or cannot settle that question.
+    /// Fallback for events whose timestamp does not show whether they were sent before the join. Such an event is
+    /// skipped if its Lamport time is below this value.
     pub min_time: LamportTime,
     /// Fingerprint of the member's primary key, or `None` without encryption.
     pub primary_key: Option<u32>,
@@ -33,7 +34,8 @@ pub enum Belonging {
     /// The member has never synced with another member.
     #[default]
     Alone,
-    /// The member belongs to a cluster, but shares no cluster clock with it.
+    /// The member belongs to a cluster, but has no cluster clock in common with the other members. For example, it has
+    /// only met HashiCorp agents, which have no such clocks.
     Undated,
     /// The member belongs to the cluster with these clocks. There is at least one.
     Dated(Vec<ClockReading>),
@@ -62,8 +64,8 @@ pub struct HandledEvents {
 impl HandledEvents {
     /// Records an event as handled. Returns whether the event is new.
     ///
-    /// Two keys that differ only in that one lacks a timestamp are both kept. A duplicate would not have been
-    /// delivered, so they belong to different events.
+    /// A key with a timestamp and the same key without one are stored as two events. Duplicates are dropped before they
+    /// are handled, so the two keys cannot refer to the same event.
     pub fn insert(&mut self, key: EventKey) -> bool {
         let is_new = key.ltime >= self.floor && self.keys.insert(key);
         if self.keys.len() > MAX_HANDLED_EVENTS

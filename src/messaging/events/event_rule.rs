@@ -23,8 +23,8 @@ use std::time::Duration;
 
 /// Time after a join within which a member is expected to have received all stored events of its cluster.
 const SETTLING_TIME: Duration = Duration::from_secs(600);
-/// Maximum assumed lag of a member's cluster clock. The clock can lag if, for example, the process was paused while it
-/// joined.
+/// Maximum time by which a member's copy of the cluster clock is assumed to lag, for example because its process was
+/// paused while it joined. Such a member gives new events timestamps that are too early.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 
 /// Way in which an event has reached this member.
@@ -80,14 +80,13 @@ impl PastEvents {
     }
 }
 
-/// Reason why a sync takes place. If the two members share no cluster clock, the reason helps to decide which past
-/// events this agent runs.
+/// Reason why a sync takes place. This agent skips the events that a cluster sent before the agent joined it. If the
+/// cluster clocks do not show whether a sync is such a join, the reason helps to decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncReason {
-    /// This agent has joined an address that is neither in its membership table nor in its snapshot.
+    /// This agent is joining an unknown address: one that is neither in its membership table nor in its snapshot.
     JoinOfStranger,
-    /// The other member has started the sync and lists this agent as suspected or failed, while this agent has not
-    /// synced with any member yet.
+    /// A member that lists this agent as suspected or failed is reconnecting to it, and this is the agent's first sync.
     Reconnect,
     Other,
 }
@@ -99,8 +98,8 @@ pub struct PeerClocks<'a> {
     pub cluster: Option<&'a ClusterView>,
     /// Lamport clock of the other member.
     pub event_ltime: LamportTime,
-    /// How long this agent has listed the other member as active. If the other member is reconnecting to this agent, it
-    /// has listed this agent all along, so this agent's uptime is used instead.
+    /// How long this agent has listed the other member as active. For `SyncReason::Reconnect`, this is the agent's
+    /// uptime instead, because the other member has listed this agent the whole time.
     pub known_for: Duration,
     pub sync_reason: SyncReason,
     /// Whether the join that has caused this sync has requested a replay of past events.
@@ -112,22 +111,23 @@ pub struct EventRule {
     pub(super) clocks: ClusterClocks,
     /// Events that earlier processes of this agent have handled.
     handled: HandledEvents,
-    /// Minimum Lamport time that an event needs in order to run. It applies only to events whose timestamp is missing
-    /// or inconclusive.
+    /// Fallback for events whose timestamp is missing or too close to the join time to be trusted. Such an event runs
+    /// only if its Lamport time is at least this value.
     min_time: LamportTime,
     /// Fingerprint of the primary key.
     primary_key: Option<u32>,
     /// Whether the snapshot has the current `min_time` and `primary_key`.
     is_recorded: bool,
-    /// Cluster state from the snapshot, if the agent was restarted with different encryption keys. The new keys may be
-    /// a configuration mistake, so the snapshot keeps the old state until the agent has reached another member.
+    /// Cluster state from the snapshot, kept if the agent was restarted with different encryption keys. New keys
+    /// suggest a move to another cluster, but may also be a configuration mistake. This old state is therefore written
+    /// back to the snapshot until the agent has reached another member.
     former_record: Option<ClusterRecord>,
-    /// Until this time, events that seem to predate the join are judged by their Lamport time instead of their
-    /// timestamp. Set when a member without cluster clocks ([`ClusterAttachment::Undated`]) syncs. Such a member
-    /// records its join only when it first receives the clocks, which is later than it really joined.
+    /// End of the period in which this member's recorded join time is not trusted. A member that joined without cluster
+    /// clocks ([`ClusterAttachment::Undated`]) records its join only when it first receives a clock, which is too late.
+    /// During this period, an event that seems to predate the join is judged by its Lamport time instead.
     undated_until: Moment,
-    /// Time until which events from before the join are replayed. A large number of such events takes several syncs to
-    /// arrive.
+    /// Time until which events from before the join are replayed. The replay stays on for a while, because a large
+    /// backlog of events takes several syncs to arrive.
     replay_until: Moment,
     /// The agent's own replay setting, which applies to all joins.
     past_events: PastEvents,
@@ -144,9 +144,9 @@ impl EventRule {
         rng: Rng,
     ) -> EventRule {
         let mut clocks = ClusterClocks::new(&memory.cluster.belonging, now, rng);
-        // If the previous primary key is gone, the host has probably been moved to another cluster. Give up the old
-        // cluster's clocks, so that they do not spread to the new cluster. If they spread, the next host to be moved
-        // would recognise them, assume that it was still in its old cluster, and run the new cluster's past events.
+        // If the previous primary key is no longer on the keyring, the host has probably been moved to another cluster.
+        // Stop using the old cluster's clocks, or the new cluster would adopt them. The next host to be moved would
+        // then find its own clocks in the new cluster, mistake it for the old one, and run its past events.
         let has_lost_key =
             memory.cluster.primary_key.is_some_and(|former| !keys.is_empty() && !keys.contains(&former));
         let may_have_moved = has_lost_key && matches!(memory.cluster.belonging, Belonging::Dated(_));
@@ -177,13 +177,14 @@ impl EventRule {
         if dating == Some(Dating::AfterJoinOfThisProcess) {
             return Ok(());
         }
-        // A low Lamport time does not prove that an event is old: a partitioned member gives new events low Lamport
-        // times.
+        // An event below the floor may have been handled before the restart, unless its timestamp shows that it was
+        // sent after this process started. Such new events can have low Lamport times if their sender was partitioned.
         let is_new = || event.stamp.is_some_and(|stamp| self.clocks.is_after_start(stamp, now));
         if event.ltime < self.handled.floor() && !is_new() {
             return Err(SkipReason::PossiblyHandled);
         }
-        // Compare the Lamport times first, which avoids hashing nearly all events.
+        // Looking up an event requires hashing it. Nearly all events have a higher Lamport time than every handled
+        // event, so check that first.
         if self.handled.keys().next_back().is_some_and(|latest| event.ltime <= latest.ltime)
             && self.handled.contains(&event.key())
         {
@@ -231,13 +232,13 @@ impl EventRule {
             || is_stranger
             || peer_clocks.cluster.is_some() && !comparison.had_common_clock
         {
-            // This may be a different cluster. Stop any replay that an earlier join has requested, so that it does not
-            // run this cluster's past events.
+            // This agent may just have joined a different cluster. If an earlier join requested a replay of past
+            // events, end that replay now, so that this cluster's past events do not run too.
             self.replay_until = Moment::ZERO;
         }
         let has_changed_cluster = if peer_clocks.cluster.is_none() || now < self.undated_until {
-            // The clocks cannot show a change of cluster here: either the peer has sent none, or this member had none
-            // until recently. Assume that this member has joined a new cluster only if it was alone before.
+            // Cluster clocks cannot reveal a change of cluster here, because the peer has none, or this member got its
+            // own only recently. Fall back to a simple rule: the cluster is new if this member was alone before.
             attachment == ClusterAttachment::Alone
         } else {
             comparison.has_changed_cluster
@@ -255,8 +256,8 @@ impl EventRule {
         self.primary_key = fingerprint;
     }
 
-    /// Advances the cluster clock to just after an event's timestamp. Members that later join through this member then
-    /// see the event as sent before their join.
+    /// Advances the cluster clock to just after an event's timestamp. A new member takes its join time from this clock,
+    /// so it will correctly see the event as older than its join.
     pub fn witness(&mut self, stamp: Stamp, now: Moment) {
         self.clocks.witness(Stamp { time: stamp.time.plus(Duration::from_micros(1)), ..stamp }, now);
     }

@@ -31,8 +31,8 @@ pub const MAX_BYTES: usize = crate::wire::MAX_EVENT_BYTES;
 /// Time after which an event expires, unless it is among the latest [`EVENT_BUFFER_SIZE`] events. Gossip reaches all
 /// members in much less time.
 pub(super) const EVENT_RETENTION: Duration = Duration::from_secs(45);
-/// Maximum memory for events older than [`EVENT_RETENTION`], in bytes. This is twice what 512 events need if each has
-/// the usual maximum size of 512 bytes.
+/// Maximum memory for events older than [`EVENT_RETENTION`], in bytes. The value leaves ample room for a full event
+/// buffer: 512 events of 512 bytes (the usual size limit) need half of it.
 pub(super) const MAX_STALE_BYTES: usize = MAX_BYTES / 2;
 /// Number of events by which the store may exceed [`EVENT_BUFFER_SIZE`] before a cleanup is scheduled. A smaller excess
 /// is cleaned up when the next event arrives.
@@ -60,8 +60,8 @@ struct Entry {
     /// Start of the retention time, which is usually the time at which the event was received.
     since: Moment,
     event: Arc<UserEvent>,
-    /// The event's timestamp, kept here until this member knows the exact time of the timestamp's cluster clock. It is
-    /// then put back into `event`.
+    /// The event's timestamp, if it refers to a cluster clock that this member does not know yet. The timestamp is
+    /// moved back into `event` once the member learns the exact time of that clock.
     unknown_stamp: Option<Stamp>,
 }
 
@@ -99,9 +99,9 @@ impl EventStore {
         let mut has_twin = false;
         for Entry { event: stored, .. } in self.entries.range_mut(same_time.clone()) {
             if stored.is_same_event(&event) {
-                // If the stored copy arrived without a timestamp, take the timestamp from this copy. Without it, the
-                // digest would differ from that of other members. The stored copy would also match any other event with
-                // the same content and Lamport time, which would be dropped as a duplicate.
+                // If the stored copy has no timestamp, add the timestamp of this copy. That keeps this member's digest
+                // equal to those of the other members. It also keeps a different event with the same content and
+                // Lamport time from being mistaken for a duplicate.
                 if stored.stamp.is_none() && event.stamp.is_some() {
                     Arc::make_mut(stored).stamp = event.stamp;
                 }
@@ -144,10 +144,11 @@ impl EventStore {
         end - count..end
     }
 
-    /// Postpones the expiry of events that are sorted before `position` by Lamport time, but were sent after `stamp`.
+    /// Restarts the retention time of stored events that have a lower Lamport time than a new event, but were sent
+    /// later. `stamp` and `position` are the new event's timestamp and index.
     ///
-    /// This protects the events that a member has sent during a network partition. They have low Lamport times, and so
-    /// are evicted first. When the partition heals, the flood of events from the other side could evict them before
+    /// Such events come from a member that was cut off by a network partition. Events are evicted in Lamport order, so
+    /// these would go first. When the partition heals, the flood of events from the other side could evict them before
     /// they have spread.
     fn retain_later_events(&mut self, stamp: Stamp, position: usize, now: Moment) {
         let is_later = |other: Stamp| other.cluster == stamp.cluster && other.time > stamp.time;
@@ -159,9 +160,9 @@ impl EventStore {
         }
     }
 
-    /// Returns whether to report an event that was rejected as too old. Each event is reported only once. Recently
-    /// evicted events are never reported, because it is normal to receive them from a member that evicts a little
-    /// later.
+    /// Returns whether to report an event that was rejected as too old. Each event is reported only once. An event that
+    /// this member has recently evicted is not reported at all: peers may keep it slightly longer, so it is normal to
+    /// receive it again.
     pub(super) fn should_report(&mut self, too_old: &UserEvent) -> bool {
         let is_unknown = !self.traces.contains(too_old);
         if is_unknown {
@@ -180,7 +181,8 @@ impl EventStore {
         }
     }
 
-    /// Restores the timestamps that were removed from events, for each cluster clock whose exact time is now known.
+    /// Puts timestamps back into the events that were stored without them because their cluster clock was unknown. Only
+    /// timestamps whose clock is known by now are restored.
     pub(super) fn restore_stamps(&mut self, has_running_clock_for: impl Fn(Stamp) -> bool) {
         for entry in &mut self.entries {
             if let Some(stamp) = entry.unknown_stamp.take_if(|stamp| has_running_clock_for(*stamp)) {
@@ -208,8 +210,8 @@ impl EventStore {
         Some(event)
     }
 
-    /// Returns the number of stored events, not counting those that differ from another only in their timestamp
-    /// (twins). Earlier releases do not store twins. Ignoring them here makes both releases evict the same events, so
+    /// Returns the number of stored events, counting events that differ only in their timestamp (twins) as one. Earlier
+    /// releases store only one of the twins. Counting the same way makes old and new members evict the same events, so
     /// that their digests match.
     fn len_without_twins(&self) -> usize {
         self.entries.len() - self.num_twins

@@ -82,8 +82,8 @@ struct State {
     store: EventStore,
     /// Whether an event handler or an RPC stream receives user events.
     has_receivers: bool,
-    /// Rule that decides which events are delivered. Skipped events are stored too, because other members may be unable
-    /// to get them from anywhere else.
+    /// Rule that decides which events are delivered locally. Events that it skips are still stored, because another
+    /// member may need them, and this agent may have the only copy.
     rule: EventRule,
     size_limit: usize,
 }
@@ -161,11 +161,11 @@ impl UserEvents {
         state.insert(event, now).ok()
     }
 
-    /// Remembers the timestamp of an event that was stored without it because its cluster clock is unknown. The
-    /// timestamp is restored once this member has that clock.
+    /// Remembers the timestamp of an event whose cluster clock is still unknown. The event is stored without the
+    /// timestamp for now, and gets it back once this member has learned that clock.
     ///
-    /// Peers need the timestamp. A peer that adopts the clock in a sync starts to skip events that have a low Lamport
-    /// time and no timestamp.
+    /// Restoring the timestamp matters for peers that later get the event in a sync. Without it, they would judge the
+    /// event by its Lamport time alone, and might skip it as sent before their join.
     pub fn set_stamp_aside(&self, event: &UserEvent, stamp: Stamp) {
         self.0.lock().store.set_stamp_aside(event, stamp);
     }
@@ -201,8 +201,9 @@ impl UserEvents {
     /// Handles the clocks of another member at the start of a sync.
     pub fn merge_cluster_clocks(&self, mut peer_clocks: PeerClocks<'_>, now: Moment) -> ClockComparison {
         let mut state = self.0.lock();
-        // After this sync, events below the peer's Lamport clock may be skipped as sent before the join. Advance the
-        // local Lamport clock first, so that this agent's own new events are not skipped.
+        // If this sync is a join, this agent will from now on skip events with a lower Lamport time than the peer's
+        // clock. Catch up with that clock first. Otherwise the agent would give its own new events low times, and skip
+        // them.
         if !state.clock.witness(peer_clocks.event_ltime.previous(), now) {
             peer_clocks.event_ltime = LamportTime::ZERO;
         }
@@ -251,8 +252,8 @@ impl UserEvents {
 
     /// Updates the Lamport clock with the clock of another member.
     pub fn witness_clock(&self, theirs: LamportTime, now: Moment) {
-        // `theirs` is the time of the member's next event, so witness the time before it. Implausibly high times are
-        // ignored.
+        // `theirs` is the Lamport time that the peer will give its next event, so the last time it has used is one
+        // lower. `witness` rejects implausibly high times, and that error can be ignored.
         let _ = self.0.lock().clock.witness(theirs.previous(), now);
     }
 

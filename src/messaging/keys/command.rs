@@ -30,9 +30,11 @@ impl fmt::Debug for KeyCommand {
 }
 
 impl KeyCommand {
-    /// Returns the parameters of the internal query for this command. The key length is validated here only for a
-    /// removal, because the members validate it for the other operations. Without this check, removing a truncated key
-    /// would report success although the real key is still on the keyring.
+    /// Returns the parameters of the internal query for this command.
+    ///
+    /// For a removal, this function validates the key length. Members report success when asked to remove an invalid
+    /// key, so a truncated key would seem removed while the real key stays on the keyring. For the other operations,
+    /// the members reject invalid keys themselves.
     pub fn query_params(&self) -> Result<QueryParams, Problem> {
         let (name, key) = match self {
             KeyCommand::Change(step, text) => {

@@ -71,8 +71,8 @@ pub enum Obstacle {
     Refused(Text),
     /// The member was asked for its keys, and has responded with this error or with an incomplete list.
     UnlistedKeys(Text),
-    /// The other members already encrypt with the new key, but this member has joined too late to confirm that it has
-    /// the key.
+    /// The member has not confirmed that it has the new key, although the other members already encrypt with that key.
+    /// This happens if the member joins in the middle of a rotation.
     MissedKey,
     /// The member has the key of a later rotation, which has not finished.
     ForeignKey,
@@ -93,8 +93,8 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Reason why a key rotation was aborted. An abort never breaks communication between the members that took part from
-/// the start.
+/// Reason why a key rotation was aborted. After an abort, all members that were present when the rotation started can
+/// still communicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RotationError {
     /// These members were not running at the start, or cannot take part.
@@ -105,8 +105,9 @@ pub enum RotationError {
     GaveWay,
 }
 
-/// A member that has appeared in the agent's member list at any time during the rotation. It remains a participant if
-/// it disappears from the list, because the agent may have restarted and not rediscovered the member yet.
+/// A member that takes part in the rotation. Every member that the local agent lists becomes a participant, and stays
+/// one until the end. If the agent restarts, its list is incomplete for a while, and the rotation must not skip the
+/// missing members.
 struct Participant {
     name: Text,
     /// Checksums of the keys that the member has reported since the latest step, or the reason why its keys are
@@ -133,7 +134,7 @@ enum Contest {
     GiveWay,
     /// This rotation restarts with a newly generated key, and treats the keys of both rotations as old keys.
     StartOver,
-    /// This rotation waits, because the other rotation removes the remaining old keys.
+    /// This rotation waits for the concurrent rotation, which will remove the remaining old keys.
     AwaitOther,
 }
 
@@ -151,8 +152,8 @@ impl Plan {
         }
     }
 
-    /// Returns how many rotation steps have taken effect in a member's keyring, up to the first step that has not.
-    /// `keys` has the checksums of the member's keys, the primary key first.
+    /// Returns the number of consecutive rotation steps, counted from the first, that a member's keyring reflects.
+    /// `keys` contains the checksums of the member's keys, starting with the primary key.
     fn count_visible_steps(&self, keys: &[u32]) -> usize {
         let is_visible = |(operation, key): (KeyOperation, &KeyText)| match operation {
             KeyOperation::Install => keys.contains(&key.checksum()),
@@ -166,11 +167,11 @@ impl Plan {
         self.old_keys.iter().chain([&self.new_key]).map(KeyText::checksum).collect()
     }
 
-    /// Decides how to continue if members report keys of a concurrent rotation. `found` has the checksums of all
-    /// reported keys. Returns `None` if there is no such key.
+    /// Checks whether a second rotation is running, and decides which of the two continues. `found` contains the
+    /// checksums of all keys that members have reported. Returns `None` if this rotation knows all of these keys.
     ///
-    /// If all members have already installed this rotation's new key, the other rotation started later, and wins. If
-    /// both rotations are still installing their keys, the key with the higher checksum wins.
+    /// If this rotation is still installing its new key, the rotation whose key has the higher checksum wins. After
+    /// that step, an unknown key must come from a rotation that started later, and the later rotation wins.
     fn judge_foreign_keys(&self, found: &[u32]) -> Option<Contest> {
         let known = self.known_keys();
         let highest_foreign = *found.iter().filter(|key| !known.contains(key)).max()?;

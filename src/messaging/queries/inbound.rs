@@ -24,14 +24,15 @@ pub(super) struct InboundQuery {
     pub(super) responded: bool,
     /// Whether this agent has notified the source that it will not respond.
     pub(super) declined: bool,
-    /// Whether the query asks for a vote on a name conflict, and comes from the agent that claims a member's name. That
-    /// agent is not a member itself, but may still get a response.
+    /// Whether this query is a name-conflict vote (`_serf_conflict`) sent by an agent that claims a member's name.
+    /// Normally only members get responses. Such an agent is not a member, but gets a response anyway.
     pub(super) for_claimant: bool,
 }
 
-/// All queries to which this agent may still respond. If there is no room for a new query, the queries that no longer
-/// need a response are evicted first. Next come the oldest queries of the senders that have the most queries stored.
-/// This keeps one sender from crowding out the others by sending many queries or using long timeouts.
+/// Received queries to which this agent may still respond.
+///
+/// When the collection is full, it first evicts the queries that need no further response. It then evicts the oldest
+/// queries of the busiest senders, so that one sender cannot crowd out the others with many queries or long timeouts.
 #[derive(Debug, Default)]
 pub(super) struct InboundQueries {
     entries: BTreeMap<QueryKey, InboundQuery>,

@@ -108,8 +108,8 @@ impl OutboundQuery {
     /// Stops waiting for the response of a member that has failed or left.
     pub(crate) fn handle_member_gone(&mut self, name: &NodeName) {
         match self.responders.get_mut(name) {
-            // The member has not acknowledged the query. If it responds later, it is treated as an unexpected
-            // responder.
+            // Forget a member that has not even acked the query. If it responds after all, it is handled like any
+            // responder that the query did not expect.
             Some(ResponderState::Pending) => {
                 self.responders.remove(name);
             }

@@ -3,10 +3,11 @@
 use crate::model::{Accuracy, ClockReading, ClusterId, ClusterTime, Moment, Stamp};
 use std::time::Duration;
 
-/// Whether the agent has joined a clock's cluster since its last start, or may have joined before a restart.
+/// Which process of this agent joined the cluster that a clock belongs to: the current process, or possibly one from
+/// before a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Joiner {
-    /// The agent has joined since its last start. Events sent after the join cannot have been handled before a restart.
+    /// The current process made the join. No earlier process can have handled an event that was sent after it.
     ThisProcess,
     AnyProcess,
 }
@@ -72,8 +73,9 @@ impl Clock {
         }
         self.last.time = time;
         self.read_at = now.max(self.read_at);
-        // A `Borrowed` clock was copied from a member that did not know the exact time. The clock has turned out to be
-        // behind by `jump`, so the times recorded on it may be too early by the same amount. Shift them too.
+        // A `Borrowed` clock was copied from a member that did not know the exact time, and has just turned out to be
+        // `jump` behind. The join and merge times were read from this slow clock, so move them forward by the same
+        // amount.
         if self.last.accuracy == Accuracy::Borrowed {
             if self.last.linked >= self.last.joined {
                 self.last.linked = self.last.linked.plus(jump);

@@ -21,12 +21,12 @@ pub(super) enum Relation {
 }
 
 impl Relation {
-    /// Builds this member's copy of a clock that it adopts from a peer, including its own join time on that clock.
+    /// Builds this member's copy of a clock that it adopts from a peer, and calculates its own join time on that clock.
     /// `known_for` is how long the peer has been listed as active.
     ///
-    /// The join time is backdated to when this member was first in a cluster with any member that had the clock. The
-    /// current time would be too late, because a new clock takes seconds to spread, and longer to reach members that
-    /// are down.
+    /// A new clock takes seconds to spread, and longer to reach a member that is down. If the member used the current
+    /// time as its join time, it would skip the events sent in the meantime. The join time is therefore backdated to
+    /// when this member first shared a cluster with a member that had the clock.
     pub(super) fn own_reading(self, theirs: ClockReading, known_for: Duration) -> ClockReading {
         let met = theirs.time.minus(known_for).max(theirs.joined);
         let accuracy =
@@ -44,8 +44,9 @@ impl Relation {
     }
 }
 
-/// Returns [`Relation::SharedClock`] if a clock appears both in `own` and in the peer's `readings`. The durations in
-/// the result may be too short if neither member knows the exact time of a shared clock.
+/// Returns [`Relation::SharedClock`] if this member (`own`) and the peer (`readings`) have a clock in common. The
+/// result says how long the two have been in the same cluster. That time may be underestimated if both copies of the
+/// clock are behind.
 pub(super) fn relation_from_shared_clock(
     own: &[Clock],
     readings: &[ClockReading],
@@ -54,8 +55,9 @@ pub(super) fn relation_from_shared_clock(
     let longest = |own_mark: fn(&ClockReading) -> ClusterTime| {
         let common = readings.iter().filter_map(|theirs| {
             let mine = own.iter().find(|clock| clock.id() == theirs.cluster)?.reading(now);
-            // The peer's copy of the clock may be behind. Apply the correction that the peer will make after this sync,
-            // because the correction can also shift the `linked` time that is used below.
+            // The peer's copy of the clock may be behind, and so may its `linked` time (when its cluster adopted the
+            // clock). Advance the copy to this member's time first, so that the calculation below uses the corrected
+            // `linked` time.
             let mut theirs = Clock::new(*theirs, Joiner::AnyProcess, now);
             theirs.advance_to(mine.time, now);
             Some(mine.time.since(own_mark(&mine).max(theirs.reading(now).linked)))

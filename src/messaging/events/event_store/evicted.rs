@@ -7,7 +7,7 @@ use crate::model::{ClusterId, ClusterTime, LamportTime, MAX_MAIN_CLOCKS, UserEve
 /// any number of clock ids.
 pub(super) const MAX_CLOCKS: usize = 2 * MAX_MAIN_CLOCKS;
 
-/// Highest Lamport time and timestamp among the evicted events that were timestamped with one particular cluster clock.
+/// Upper bounds on the Lamport times and timestamps of evicted events, for a single cluster clock.
 #[derive(Clone, Copy, Debug)]
 struct ClockLimits {
     cluster: ClusterId,
@@ -21,8 +21,8 @@ struct ClockLimits {
 pub(super) struct EvictedEvents {
     /// One more than the highest Lamport time among all evicted events.
     floor: LamportTime,
-    /// Like `floor`, but only for evicted events that `clocks` does not cover, such as those without a timestamp. Any
-    /// event below this Lamport time may be a duplicate.
+    /// One more than the highest Lamport time among the evicted events that have no entry in `clocks`, such as events
+    /// without a timestamp. Any event with a lower Lamport time may be a duplicate of one of them.
     undated_floor: LamportTime,
     clocks: Vec<ClockLimits>,
 }

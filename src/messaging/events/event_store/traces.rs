@@ -4,8 +4,8 @@
 use crate::model::{LamportTime, StampTag, UserEvent};
 use std::collections::VecDeque;
 
-/// Maximum number of event fingerprints (traces), which take 64 KiB in total. The stores of two members usually differ
-/// by far fewer events.
+/// Maximum number of event fingerprints (64 KiB in total). The fingerprints have to cover the events that this member
+/// has evicted while a peer still stores them. There are usually far fewer of those.
 pub(super) const MAX_TRACES: usize = 4096;
 
 #[derive(Clone, Copy, Debug)]
