@@ -36,9 +36,9 @@ pub(crate) fn allow_addresses(warn: impl FnMut(String)) -> Result<String, Proble
     })?;
     warnings.into_iter().for_each(warn);
     let path = format!("{DROP_IN_FOLDER}/addresses.conf");
-    // Find out whether the service's capability bounding set is unrestricted. If so, the drop-in must omit
-    // `CapabilityBoundingSet=`, because that line would restrict the set instead of extending it. An unrestricted set
-    // is recognized by `cap_mac_override`, which nobody would grant explicitly.
+    // `CapabilityBoundingSet=` in a drop-in extends a restricted set, but restricts an unrestricted one. So check
+    // whether the service's set is unrestricted, and omit the line in that case. `cap_mac_override` serves as the test,
+    // because nobody would grant it explicitly.
     let is_unlimited = service::systemctl(&["show", "--property=CapabilityBoundingSet", "serf.service"])
         .context("Error")?
         .split([' ', '='])

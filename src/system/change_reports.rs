@@ -90,7 +90,8 @@ fn renewal_filter() -> [socket2::SockFilter; 19] {
     [
         step(BPF_LD | BPF_H | BPF_ABS, 4),
         jump(BPF_JMP | BPF_JEQ, RTM_NEWADDR.to_be().into(), 0, 16),
-        // An IPv6 address can be a floating (virtual) IP only if its prefix length is 128. IPv4 skips this check.
+        // A floating (virtual) IPv6 address always has the prefix length 128, so accept messages about other IPv6
+        // addresses. For IPv4, jump over this check.
         step(BPF_LD | BPF_B | BPF_ABS, body),
         jump(BPF_JMP | BPF_JEQ, AF_INET.cast_unsigned(), 2, 0),
         step(BPF_LD | BPF_B | BPF_ABS, body + 1),
@@ -105,9 +106,9 @@ fn renewal_filter() -> [socket2::SockFilter; 19] {
         jump(BPF_JMP | BPF_JEQ, 0, 5, 0),
         step(BPF_MISC | BPF_TAX, 0),
         step(BPF_LD | BPF_W | BPF_IND, 8),
-        // Accept the message if the lifetime exceeds `max_lifetime`. The lifetime is in host byte order, but BPF reads
-        // it as big-endian, so a plain comparison is valid only for values that fit into one byte. The first jump
-        // therefore accepts all lifetimes above 255, and the second compares the rest.
+        // Accept the message if the lifetime exceeds `max_lifetime`. BPF loads the value as big-endian, so on a
+        // little-endian host its bytes are swapped, and `>` works only for values up to 255. The first jump therefore
+        // accepts every lifetime above 255. The second jump compares the remaining ones.
         jump(BPF_JMP | BPF_JSET, (!0xff_u32).to_be(), 2, 0),
         jump(BPF_JMP | BPF_JGT, max_lifetime.to_be(), 1, 0),
         step(BPF_RET, 0),

@@ -19,8 +19,9 @@ const MAX_SIGNAL: c_int = 64;
 /// Lowest file descriptor that is not a standard stream.
 const FIRST_OTHER_FILE: c_int = 3;
 
-/// Environment variables through which a service manager communicates with the agent. Scripts must not inherit them:
-/// container tools, for example, would report their own state as if it were the agent's.
+/// Environment variables through which the agent reports its state to a service manager. Scripts must not inherit them.
+/// For example, a container tool started by a script would use `NOTIFY_SOCKET`, and systemd would mistake its reports
+/// for the agent's.
 pub(crate) const SERVICE_MANAGER_VARIABLES: [&str; 5] =
     ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "SERF_READY_FD", "SERF_RELOAD_FILE"];
 

@@ -22,8 +22,8 @@ type SocketId = [u8; 48];
 /// Closes the TCP connections whose local and remote addresses are both in `addresses`. Returns the number of closed
 /// sockets.
 ///
-/// Requires CAP_NET_ADMIN and a kernel with CONFIG_INET_DIAG_DESTROY. If the kernel cannot list connections, as on
-/// OpenWrt, the function returns 0 instead of an error, because there is usually nothing to close.
+/// Requires CAP_NET_ADMIN and a kernel with CONFIG_INET_DIAG_DESTROY. Some kernels, such as OpenWrt's, cannot even list
+/// connections. The function then returns 0 rather than an error, because such connections rarely exist.
 pub(crate) fn close_local_connections(addresses: &[IpAddr]) -> io::Result<usize> {
     let mut netlink = match Netlink::open_protocol(NETLINK_SOCK_DIAG) {
         Err(why) if is_unsupported(&why) => return Ok(0),

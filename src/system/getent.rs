@@ -17,9 +17,9 @@ use std::time::Duration;
 const IS_USEFUL: bool = cfg!(all(target_env = "musl", feature = "programs"));
 /// Maximum size of the output that is read, in bytes. This is enough for about 40 IPv4 addresses.
 const MAX_OUTPUT_BYTES: u64 = 4096;
-/// Maximum time to wait for `getent`, so that a hanging NSS module cannot block a join, which resolves all seeds first.
-/// The timeout must exceed ten seconds, because glibc waits that long for a dead name server before it tries other
-/// modules such as nss-mdns.
+/// Maximum time to wait for `getent`. A join resolves all seed names first, so a hanging NSS module would block it. The
+/// timeout must exceed ten seconds: glibc waits that long for a dead name server before it tries other modules, such as
+/// nss-mdns.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the addresses of a host that this program could not resolve itself. Returns `None` if there is no `getent`,

@@ -50,8 +50,8 @@ pub(crate) fn walk<E>(
     Ok(passed)
 }
 
-/// Set of users that root treats as possible symlink attackers. Root refuses to follow a link that such a user owns, or
-/// that is anywhere inside a folder of such a user.
+/// Users whom a command running as root treats as possible symlink attackers. The command follows no link that such a
+/// user owns, and no link inside such a user's folders.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Distrust {
     /// The service user. In a shared folder like `/tmp`, every user except root is untrusted as well.
@@ -62,10 +62,11 @@ pub(crate) enum Distrust {
 
 /// Returns whether a file or folder belongs to an untrusted user, who could use it for a symlink attack on root.
 ///
-/// There are two exceptions:
+/// Two kinds of files are always trusted:
 ///
-/// * Character devices, such as a user's terminal, are trusted because only root can create them.
-/// * Files with an unmapped owner are trusted, because root's files look like that inside a user namespace.
+/// * Character devices, such as a user's terminal, because only root can create them.
+/// * Files whose owner has no uid in this user namespace. Inside a container, the files of the host's root look like
+///   that.
 fn is_foreign_file(
     path: &Path,
     file: &Metadata,
@@ -87,10 +88,10 @@ fn is_in_shared_folder(path: &Path) -> bool {
     folder.is_some_and(|it| it.mode() & STICKY_AND_WORLD_WRITABLE == STICKY_AND_WORLD_WRITABLE)
 }
 
-/// Checks a path for symlink attacks on root, and returns the resolved path. Fails if an untrusted user could have
-/// planted one of its links, that is, if the user owns the link or a folder above it.
+/// Resolves the symbolic links in a path, and guards root against symlink attacks. Fails if an untrusted user owns one
+/// of the links or a folder above it, because that user could have planted the link.
 ///
-/// Returns `None` if the path needs no protection: the process is not root, or all components have trusted owners.
+/// Returns `None` if no attack is possible, because this process is not root or the whole path has trusted owners.
 fn resolve_foreign(path: &Path, distrust: Distrust) -> io::Result<Option<PathBuf>> {
     if !is_root() {
         return Ok(None);
@@ -120,10 +121,11 @@ pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
     Ok(resolve_foreign(path, Distrust::Service)?.unwrap_or_else(|| follow(path)))
 }
 
-/// Resolves all links in a path that was given on the command line. This includes links of the service user, because an
-/// event handler may create them on purpose, such as a `current` link to the latest deployment.
+/// Resolves all links in a path that was given on the command line.
 ///
-/// Paths through the service's state folder are the exception. They get the symlink attack checks of [`resolve`].
+/// Unlike [`resolve`], this function also follows links that the service user owns. An event handler may create such
+/// links on purpose, for example `current` for the latest deployment. Paths through the service's state folder still
+/// get the symlink attack checks.
 pub(crate) fn resolve_named(path: &Path) -> io::Result<PathBuf> {
     let state_folder = Path::new(WORKING_FOLDER).canonicalize().ok();
     let mut enters_state_folder = false;
@@ -148,9 +150,9 @@ fn follow(path: &Path) -> PathBuf {
     path
 }
 
-/// Calls `action` with an equivalent of `path` that is safe from symlink races. The parent folder is held open during
-/// the call, so the service user cannot swap it for a link. The file name itself is not protected, so `action` must not
-/// follow a link there.
+/// Calls `action` with a path that refers to the same file as `path`, but is safe from symlink races. The path goes
+/// through an open descriptor of the parent folder, so the service user cannot swap that folder for a link. The file
+/// itself can still be swapped, so `action` must not follow a link in the last component.
 pub(super) fn in_folder<T>(path: &Path, action: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     in_folder_distrusting(Distrust::Service, path, action)
 }
@@ -180,7 +182,8 @@ pub(crate) fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let Some(path) = resolve_foreign(path, Distrust::Service)? else { return open(path, OFlags::empty()) };
     let file = in_folder(&path, |path| open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK))?;
     let found = file.metadata()?;
-    // Also reject hard links to root-owned files, because any user can create them if `fs.protected_hardlinks` is off.
+    // Reject anything but a regular file. Also reject a root-owned file with several hard links: if
+    // `fs.protected_hardlinks` is off, any user can plant a hard link to a file such as `/etc/shadow`.
     if !found.is_file() || found.uid() == 0 && found.nlink() > 1 {
         let what = if found.is_file() { "a hard link to a file of root" } else { "no regular file" };
         return Err(io::Error::other(format!("{} is {what}. Replace or delete it.", path.display())));

@@ -74,9 +74,9 @@ pub(crate) struct InterfaceAddress {
     /// Index of the interface.
     pub(crate) interface: u32,
     pub(crate) network: Network,
-    /// Whether the address looks like a floating (virtual) IP from [`Netlink::add_floating`]: marked as deprecated, and
-    /// with a finite lifetime. An old DHCP lease can look the same. To exclude such leases, an IPv4 address other than
-    /// a /32 must also expire within [`MAX_ADDRESS_LIFETIME`].
+    /// Whether the address looks like a floating (virtual) IP added by [`Netlink::add_floating`]. Such addresses are
+    /// marked as deprecated and have a finite lifetime. An old DHCP lease has both properties too. An IPv4 address with
+    /// a prefix shorter than /32 therefore only qualifies if it expires within [`MAX_ADDRESS_LIFETIME`].
     pub(crate) is_floating: bool,
     /// Whether the lifetime of the address has ended, although the kernel has not removed the address yet.
     pub(crate) has_expired: bool,
@@ -134,8 +134,8 @@ impl Netlink {
         let mut flags = 0;
         let mut read_flags = |body: &[u8]| flags = read_at(body, 8).map_or(0, u32::from_ne_bytes);
         match self.get(RTM_GETLINK, &link_request(interface), &mut read_flags) {
-            // The interface may already be gone, because the kernel deletes an interface before it reports that its
-            // addresses were removed.
+            // Treat a deleted interface as having no link. A caller may still know the interface, because the kernel
+            // deletes it before reporting that its addresses are gone.
             Err(why) if why.raw_os_error() == Some(nix::libc::ENODEV) => Ok(false),
             result => result.map(|()| flags & IFF_LOWER_UP != 0),
         }
@@ -241,9 +241,8 @@ impl Netlink {
         ignore(io::ErrorKind::AlreadyExists, added)
     }
 
-    /// Restores the subnet route of a floating IP address if the route was deleted. The route is marked as created by
-    /// the kernel, so that the kernel still removes it together with the address. Returns whether the route was
-    /// missing.
+    /// Re-adds the subnet route of a floating IP address. Returns whether the route was missing. The route is tagged
+    /// `RTPROT_KERNEL` like the original, so that the kernel deletes it when the address is removed.
     pub(crate) fn restore_prefix_route(&mut self, interface: u32, address: Network) -> io::Result<bool> {
         let mut request = route_request(interface, address, RTPROT_KERNEL);
         push_attribute(&mut request, RTA_PREFSRC, &octets(address.ip));

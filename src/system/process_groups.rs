@@ -31,8 +31,8 @@ pub(crate) enum TimeoutGroups {
 #[derive(Debug)]
 struct Group {
     id: Pid,
-    /// Start time of the group leader, used to detect that the group id has been reused. It is `None` for the script's
-    /// initial group. This saves reading `/proc` in the common case that a script exits by itself.
+    /// Start time of the group leader, used to detect that its PID has been reused. It is not recorded for the script's
+    /// initial group, so that a script that simply runs and exits causes no reads of `/proc`.
     leader_started: Option<u64>,
 }
 
@@ -66,15 +66,16 @@ impl ProcessGroups {
         self.update();
         let leaders: Vec<Pid> =
             self.groups.iter().map(|group| group.id).filter(|id| is_running_timeout(*id)).collect();
-        // Forget the `timeout` groups and all groups below them. The simplest way is to keep at most the script's
-        // initial group, and let the next `update` find the other groups again. That call skips `timeout` groups.
+        // Stop tracking the groups of `timeout` commands and their descendants. To do so, drop all groups except the
+        // script's initial one, which is dropped only if it is a `timeout` command itself. The next `update`
+        // rediscovers the other groups, and skips `timeout` commands.
         self.groups.retain(|group| group.leader_started.is_none() && !leaders.contains(&group.id));
         self.timeout_groups = TimeoutGroups::Spared;
         leaders
     }
 
-    /// Sends a signal to all process groups of the script. Parent groups are signalled first, so that a shell cannot
-    /// start its next command when its child dies.
+    /// Sends a signal to all process groups of the script, parents before children. If a child died first, its parent
+    /// shell could start the next command before being signalled.
     pub(crate) fn send(&mut self, signal: Signal) {
         self.update();
         // Determine all receivers before sending, because the first signal may terminate processes that still have to
@@ -136,13 +137,13 @@ impl ProcessGroups {
 }
 
 impl Group {
-    /// Returns which processes of the group to send SIGTERM to, so that each receives it only once. The `timeout`
-    /// command and `serf` with `-run` already forward SIGTERM to the groups that they create. A second SIGTERM would
-    /// abort the cleanup trap of a bash script.
+    /// Decides which processes of the group to send SIGTERM to. No process should get the signal twice, because a
+    /// second SIGTERM would abort the cleanup trap of a bash script. `timeout` and `serf` with `-run` forward SIGTERM
+    /// to the commands that they start, so those commands are not signalled directly.
     fn term_receiver(&self) -> Receiver {
         let leader = Process::from(self.id);
-        // Always signal the whole of the script's initial group (`leader_started` is `None`), because no other process
-        // forwards SIGTERM to it.
+        // `leader_started` is `None` for the script's initial group. No other process forwards SIGTERM to that group,
+        // so signal all of its processes.
         let Some(stat) = self.leader_started.and_then(|_| leader.stat()) else { return Receiver::Group };
         if stat.parent.map(Process::from).is_some_and(|it| it.has_name("serf") || it.has_name("serf-ctl")) {
             Receiver::Nobody
@@ -206,8 +207,8 @@ fn list_processes() -> Option<impl Iterator<Item = Pid>> {
 
 /// Lists the processes that could belong to a script: those in the current session, but in another process group.
 ///
-/// Uses `getsid` and `getpgid`, because reading a `/proc` file for each of thousands of processes is slow. That would
-/// delay the `stop` script that runs when a leader steps down.
+/// Uses `getsid` and `getpgid`, which are much faster than reading a `/proc` file for each of thousands of processes.
+/// Speed matters when an elected leader steps down, because its `stop` script has to wait for this scan.
 fn list_neighbours() -> Option<Vec<Neighbour>> {
     let own_session = getsid(None).ok()?;
     let own_group = read_group(getpid());

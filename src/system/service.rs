@@ -109,8 +109,9 @@ pub(crate) fn state_folder() -> &'static Path {
     Path::new(if Path::new("/etc/openwrt_release").exists() { CONFIG_FOLDER } else { WORKING_FOLDER })
 }
 
-/// Returns whether the service might run as `uid`. This is true for the users that the packages create, and for the
-/// owner of [`WORKING_FOLDER`], because the packaged services chown that folder to their configured user at startup.
+/// Returns whether the service might run as `uid`. The candidates are the users that the packages create, and the owner
+/// of [`WORKING_FOLDER`]. The owner reveals a custom service user, because the service chowns that folder to its user
+/// at startup.
 pub(super) fn may_run_as(uid: u32) -> bool {
     if Path::new(WORKING_FOLDER).metadata().is_ok_and(|folder| folder.uid() == uid) {
         return true;

@@ -75,8 +75,8 @@ pub(crate) struct ShellProcess {
     /// Helper process that the caller has placed in the command's process group. It is ignored when checking whether
     /// all of the command's processes have exited.
     pub(crate) guard: Option<Pid>,
-    /// Whether the time limit also terminates `timeout` commands that the script has started. This applies only to the
-    /// time limit: an explicit [`ShellProcess::terminate`] before then terminates them in any case.
+    /// What happens to `timeout` commands started by the script when the script's time limit expires. An earlier call
+    /// of [`ShellProcess::terminate`] ignores this setting, and always terminates them.
     pub(crate) at_time_limit: TimeoutGroups,
     /// PIDs of the `timeout` commands that were left running when the time limit expired.
     pub(crate) spared: Vec<Pid>,
@@ -97,8 +97,8 @@ enum ProcessStage {
     Killed {
         give_up_at: Moment,
     },
-    /// The time limit has expired, but the process is left running, because the shell has exec'd the `timeout` command,
-    /// which enforces its own limit.
+    /// The time limit has expired, but the process is left running. The shell has replaced itself with the `timeout`
+    /// command, which enforces a limit of its own.
     Spared,
     /// The process has been reaped. The status is `None` if the system did not report it.
     Reaped(Option<ExitStatus>),
@@ -108,8 +108,8 @@ enum ProcessStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Running,
-    /// The time limit has expired, and the command was sent SIGTERM. Processes under a `timeout` command may have been
-    /// exempted. This state is returned only once.
+    /// The time limit has expired, and SIGTERM was sent. Depending on `at_time_limit`, processes that run under the
+    /// `timeout` command are left running. This state is returned only once.
     TimedOut,
     /// The process has not ended although it was killed. Reported once.
     Hanging,
@@ -162,8 +162,8 @@ impl ShellProcess {
                 self.stage = ProcessStage::Ending { kill_at, poll_at: now + GROUP_POLL_INTERVAL };
                 return Progress::Running;
             }
-            // Send SIGKILL even if the process group looks empty, in case a process was missed. It cannot be sent
-            // later: once the shell is reaped, an unrelated group may get the same id.
+            // Send SIGKILL even if the process group looks empty, in case the check has missed a process. This is the
+            // last safe moment: once the shell is reaped, its group id can be reused by unrelated processes.
             self.send_signal(Signal::KILL);
             self.stage = ProcessStage::Killed { give_up_at: now + REAP_TIMEOUT };
         }

@@ -141,8 +141,8 @@ pub(crate) fn create_socket(ip: IpAddr, kind: SocketType) -> io::Result<OwnedFd>
 const BUFFER_BYTES: usize = 2 << 20;
 
 /// Enlarges the buffers of the UDP socket, which by default hold only about a hundred datagrams. A larger receive
-/// buffer prevents losses while this process is stalled. A larger send buffer leaves room when datagrams for a dead
-/// host pile up. Empty buffers use no memory.
+/// buffer prevents packet loss while this process is paused. A larger send buffer keeps datagrams that are queued for a
+/// dead host from blocking all others. Empty buffers use no memory.
 pub(crate) fn enlarge_buffers(socket: &impl AsFd) {
     let receiving = sockopt::set_socket_recv_buffer_size(socket, BUFFER_BYTES);
     if let Err(e) = receiving.and(sockopt::set_socket_send_buffer_size(socket, BUFFER_BYTES)) {

@@ -24,8 +24,8 @@ pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
 
 /// Reaps one child process that has exited, if there is any.
 ///
-/// Does nothing while another thread is in [`spawn`]. When `execve` fails there, the standard library waits for the
-/// child, and would panic if this function had reaped it first.
+/// Does nothing while another thread is in [`spawn`]. If `execve` fails, the standard library reaps the failed child
+/// itself, and panics if this function has already done so.
 pub(crate) fn reap_any_child() -> Option<(Pid, ExitStatus)> {
     let _no_spawns = SPAWNS.try_write().ok()?;
     let (pid, status) = wait(WaitOptions::NOHANG).ok()??;
