@@ -18,8 +18,9 @@ use serf::membership::{Config, Profile};
 use serf::model::Moment;
 use std::time::Duration;
 
-/// Longest pause in which an address with a `stop_time` of 8 s is still renewed rarely.
-const QUIET_PAUSE: Duration = Duration::from_secs(5);
+/// Longest pause in which an address with a `stop_time` of 8 s is still renewed rarely. In a longer pause, the lease can
+/// end, and the leader renews the address once more before that.
+const QUIET_PAUSE: Duration = Duration::from_millis(4500);
 
 /// A configuration of the address, and the pauses that it outlasts (`serf help performance`, `serf help busy hosts`).
 #[derive(Clone, Copy)]
@@ -48,7 +49,7 @@ const CALM: Setting = Setting {
     name: "calm",
     stop_time: Some(Duration::from_secs(8)),
     pause: Duration::from_secs(7),
-    stall: Duration::from_secs(5),
+    stall: Duration::from_millis(4500),
     ..DEFAULT
 };
 const SETTINGS: [Setting; 6] = [
