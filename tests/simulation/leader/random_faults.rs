@@ -370,8 +370,8 @@ impl Run {
         );
     }
 
-    /// Returns whether the others have to wait for a host whose `stop` hangs, or that holds votes during a shortage
-    /// (`serf help cannot be launched`). `shortages` limits these waits.
+    /// Returns whether the others have to wait for a host whose `stop` hangs, or that holds or requests votes during a
+    /// shortage (`serf help cannot be launched`). `shortages` limits these waits.
     fn is_holding_up_election(&self, at: usize) -> bool {
         let world = &self.contest.world;
         let host = &world.hosts[at];
@@ -380,7 +380,13 @@ impl Run {
             let results = process.node.as_ref()?.datagram_protocol.elections.lock().election_results();
             Some(process.clock.local(world.now) < results.first()?.held_until)
         };
-        host.has_hanging_stop() || host.shortage.is_some() && holds_votes() == Some(true)
+        let reaches = |other: &usize| world.network.loss(host.addr, world.hosts[*other].addr) < 1.0;
+        let requests_votes = || {
+            self.contest.status(at).is_some_and(|status| status.role == Role::Changing)
+                && self.contest.all_but(&[at]).iter().any(reaches)
+        };
+        host.has_hanging_stop()
+            || host.shortage.is_some() && (holds_votes() == Some(true) || requests_votes())
     }
 
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
