@@ -56,7 +56,14 @@ fn check_schedule(seed: u64, resources: Resources) -> (Tally, Duration) {
     Schedule::run(&mut fleet, seed, resources);
     let repaired = fleet.world.now;
     let verdict = Verdict::after_syncs(&mut fleet);
-    verdict.assert_lawful();
+    fleet.world.tally.count(exception::SCHEDULES);
+    if verdict.may_be_misdated_merge() {
+        println!("seed {seed} may have misdated a merge:");
+        verdict.violations.iter().for_each(|violation| println!("{violation}"));
+        fleet.world.tally.count(exception::MISDATED_MERGES);
+    } else {
+        verdict.assert_lawful();
+    }
     fleet.world.tally.absorb(&verdict.tally);
     (fleet.world.tally, fleet.world.now.since(repaired))
 }

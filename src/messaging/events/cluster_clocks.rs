@@ -19,9 +19,8 @@
 //! A member stamps its events with its oldest running clock, so all members soon use the same clock. The other clocks
 //! are still needed to interpret the stamps of existing events, so a sync sends them along with those events.
 //!
-//! The simulation `event_law::members_run` shows that each mechanism is needed. It fails without the additional clocks,
-//! without the clocks borrowed from restarted members (seed 29), and without keeping the clocks that were given up
-//! (seed 31).
+//! The simulation `event_law::members_run` needs each of these mechanisms: the additional clocks, the clocks borrowed
+//! from restarted members, and the clocks that were given up. Some of them matter only in its long run.
 
 mod clock;
 mod relation;

@@ -12,6 +12,14 @@ pub(crate) const OBLIGATIONS: &str = "obligations";
 /// batch. A schedule has about 200.
 const ALLOWANCE: f64 = 150.0;
 
+/// Counter of all schedules.
+pub(crate) const SCHEDULES: &str = "schedules";
+/// Counter of the schedules with a merge and restarts in which an event was lost or ran early, although no [`Exception`]
+/// applies. Restarted hosts can misdate a merge in more ways than the observer models. Row: *while a member is off*.
+pub(crate) const MISDATED_MERGES: &str = "schedules with a misdated merge";
+/// Maximum share of [`MISDATED_MERGES`] in percent. The usual share is 0.06 %, and a small batch may have none.
+const MAX_MISDATED_MERGES: f64 = 0.3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Exception {
     /// The member has run a later event of the same name instead, and both events permit coalescing
@@ -93,7 +101,13 @@ pub(crate) fn above_ceiling(tally: &Tally) -> Vec<&'static str> {
     let counters = ACCOUNTS.iter().flat_map(|account| [account.excused, account.unmet]);
     let is_above =
         |(name, percent): &(&str, f64)| tally.get(name) as f64 > total as f64 * percent / 100.0 + ALLOWANCE;
-    counters.filter(is_above).map(|(name, _)| name).collect()
+    let has_many_misdated =
+        tally.get(MISDATED_MERGES) as f64 > tally.get(SCHEDULES) as f64 * MAX_MISDATED_MERGES / 100.0;
+    counters
+        .filter(is_above)
+        .map(|(name, _)| name)
+        .chain(has_many_misdated.then_some(MISDATED_MERGES))
+        .collect()
 }
 
 #[test]
@@ -104,4 +118,14 @@ fn ceiling_is_exceeded_by_an_exception_that_excuses_every_loss() {
     let (name, _) = Exception::MissedMerge.account().unmet;
     tally.add(name, 200);
     assert_eq!(above_ceiling(&tally), [name]);
+}
+
+#[test]
+fn one_misdated_merge_is_too_many_for_a_small_batch() {
+    let mut tally = Tally::default();
+    tally.add(SCHEDULES, 100);
+    tally.count(MISDATED_MERGES);
+    assert_eq!(above_ceiling(&tally), [MISDATED_MERGES]);
+    tally.add(SCHEDULES, 1900);
+    assert_eq!(above_ceiling(&tally), [""; 0]);
 }

@@ -136,6 +136,8 @@ pub(crate) struct Observer {
     listings: Vec<Listing>,
     /// For each ordered pair of stays, the time from which they have certainly been in one cluster.
     united: BTreeMap<(StayId, StayId), Moment>,
+    /// Whether two hosts have met that each had a cluster already.
+    has_merge: bool,
     now: Moment,
 }
 
@@ -180,6 +182,10 @@ impl Observer {
 
     pub(crate) fn member(&self, pid: Pid) -> MemberId {
         self.stays[self.stay_of_process[&pid]].member
+    }
+
+    pub(crate) fn has_merge_and_restart(&self) -> bool {
+        self.has_merge && self.stays.iter().any(|stay| stay.has_restarted)
     }
 
     fn stay_mut(&mut self, pid: Pid) -> &mut Stay {
@@ -414,6 +420,7 @@ impl Observer {
         if kept == merged {
             return;
         }
+        self.has_merge |= [opener, acceptor].iter().all(|id| self.stays[*id].contact != Contact::Never);
         self.excuse_past_events(opener, acceptor);
         self.excuse_past_events(acceptor, opener);
         for stay in self.stays.iter_mut().filter(|stay| stay.possible_cluster == merged) {

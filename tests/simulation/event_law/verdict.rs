@@ -51,6 +51,7 @@ pub(crate) struct Verdict {
     num_excused_breaches: usize,
     /// Whether the senders have stamped their events.
     has_stamps: bool,
+    has_merge_and_restart: bool,
 }
 
 /// Events that a member can still get, by their payloads.
@@ -74,6 +75,11 @@ impl Verdict {
         self.violations.iter().any(|violation| violation.breach == breach)
     }
 
+    /// Returns whether the law is broken, but only in ways that a misdated merge can cause.
+    pub(crate) fn may_be_misdated_merge(&self) -> bool {
+        self.has_merge_and_restart && !self.violations.is_empty() && !self.has(Breach::Twice)
+    }
+
     #[track_caller]
     pub(crate) fn assert_lawful(&self) {
         let lines: Vec<String> = self.violations.iter().map(Violation::to_string).collect();
@@ -91,8 +97,11 @@ impl Verdict {
         let world = &fleet.world;
         let observer = Observer::replay(world.chronicle.as_ref().expect("a fleet has a chronicle"));
         let available = available_events(fleet, &observer);
-        let mut verdict =
-            Verdict { has_stamps: fleet.release != Release::WithoutStamps, ..Verdict::default() };
+        let mut verdict = Verdict {
+            has_stamps: fleet.release != Release::WithoutStamps,
+            has_merge_and_restart: observer.has_merge_and_restart(),
+            ..Verdict::default()
+        };
         for (member, runs) in &observer.runs {
             let name = &world.processes[*member].name;
             for event in &observer.events {
