@@ -1,12 +1,14 @@
 //! An insider sends invented clocks, false times and false standings. Afterwards the law has to hold again.
 
 use super::fleet::{Coalescing, Fleet, HostNumber, Site, Stop};
-use super::verdict::Verdict;
+use super::verdict::{Breach, Verdict};
 use crate::chaos::run;
 use crate::forger::forge_clocks;
 use crate::seeds::runs;
 use crate::setup::by_effort;
 use fastrand::Rng;
+use serf::messaging::events::cluster_clocks::MAX_AGE;
+use serf::model::Stamp;
 use std::time::Duration;
 
 const S: fn(u64) -> Duration = Duration::from_secs;
@@ -54,6 +56,21 @@ fn attack(fleet: &mut Fleet, rng: &mut Rng) {
     }
 }
 
+/// Returns whether a stored forged event pushes a clock in use to its limit. Each restarted agent receives that event
+/// again, so the lie has not ended (`serf help malicious member`).
+fn is_lie_still_stored(fleet: &Fleet) -> bool {
+    let pids = fleet.running().into_iter().filter_map(|host| fleet.pid(host));
+    let events: Vec<_> = pids.flat_map(|pid| fleet.world.stored_history(pid).events).collect();
+    let stamps = |is_forged: bool| {
+        events
+            .iter()
+            .filter(move |event| (event.name == "forged") == is_forged)
+            .filter_map(|event| event.stamp)
+    };
+    let is_near_limit = |stamp: &Stamp| stamp.time <= MAX_AGE && MAX_AGE.since(stamp.time) < RECOVERY_TIME;
+    stamps(true).filter(is_near_limit).any(|forged| stamps(false).any(|real| real.cluster == forged.cluster))
+}
+
 #[test]
 fn law_holds_again_after_lies_about_clocks() {
     let expected = ["forged clocks", "obligations to run", "obligations to skip"];
@@ -73,8 +90,13 @@ fn law_holds_again_after_lies_about_clocks() {
         }
         let end = fleet.world.now;
         let verdict = Verdict::after_syncs(&mut fleet);
-        verdict.assert_flawless();
-        fleet.world.tally.absorb(&verdict.tally);
+        if is_lie_still_stored(&fleet) {
+            fleet.world.tally.count("lasting lies");
+            assert!(!verdict.has(Breach::Twice) && !verdict.has(Breach::Early));
+        } else {
+            verdict.assert_flawless();
+            fleet.world.tally.absorb(&verdict.tally);
+        }
         (fleet.world.tally, fleet.world.now.since(end))
     });
 }
