@@ -1,4 +1,4 @@
-//! **If a link has eight times the rate that the idle cluster needs, plus 2 kbit/s for each member behind another narrow
+//! **If a link has ten times the rate that the idle cluster needs, plus 2 kbit/s for each member behind another narrow
 //! link, the cluster is calm within two minutes after an outage** (`serf help narrow links`).
 //!
 //! The idle traffic of a link does not grow with the cluster. But while other links are full, this link carries the
@@ -23,7 +23,7 @@ const MS: fn(u64) -> Duration = Duration::from_millis;
 const S: fn(u64) -> Duration = Duration::from_secs;
 
 /// Minimum ratio of a link's rate to its idle traffic.
-const HEADROOM: f64 = 8.0;
+const HEADROOM: f64 = 10.0;
 /// Additional rate of a link for each member behind another narrow link, in bytes per second.
 const RATE_PER_MEMBER: f64 = 250.0;
 const MAX_TIME_UNTIL_CALM: Duration = Duration::from_secs(120);
