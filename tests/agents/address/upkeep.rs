@@ -58,7 +58,8 @@ fn leader_notices_each_change_also_behind_thousands_of_others() {
     let agent = start_leader(&hosts, &machine, r#""address": "10.99.0.100/24", "stop_time": "8s""#);
     for noise in [":", OVERFLOW] {
         for (change, state, repair) in [
-            ("addr del 10.99.0.100/32 dev eth0", "active", ""),
+            // Unlike `del`, `flush` also succeeds if the address has expired during the noise on a busy machine.
+            ("addr flush dev eth0 to 10.99.0.100/32", "active", ""),
             ("addr replace 10.99.0.100/32 dev eth0", "another program", "addr del 10.99.0.100/32 dev eth0"),
             ("addr add 10.99.0.100/24 dev lo", "another program", "addr del 10.99.0.100/24 dev lo"),
             (
