@@ -72,7 +72,7 @@ fn each_kind_of_broadcast_gets_its_retries() {
     let early = &all[..2];
     let early_and_late = &[(50, 2), (100, 4), (1600, 2), (3200, 2)][..];
     let none = &[][..];
-    let table: [(&str, usize, Origin, Option<NotifyId>, _, _); _] = [
+    let table: [(&str, usize, Origin, Option<NotifyId>, _, _); 16] = [
         // case, members, message, waiting caller, retries, retries under a heavy load
         ("event", 50, |_| event(1, "x"), None, all, all),
         ("own leave", 50, |_| leave("me", 2).into(), Some(1), all, all),
