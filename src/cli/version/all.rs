@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// Release of a member, or the reason why it is unknown. The variants are in the order of the output.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Release {
-    Reported(Text),
+    Reported(Version),
     /// The member runs a release of this program from before 1.6.0, which does not report its version.
     Earlier,
     Hashicorp,
@@ -25,10 +25,23 @@ enum Release {
     NoResponse,
 }
 
+/// Version that a member has reported. Versions are ordered by their numbers, so that 1.10.0 follows 1.9.0.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Version {
+    /// Parts between the dots. A part that is no number is `None`.
+    numbers: Vec<Option<u64>>,
+    text: Text,
+}
+
 impl Release {
+    fn reported(text: Text) -> Release {
+        let numbers = text.to_string().split('.').map(|part| part.parse().ok()).collect();
+        Release::Reported(Version { numbers, text })
+    }
+
     fn describe(&self) -> String {
         match self {
-            Release::Reported(number) => number.to_string(),
+            Release::Reported(version) => version.text.to_string(),
             Release::Earlier => "before 1.6.0".into(),
             Release::Hashicorp => "HashiCorp's Serf".into(),
             Release::Left => "unknown (left)".into(),
@@ -39,7 +52,7 @@ impl Release {
 
     fn to_json(&self, member: &Text) -> serde_json::Value {
         let (result, version) = match self {
-            Release::Reported(number) => ("ok", Some(number)),
+            Release::Reported(version) => ("ok", Some(&version.text)),
             Release::Earlier => ("earlier", None),
             Release::Hashicorp => ("hashicorp", None),
             Release::Left => ("left", None),
@@ -67,7 +80,7 @@ fn ask_for_releases(client: &mut Client) -> Result<BTreeMap<Text, Release>, Clie
     let mut releases = BTreeMap::new();
     let reply = ask_members(client, &VersionsCall, |name, payload| {
         if let Ok(number) = decode_release(payload) {
-            releases.insert(name, number.map_or(Release::Earlier, Release::Reported));
+            releases.insert(name, number.map_or(Release::Earlier, Release::reported));
         }
     })?;
     // Order matters: if a member is in several lists, the first entry wins. HashiCorp's agents are in both `hashicorp`
@@ -99,4 +112,15 @@ fn print(releases: &BTreeMap<Text, Release>, console: &mut Console<'_>) -> Resul
         console.print_line(format!("{names}: {}", escape_unsafe_chars(&release.describe())))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_ordered_by_their_numbers() {
+        let ascending = ["", "other", "1.9.0", "1.9.12", "1.10.0", "2.0.0"];
+        assert!(ascending.map(|text| Release::reported(text.into())).is_sorted_by(|a, b| a < b));
+    }
 }
