@@ -43,8 +43,8 @@ pub(crate) struct Truth {
     pub script: Option<Execution>,
     /// Agent that has started the script.
     starter: Pid,
-    /// Whether the agent has noticed the end of the script only after the script's deadline.
-    has_ended_late: bool,
+    /// Whether the script has ended after its deadline, or while the agent stood still.
+    is_end_noticed_late: bool,
     has_passed_check: bool,
     /// Whether the run has taken the host out, and the host has not worked since.
     is_out: bool,
@@ -177,7 +177,8 @@ impl Trial {
                 {
                     self.services[at].kept_out_by = None;
                 }
-                truth.has_ended_late = time > script.deadline;
+                truth.is_end_noticed_late =
+                    time > script.deadline || host.is_stalled() || self.world.processes[host.pid].paused;
                 truth.script = Some(script);
             }
             Fact::Announced(_) | Fact::TagDeleted => {}
@@ -370,7 +371,7 @@ impl Trial {
                     || host.election.is_some()
                     || ended.is_none()
                     || has_ended_with(JobResult::Timeout)
-                    || truth.has_ended_late && host.has_had_shortage
+                    || truth.is_end_noticed_late && host.has_had_shortage
             }
             JobResult::NoHandler => self.services[at].has_lacked_handler && truth.script.is_none(),
             JobResult::Down | JobResult::Skipped => truth.script.is_none(),

@@ -165,11 +165,15 @@ impl Trial {
         let request = self.world.processes[pid].next_request_id();
         let input = EventInput::Request(request, EventRequest::StartRun(Box::new(params)));
         self.world.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
-        // The same step can bring further reports, also of other runs.
-        let reports = &mut self.world.processes[pid].run_progress;
-        let first = reports.iter().position(|(id, _)| *id == request).map(|at| reports.remove(at));
-        let Some((_, RunProgress::Started(started))) = first else {
-            panic!("the first report is missing");
+        // After a pause, the agent holds requests back until it has the clocks of another member.
+        let deadline = self.world.now + TIMEOUT;
+        let started = loop {
+            let reports = &mut self.world.processes[pid].run_progress;
+            match reports.iter().position(|(id, _)| *id == request).map(|at| reports.remove(at)) {
+                Some((_, RunProgress::Started(started))) => break started,
+                None if self.world.now < deadline => self.world.run_for(Duration::from_millis(1)),
+                _ => panic!("the first report is missing"),
+            }
         };
         (pid, request, started.map(|(id, _)| id).map_err(|why| why.to_string()))
     }
