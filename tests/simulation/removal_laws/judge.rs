@@ -22,6 +22,12 @@ pub(super) struct Judge {
     lost_list_at: [Moment; HOSTS],
     last_present_at: [Moment; HOSTS],
     was_pruned: [bool; HOSTS],
+    /// Whether all hosts have been away at the same time.
+    has_had_blackout: bool,
+    /// For each host and each other host, the process that listed the other one at the last check.
+    listed_by: [[Option<Pid>; HOSTS]; HOSTS],
+    /// Time at which a running agent has last dropped each host from its list.
+    dropped_at: [Moment; HOSTS],
     /// Views of each host on all hosts.
     views: [[View; HOSTS]; HOSTS],
 }
@@ -59,10 +65,16 @@ impl Judge {
     }
 
     pub(super) fn note_lists(&mut self, world: &World, pids: &[Pid], present: &[usize]) {
+        self.has_had_blackout |= present.is_empty();
         for &host in present {
             self.last_present_at[host] = world.now;
             let members = world.node(pids[host]).members();
             for (subject, last) in self.last_intents.iter().enumerate() {
+                let listed_by = members.row(name(subject)).map(|_| pids[host]);
+                let previous = std::mem::replace(&mut self.listed_by[host][subject], listed_by);
+                if previous == Some(pids[host]) && listed_by.is_none() {
+                    self.dropped_at[subject] = world.now;
+                }
                 let view = &mut self.views[host][subject];
                 *view = match (*view, members.row(name(subject))) {
                     (View::Removed, _) => View::Removed,
@@ -140,10 +152,12 @@ impl Judge {
             world.tally.count("permitted rotations");
             for absent in (0..HOSTS).filter(|other| !present.contains(other) && !listed.contains(other)) {
                 let since = self.last_present_at[absent];
-                // A timeout can expire early, because a witness dates the failure by its own last contact. The
-                // member is then missing from the list (`serf help rotate the encryption key`).
+                // A timeout can expire early, because a witness dates the failure by its own last contact. After a
+                // blackout, a host that was only frozen adds the lost time to all ages
+                // (`serf help known limitations`).
                 let is_removed = self.was_pruned[absent]
                     || world.now >= since + TIMEOUT
+                    || self.has_had_blackout && self.dropped_at[absent] >= since
                     || has_stayed_removed(world, absent)
                     || (0..HOSTS).any(|witness| has_reported_removal(world, witness, absent, since));
                 let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since);
