@@ -83,9 +83,9 @@ const ACCOUNTS: &[Account] = &[
     account!(CloseToJoin, 9.0, 0.22),
     account!(InDoubt, 0.03, 0.03),
     account!(UnknownDowntime, 0.5, 0.02),
-    account!(CarriedClock, 1.2, 0.1),
+    account!(CarriedClock, 1.7, 0.13),
     account!(StrangerFirst, 1.2, 0.25),
-    account!(MissedMerge, 0.5, 0.01),
+    account!(MissedMerge, 0.6, 0.03),
     account!(ListedBeforeSync, 0.55, 0.14),
 ];
 
