@@ -182,11 +182,20 @@ fn without_a_snapshot_the_script_goes_on_and_only_a_new_boot_is_a_success() {
         pair.agents[0].ctl(&["run", "-node=b", "-reboot", "upgrade", "0 kill -KILL $$"]).expect_failure();
     assert!(crashed.starts_with("b: failed with signal 9\n"), "{crashed}");
 
-    let child = pair.upgrade(1, &["-reboot"], "TERM true");
-    pair.continue_script();
-    pair.directory.file("boot", "2");
-    pair.restart(1);
-    assert_ends(child, 0, "b: ok (the host has rebooted before the script ended)\n");
+    // On a busy machine, the script can end the agent before it has reported the start. The result is then `lost`
+    // (`serf help rollout results`), and the reboot is repeated.
+    let mut reboots = (2..7).map(|boot| {
+        let child = pair.upgrade(1, &["-reboot"], "TERM true");
+        pair.continue_script();
+        pair.directory.file("boot", &boot.to_string());
+        pair.restart(1);
+        child.wait_with_output().unwrap()
+    });
+    let output = reboots.find(|output| !output.stdout.starts_with(b"b: lost (the agent has restarted)"));
+    let output = output.expect("the caller learns of the start in some attempt");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.starts_with("b: ok (the host has rebooted before the script ended)\n"), "{report}");
+    assert!(output.status.success());
 }
 
 #[test]
