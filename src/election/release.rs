@@ -3,6 +3,7 @@
 use super::ballots::{build_ballot, send_ballot};
 use super::contest::{Election, Release};
 use super::group::successor_head_start;
+use super::holds::renewal_interval;
 use super::pair;
 use super::reason::Reason;
 use super::step::ContestStage;
@@ -32,9 +33,10 @@ fn choose_successor(
     ends_term: bool,
     must_be_steady: bool,
 ) -> Option<NodeName> {
-    // Voters offer to lead in their responses to vote requests. The responses to the latest requests may still be in
-    // flight, so accept slightly older offers too.
-    let since = asked.minus(election.result.lease / 3);
+    // Voters offer to lead in their responses to vote requests. A distant voter's responses to the latest requests may
+    // still be in flight, so accept offers that are older by one renewal and the longest round trip that counts.
+    let lease = election.result.lease;
+    let since = asked.minus(renewal_interval(&election.candidacy, lease) + successor_head_start(lease));
     // A leader that steps down may name any successor. A candidate that has lost names only a successor with a higher
     // priority. Otherwise two candidates that both cannot win would keep naming each other.
     let is_better = |(_, priority): &(_, u32)| ends_term || election.is_outranked_by(*priority);

@@ -24,6 +24,15 @@ impl Sites {
         Sites::new(homes.to_vec(), || round_trip)
     }
 
+    /// Creates one site for each host, all on a straight line. `positions` has their round trips from its beginning.
+    pub(crate) fn in_line(positions: &[Duration]) -> Sites {
+        let mut sites = Sites::equidistant(&Vec::from_iter(0..positions.len()), Duration::ZERO);
+        for ((lower, higher), round_trip) in &mut sites.round_trips {
+            *round_trip = positions[*lower].abs_diff(positions[*higher]);
+        }
+        sites
+    }
+
     /// Draws two or three sites for an odd seed. Even seeds have one site, and so has the profile `local`.
     ///
     /// The distances are independent of each other. As in the Internet, a detour can be faster than the direct way.

@@ -183,6 +183,25 @@ fn leader_changes_once_at_every_distance() {
     }
 }
 
+/// The leader repeats its requests while it waits for its quorum. It may then release its votes long after the last
+/// request that the farthest host has answered, depending on the time that `stop` takes.
+#[test]
+fn farthest_host_succeeds_directly_however_long_stop_takes() {
+    let positions = [0, 0, 300, 300, 400].map(MS);
+    for causes_handover in [|_: &mut Host| (), begin_maintenance] {
+        for stop_takes in (0..850).step_by(50).map(MS) {
+            let mut contest = led_by_first_host(&[0; 5], Duration::ZERO, Task::Scripts, lan());
+            contest.world.set_sites(Sites::in_line(&positions));
+            contest.world.hosts[0].stop_takes = stop_takes;
+            contest.reload(4, raise_priority);
+            contest.run_for(S(2));
+            contest.reload(0, causes_handover);
+            contest.run_for(S(20));
+            assert_eq!((contest.leaders(), contest.takeovers), (vec![4], 2), "{stop_takes:?}");
+        }
+    }
+}
+
 #[test]
 fn witness_beyond_the_probe_timeout_elects_a_successor() {
     // `start` accepts votes that are so old only in the second term, after the first one has ended for that reason.
