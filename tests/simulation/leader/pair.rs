@@ -3,7 +3,8 @@
 mod hosts;
 mod laws;
 
-use super::contest::{MS, S, STEP, election};
+use super::config;
+use super::contest::{MS, S, STEP, election, set_stop_time};
 use crate::shortage::Shortage;
 use crate::sites::{MAX_ROUND_TRIP, Sites};
 use crate::switch::{PortState, hardware_address};
@@ -13,6 +14,9 @@ use serf::model::{Moment, Network, Role};
 use serf::tasks::ElectionConfig;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Longest time for which the address of a frozen leader outlasts its votes.
+const MAX_ADDRESS_OVERHANG: Duration = Duration::from_secs(1);
 
 /// Runs a situation with each of the two hosts as the leader. The function receives the leader and the standby.
 fn for_each_leader(situation: impl Fn(&mut Pair, usize, usize)) {
@@ -300,6 +304,27 @@ fn stalled_leader_does_not_resume_its_term_beside_a_leader_whose_requests_it_rec
         pair.contest.world.set_shortage(leader, None);
         assert_holder(pair, standby, Duration::ZERO);
     });
+}
+
+/// `serf help limits of a pair` states this limit. The agent votes again before it has removed its address.
+#[test]
+fn leader_that_wakes_up_with_stalled_scripts_shares_the_address_until_it_expires() {
+    let mut longest = Duration::ZERO;
+    for (seed, pause) in (0..).zip((1000..4500).step_by(50)) {
+        for stop_time in [None, Some(Duration::ZERO)] {
+            let leader = seed as usize % 2;
+            let mut pair = Pair::settled(seed, leader);
+            for (at, time) in BOTH.into_iter().filter_map(|at| Some((at, stop_time?))) {
+                pair.contest.reload(at, |host| set_stop_time(config(host), time));
+            }
+            pair.run_for(S(5));
+            pair.contest.world.set_shortage(leader, Some(Shortage::Stall));
+            pair.contest.pause(leader, MS(pause));
+            longest = longest.max(pair.run_for(S(15)).two_holders);
+            assert_eq!(pair.holders(), [1 - leader], "{}", pair.contest.describe());
+        }
+    }
+    assert!(!longest.is_zero() && longest <= MAX_ADDRESS_OVERHANG, "{longest:?}");
 }
 
 /// `serf help limits of a pair` states this limit.

@@ -2,12 +2,14 @@
 //!
 //! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
 //!    A leader whose scripts have stood still behind a firewall resumes its term without asking, because the other host
-//!    may as well be down (`serf help limits of a pair`).
+//!    may as well be down. A leader that wakes up with stalled scripts votes for the other host before its address has
+//!    expired (both in `serf help limits of a pair`).
 //! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
 //!    handover to a higher priority may just be under way (`serf help takeover time`).
 //!
 //! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
+use super::MAX_ADDRESS_OVERHANG;
 use super::hosts::{BOTH, Pair};
 use crate::chaos::run;
 use crate::leader::contest::{MS, S, STEP, set_stop_time};
@@ -38,6 +40,8 @@ struct Run {
     rng: Rng,
     /// For each host, the times for which it has received the other's requests as a leader, and its ARP replies.
     receptions: [[Duration; 2]; 2],
+    /// Whether each host was a stalled leader after the last step. A repair ends a stall between two steps.
+    stalled_leaders: [bool; 2],
 }
 
 impl Run {
@@ -67,7 +71,7 @@ impl Run {
             let [first, second] = &mut pair.contest.world.hosts[..] else { unreachable!("there are two") };
             std::mem::swap(&mut first.name, &mut second.name);
         }
-        Run { pair, rng, receptions: Default::default() }
+        Run { pair, rng, receptions: Default::default(), stalled_leaders: [false; 2] }
     }
 
     fn inject_fault(&mut self) {
@@ -161,12 +165,22 @@ impl Run {
         contest.world.hosts[at].is_stalled() && contest.status(at).is_some_and(|it| it.role == Role::Active)
     }
 
+    /// Returns whether a host's agent has ended its term, but cannot remove the address in its last second.
+    fn has_leftover_address(&self, at: usize) -> bool {
+        let world = &self.pair.contest.world;
+        world.is_running(at)
+            && world.hosts[at].is_stalled()
+            && !self.is_stalled_leader(at)
+            && world.hosts[at].address_until <= world.now + MAX_ADDRESS_OVERHANG
+    }
+
     /// Advances the time, and checks the first law.
     fn run_for(&mut self, length: Duration) {
         for _ in 0..length.as_millis() / STEP.as_millis() {
             let before = self.pair.holders();
-            let resumes = BOTH.map(|at| self.is_stalled_leader(at));
+            let resumes = BOTH.map(|at| self.stalled_leaders[at] || self.is_stalled_leader(at));
             self.pair.run_for(STEP);
+            self.stalled_leaders = BOTH.map(|at| self.is_stalled_leader(at));
             let holders = self.pair.holders();
             for at in BOTH {
                 let receives = self.receives(at);
@@ -174,6 +188,7 @@ impl Run {
                     *time = if receives { *time + STEP } else { Duration::ZERO };
                 }
                 if holders.contains(&at) && !before.contains(&at) {
+                    let may_ignore_arp = resumes[at] || self.has_leftover_address(1 - at);
                     let contest = &mut self.pair.contest;
                     contest.world.tally.count(if holders.len() == 1 {
                         "takeovers"
@@ -182,7 +197,7 @@ impl Run {
                     });
                     let [votes, arp] = self.receptions[at];
                     assert!(
-                        votes < RECEPTION_TIME && (arp < RECEPTION_TIME || resumes[at]),
+                        votes < RECEPTION_TIME && (arp < RECEPTION_TIME || may_ignore_arp),
                         "law 1: at {}, host {at} takes the address after {votes:?} and {arp:?}: {}",
                         contest.world.now,
                         contest.describe()
