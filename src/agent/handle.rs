@@ -88,7 +88,11 @@ impl Handle {
     /// Returns whether this member has ever synced with a cluster, either in this run or, according to its snapshot, in
     /// an earlier one.
     pub(crate) fn has_cluster(&self) -> bool {
-        self.0.user_events.cluster_attachment() != ClusterAttachment::Alone
+        self.cluster_attachment() != ClusterAttachment::Alone
+    }
+
+    pub(crate) fn cluster_attachment(&self) -> ClusterAttachment {
+        self.0.user_events.cluster_attachment()
     }
 
     /// Returns whether this member is configured to look for other members, either by multicast DNS or through a seed

@@ -231,6 +231,7 @@ impl StatsSource {
     ) {
         let [event_time, query_time] = handle.lamport_times();
         let gauges = handle.gauges();
+        let attachment = handle.cluster_attachment();
         let ConfigHealth { last_reload, has_ignored_settings, .. } = *self.config_health.lock();
         out.add_formatted("members", members.len());
         out.add_formatted("failed", members.num_failed());
@@ -242,7 +243,7 @@ impl StatsSource {
         out.add_formatted("has_failed_reload", last_reload == ReloadOutcome::Refused);
         out.add_formatted("has_ignored_settings", has_ignored_settings);
         out.add_formatted("has_joined", members.has_joined);
-        out.add_formatted("has_lost_list", members.may_lack_stopped_members(handle.now()));
+        out.add_formatted("has_lost_list", members.may_lack_stopped_members(attachment, handle.now()));
         out.add_formatted("has_rpc_users", has_rpc_users);
         out.add_formatted("has_seeds", self.has_seeds);
         out.add_formatted("has_start_obstacle", last_reload == ReloadOutcome::AppliedButUnstartable);

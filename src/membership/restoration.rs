@@ -163,8 +163,11 @@ impl Members {
     }
 
     /// Returns whether a failed or left member may be missing from the list. If so, a key rotation requires `-expect`.
-    pub fn may_lack_stopped_members(&self, now: Moment) -> bool {
-        self.completeness(now) != Completeness::Complete || self.has_missed_departures()
+    pub fn may_lack_stopped_members(&self, attachment: ClusterAttachment, now: Moment) -> bool {
+        // A new snapshot counts as complete until the first sync shows whether this agent has founded its cluster. If
+        // gossip has named other members before that sync, the cluster is older than the snapshot.
+        let has_only_gossip = attachment == ClusterAttachment::Alone && self.len() > 1;
+        self.completeness(now) != Completeness::Complete || self.has_missed_departures() || has_only_gossip
     }
 
     /// Marks the member list as incomplete: members that stopped before `now` may be missing from it.

@@ -209,6 +209,25 @@ fn frozen_host_learns_of_a_member_that_has_come_and_gone() {
     }
 }
 
+/// The judge checks every half second that host 4 permits no rotation without host 5.
+#[test]
+fn reinstalled_host_that_has_only_heard_gossip_does_not_trust_its_list() {
+    for seed in 0..4 {
+        let mut fleet = Fleet::new(seed, Files::New);
+        fleet.run_for(S(5));
+        fleet.retire(5, Stop::Crash);
+        fleet.run_for(DETECTION_TIME);
+        fleet.mute(4, S(20));
+        fleet.next_files[4] = Files::New;
+        fleet.take_away(4, Absence::Off(Stop::Terminate), S(1));
+        fleet.take_away(0, Absence::Off(Stop::Terminate), S(2));
+        fleet.run_for(S(10));
+        assert!(fleet.world.tally.get("rotations that need -expect") > 0, "seed {seed}");
+        fleet.settle_and_judge();
+        assert_eq!(fleet.completeness(4), Completeness::Complete, "seed {seed}");
+    }
+}
+
 #[test]
 fn list_without_a_snapshot_is_complete_once_it_is_copied_or_old_enough() {
     let count_complete = |fleet: &Fleet| {

@@ -200,6 +200,12 @@ impl Fleet {
         self.world.cut(LinkFault { from: others, to: group, loss: 1.0 }, length);
     }
 
+    /// Drops everything that this host sends. It still receives datagrams, but cannot sync.
+    pub(super) fn mute(&mut self, host: usize, length: Duration) {
+        let others = (0..HOSTS).filter(|other| *other != host).map(addr).collect();
+        self.world.cut(LinkFault { from: BTreeSet::from([addr(host)]), to: others, loss: 1.0 }, length);
+    }
+
     /// Advances the time, brings hosts back, and checks the law about rotations all the while.
     pub(super) fn run_for(&mut self, length: Duration) {
         let end = self.world.now + length;

@@ -145,7 +145,8 @@ impl Judge {
             if members.is_restoring() || listed.len() == 1 || !listed.iter().all(takes_part) {
                 continue;
             }
-            if members.may_lack_stopped_members(world.processes[pids[host]].clock.local(world.now)) {
+            let now = world.processes[pids[host]].clock.local(world.now);
+            if members.may_lack_stopped_members(world.node(pids[host]).cluster_attachment(), now) {
                 world.tally.count("rotations that need -expect");
                 continue;
             }
