@@ -59,6 +59,17 @@ fn configure_tags(tags: &OwnTags, host: &Host) -> OwnTags {
     tags
 }
 
+fn script_config(host: &Host, daemon: &Daemon) -> ScriptConfig {
+    ScriptConfig {
+        handlers: host.handler.iter().cloned().chain(host.pool.iter().flat_map(Pool::handlers)).collect(),
+        checks: host.check.iter().cloned().collect(),
+        elections: host.election.iter().cloned().collect(),
+        maintenance: host.maintenance.map(Text::from).into_iter().collect(),
+        is_stopping: daemon.exit.is_some(),
+        protection: Default::default(),
+    }
+}
+
 impl World {
     /// Starts the agent of a host, which joins its seeds or any other member.
     pub(crate) fn start_agent(&mut self, at: HostId) {
@@ -78,11 +89,25 @@ impl World {
         self.processes[pid].clock.drift = drift;
         self.restore_history(at, pid);
         self.start_daemon(at, pid, tags);
+        if self.hosts[at].is_stalled() {
+            self.take_first_step(at);
+        }
         self.reload(at, |_| ());
         match self.hosts[at].seeds.clone() {
             seeds if seeds.is_empty() => self.join_somewhere(pid),
             seeds => self.start_retry_join(pid, seeds),
         }
+    }
+
+    /// Lets the scripts of a new agent report their stored jobs. A real agent does that on its main thread before the
+    /// member starts, and without elections. So a stall of the scripts' thread cannot delay it.
+    fn take_first_step(&mut self, at: HostId) {
+        let host = &mut self.hosts[at];
+        let mut daemon = host.daemon.take().expect("the agent has started");
+        let config = ScriptConfig { elections: Vec::new(), ..script_config(host, &daemon) };
+        daemon.scripts.configure(&config, self.processes[host.pid].clock.local(self.now));
+        self.step_scripts(at, &mut daemon);
+        self.hosts[at].daemon = Some(daemon);
     }
 
     /// Passes the history for `serf jobs` to a new agent, if its host has a snapshot.
@@ -183,14 +208,7 @@ impl World {
         let Some(mut daemon) = self.hosts[at].daemon.take() else { return };
         let host = &self.hosts[at];
         let before = daemon.tags.effective_tags();
-        let config = ScriptConfig {
-            handlers: host.handler.iter().cloned().chain(host.pool.iter().flat_map(Pool::handlers)).collect(),
-            checks: host.check.iter().cloned().collect(),
-            elections: host.election.iter().cloned().collect(),
-            maintenance: host.maintenance.map(Text::from).into_iter().collect(),
-            is_stopping: daemon.exit.is_some(),
-            protection: Default::default(),
-        };
+        let config = script_config(host, &daemon);
         let process = &mut self.processes[host.pid];
         daemon.tags = configure_tags(&daemon.tags, host);
         daemon.scripts.configure(&config, process.clock.local(self.now));

@@ -1,9 +1,10 @@
 //! Rollouts in single situations.
 
-use super::trial::{MS, S, Script, Trial};
+use super::trial::{Effect, MS, S, Script, Trial};
 use crate::daemon::Signal;
-use crate::host::CHECK;
-use serf::model::JobResult::{Ok, Skipped};
+use crate::host::{CHECK, exit_with};
+use crate::shortage::Shortage;
+use serf::model::JobResult::{Failed, Ok, Skipped};
 use serf::runs::{BatchSize, CLAIM_TIME, RunParams, RunProgress};
 use std::time::Duration;
 
@@ -103,6 +104,23 @@ fn unhealthy_targets_go_first_and_not_together_with_healthy_ones() {
     let run = trial.finish(index);
     assert_eq!(run.batches, [&params.targets[2..], &params.targets[..2]]);
     assert!(run.has_succeeded());
+}
+
+/// The caller has missed the failure, so the next agent has to know it from its first response on.
+#[test]
+fn failed_script_is_not_taken_for_a_reboot_if_the_next_agent_is_stalled() {
+    let power_fails = (S(3), Effect::Reboot { is_orderly: false });
+    let script = Script { takes: S(2), outcome: exit_with(1), effects: vec![power_fails] };
+    let mut trial = Trial::new(5, 0, |_, _| (), move |_, _| script.clone());
+    let index = trial.start_run(CALLER, RunParams { reboot: true, ..rollout(&trial) });
+    trial.run_for(S(1));
+    trial.world.pause(trial.world.hosts[CALLER].pid, S(12));
+    trial.split(&[CALLER], S(3));
+    trial.run_for(MS(1500));
+    trial.world.set_shortage(0, Some(Shortage::Stall));
+    trial.run_for(S(15));
+    trial.world.set_shortage(0, None);
+    assert_eq!(trial.finish(index).results(), [Failed, Skipped, Skipped]);
 }
 
 #[test]
