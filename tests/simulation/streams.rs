@@ -34,8 +34,8 @@ pub(crate) enum StreamEvent {
     Request { id: u64, at: SocketAddr, from: SocketAddr, bytes: Vec<u8> },
     /// A reply arrives at the opener.
     Reply { id: u64, bytes: Vec<u8> },
-    /// The host refuses the connection, because no process listens at the address.
-    Refused { id: u64 },
+    /// The connection was refused, closed or broken while its opener was paused.
+    Breaks { id: u64, why: StreamFailure },
     /// The timeout after the given number of messages expires.
     Fails { id: u64, after: u32 },
 }
@@ -143,8 +143,7 @@ impl World {
                 None if self.insiders.is_listening(at) => {
                     self.insiders.received.push(InterceptedPacket::Request { id, at, bytes })
                 }
-                // If the opener is paused, the event waits until it resumes.
-                None => self.stream(StreamEvent::Refused { id }),
+                None => self.fail(id, StreamFailure::ConnectionRefused),
                 Some(pid) if self.processes[pid].paused => {
                     self.processes[pid].stalled.push(StreamEvent::Request { id, at, from, bytes });
                 }
@@ -157,13 +156,7 @@ impl World {
                 Some(_) => self.deliver_reply(id, &bytes),
                 None => {}
             },
-            StreamEvent::Refused { id } => match self.streams.get(&id).map(|s| s.opener) {
-                Some(pid) if self.processes[pid].paused => {
-                    self.processes[pid].stalled.push(StreamEvent::Refused { id });
-                }
-                Some(_) => self.fail(id, &StreamFailure::ConnectionRefused),
-                None => {}
-            },
+            StreamEvent::Breaks { id, why } => self.fail(id, why),
             StreamEvent::Fails { id, after } => match self.streams.get(&id) {
                 Some(stream) if stream.messages != after => {}
                 Some(stream) if self.processes[stream.opener].paused => {
@@ -251,7 +244,7 @@ impl World {
             self.notify_closed(id, stream.to);
         } else {
             self.streams.insert(id, stream);
-            self.fail(id, &StreamFailure::Closed);
+            self.fail(id, StreamFailure::Closed);
         }
     }
 
@@ -342,10 +335,14 @@ impl World {
     pub(crate) fn time_out(&mut self, id: u64) {
         let failure =
             if self.network.blocks_tcp { StreamFailure::NotConnected } else { StreamFailure::Broken };
-        self.fail(id, &failure("timed out".into()));
+        self.fail(id, failure("timed out".into()));
     }
 
-    fn fail(&mut self, id: u64, why: &StreamFailure) {
+    /// Tells the opener that its connection has failed. A paused opener learns of that when it resumes.
+    fn fail(&mut self, id: u64, why: StreamFailure) {
+        if let Some(stream) = self.streams.get(&id).filter(|stream| self.processes[stream.opener].paused) {
+            return self.processes[stream.opener].stalled.push(StreamEvent::Breaks { id, why });
+        }
         let Some(Stream { opener, to, purpose, .. }) = self.streams.remove(&id) else { return };
         self.tally.count("streams failed");
         if let StreamPurpose::DeltaSync(_) = purpose {
@@ -357,7 +354,7 @@ impl World {
         if let StreamFailure::ConnectionRefused = why {
             self.tally.count("connections refused");
         }
-        self.with_node(opener, |node, now, out| node.handle_stream_failure(purpose, to, why, now, out));
+        self.with_node(opener, |node, now, out| node.handle_stream_failure(purpose, to, &why, now, out));
     }
 }
 
