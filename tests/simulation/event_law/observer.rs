@@ -136,7 +136,8 @@ pub(crate) struct Observer {
     listings: Vec<Listing>,
     /// For each ordered pair of stays, the time from which they have certainly been in one cluster.
     united: BTreeMap<(StayId, StayId), Moment>,
-    /// Whether two hosts have met that each had a cluster already.
+    /// Whether two clusters have met, as opposed to a new host and a cluster. That includes the groups of one cluster
+    /// that have formed separately after restarts, each with its own running clock.
     has_merge: bool,
     now: Moment,
 }
@@ -392,6 +393,9 @@ impl Observer {
         let stay = &mut self.stays[receiver];
         let strength = stay.compare_with(state);
         let are_strangers = !stay.readings.shares_clock_with(&state.readings);
+        let running = state.readings.except(&state.estimates);
+        self.has_merge |= stay.contact.min(state.contact) == Contact::SinceStart
+            && !stay.running_readings().shares_clock_with(&running);
         stay.contact = Contact::SinceStart;
         if strength == Ordering::Less {
             stay.former_readings.absorb(&std::mem::take(&mut stay.readings));
@@ -420,7 +424,9 @@ impl Observer {
         if kept == merged {
             return;
         }
-        self.has_merge |= [opener, acceptor].iter().all(|id| self.stays[*id].contact != Contact::Never);
+        // A new host that joins two seeds at once merges their clusters before it has had any contact itself.
+        let has_cluster = |id| self.possible_members(id).any(|stay| stay.contact != Contact::Never);
+        self.has_merge |= has_cluster(opener) && has_cluster(acceptor);
         self.excuse_past_events(opener, acceptor);
         self.excuse_past_events(acceptor, opener);
         for stay in self.stays.iter_mut().filter(|stay| stay.possible_cluster == merged) {
