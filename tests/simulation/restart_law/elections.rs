@@ -7,7 +7,7 @@ use crate::daemon::Signal;
 use crate::host::Host;
 use crate::leader::contest::{Contest, election};
 use crate::seeds::runs;
-use crate::setup::lan;
+use crate::setup::{by_effort, lan};
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::model::Role;
@@ -154,7 +154,7 @@ fn observe(seed: u64, restarted: Restarted, lost: Lost, tally: &mut Tally) -> Ve
 #[test]
 fn restart_changes_no_role_and_no_group() {
     let expected = ["restarts beside a failed voter", "restarts after a replacement"];
-    run("restart_changes_no_role", 0..runs(8), &expected, |seed| {
+    run("restart_changes_no_role", 0..runs(by_effort(8, 100)), &expected, |seed| {
         let mut tally = Tally::default();
         let restarted = if seed % 4 < 2 { Restarted::One } else { Restarted::All };
         let undisturbed = observe(seed, Restarted::Nobody, Lost::Nothing, &mut Tally::default());
