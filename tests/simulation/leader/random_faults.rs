@@ -332,7 +332,9 @@ impl Run {
             });
             return;
         };
-        let new = find(|role, _| role == Role::Active);
+        // A successor is never seen as active if a still better offer becomes steady while its `start` runs.
+        let hands_on = find(|_, reason| reason == Some(Reason::HigherPriority)).filter(|at| *at != old);
+        let new = find(|role, _| role == Role::Active).or(hands_on);
         // A leader whose `start` has failed earlier counts its own priority as 0.
         let may_follow = |new| new != old && (priority(new) > Some(0) || unlisted.contains(&new));
         let deadline = since + S(4) + world.longest_round_trip() * 2;
@@ -389,6 +391,21 @@ impl Run {
             || host.shortage.is_some() && (holds_votes() == Some(true) || requests_votes())
     }
 
+    /// Returns whether a member lists a host that has no agent as alive and `changing`. It cannot tell that host from a
+    /// restarted leader, so it waits for the host's `stop` script (`serf help takeover time`).
+    fn awaits_stop_of_failed_host(&self) -> bool {
+        let world = &self.contest.world;
+        let changing = Role::Changing.as_str().into();
+        let (running, failed): (Vec<_>, Vec<_>) = (0..world.hosts.len()).partition(|at| world.has_agent(*at));
+        running.iter().any(|at| {
+            let members = world.node(world.hosts[*at].pid).members();
+            failed
+                .iter()
+                .filter_map(|other| members.row(&world.hosts[*other].name))
+                .any(|row| row.is_active() && row.meta.tags().value("vip") == Some(&changing))
+        })
+    }
+
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
     fn has_connected_majority(&self) -> bool {
         let world = &self.contest.world;
@@ -425,7 +442,7 @@ impl Run {
             let is_stuck = (0..self.contest.world.hosts.len()).any(|at| self.is_holding_up_election(at));
             if self.contest.leaders().iter().any(is_working) || is_stuck || !self.has_connected_majority() {
                 self.vacancy = Duration::ZERO;
-            } else if terms == self.contest.terms() {
+            } else if terms == self.contest.terms() && !self.awaits_stop_of_failed_host() {
                 self.vacancy += self.contest.vacant - vacant;
             }
             self.longest_vacancy = self.longest_vacancy.max(self.vacancy);

@@ -1,9 +1,9 @@
 //! Pairs under random faults that overlap, also at a distance. Two laws have to hold:
 //!
 //! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
-//!    A leader whose scripts have stood still behind a firewall resumes its term without asking, because the other host
-//!    may as well be down. A leader that wakes up with stalled scripts votes for the other host before its address has
-//!    expired (both in `serf help limits of a pair`).
+//!    There are two exceptions (`serf help limits of a pair`). A leader whose term has outlasted a stall of its scripts
+//!    adds the address again, also beside a second leader that is behind a firewall or receives nothing. And a leader
+//!    that wakes up with stalled scripts votes for the other host before its address has expired.
 //! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
 //!    handover to a higher priority may just be under way (`serf help takeover time`).
 //!
@@ -188,7 +188,7 @@ impl Run {
                     *time = if receives { *time + STEP } else { Duration::ZERO };
                 }
                 if holders.contains(&at) && !before.contains(&at) {
-                    let may_ignore_arp = resumes[at] || self.has_leftover_address(1 - at);
+                    let may_ignore_arp = self.has_leftover_address(1 - at);
                     let contest = &mut self.pair.contest;
                     contest.world.tally.count(if holders.len() == 1 {
                         "takeovers"
@@ -197,7 +197,7 @@ impl Run {
                     });
                     let [votes, arp] = self.receptions[at];
                     assert!(
-                        votes < RECEPTION_TIME && (arp < RECEPTION_TIME || may_ignore_arp),
+                        resumes[at] || votes < RECEPTION_TIME && (arp < RECEPTION_TIME || may_ignore_arp),
                         "law 1: at {}, host {at} takes the address after {votes:?} and {arp:?}: {}",
                         contest.world.now,
                         contest.describe()
