@@ -1,7 +1,7 @@
 //! Hosts that stop for good, or that are away for some time. Each agent starts with a random wall clock, which covers
 //! clocks that jump or stand still, because an agent reads that clock only at its start.
 
-use super::judge::Judge;
+use super::judge::{Judge, Prune};
 use super::{S, with_short_timeouts};
 use crate::network::LinkFault;
 use crate::node::Node;
@@ -173,7 +173,7 @@ impl Fleet {
         let Some(host) = retired.rev().find(is_gone) else { return };
         let ltime = members.lamport_time();
         self.world.trace(|| format!("m{operator} prunes m{host} at the Lamport time {ltime}"));
-        self.judge.note_prune(operator, host, ltime, self.world.now);
+        self.judge.note_prune(Prune { operator, subject: host, at: self.world.now }, ltime, &self.present());
         self.world
             .with_node(self.pids[operator], |node, now, out| node.force_leave(&name(host), true, now, out));
     }
@@ -211,6 +211,7 @@ impl Fleet {
         let end = self.world.now + length;
         while self.world.now < end {
             self.world.run_for(PACE.min(end.since(self.world.now)));
+            self.judge.note_absences(&self.present());
             for host in 0..HOSTS {
                 if matches!(self.presence[host], Presence::AwayUntil(at) if at < self.world.now) {
                     self.bring_back(host);

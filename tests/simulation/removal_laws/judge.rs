@@ -7,10 +7,10 @@ use crate::process::Pid;
 use crate::world::World;
 use serf::model::{LamportTime, MemberEventKind, Moment, Status};
 
-struct Prune {
-    operator: usize,
-    subject: usize,
-    at: Moment,
+pub(super) struct Prune {
+    pub operator: usize,
+    pub subject: usize,
+    pub at: Moment,
 }
 
 #[derive(Default)]
@@ -64,8 +64,11 @@ impl Judge {
         self.views[host] = Default::default();
     }
 
-    pub(super) fn note_lists(&mut self, world: &World, pids: &[Pid], present: &[usize]) {
+    pub(super) fn note_absences(&mut self, present: &[usize]) {
         self.has_had_blackout |= present.is_empty();
+    }
+
+    pub(super) fn note_lists(&mut self, world: &World, pids: &[Pid], present: &[usize]) {
         for &host in present {
             self.last_present_at[host] = world.now;
             let members = world.node(pids[host]).members();
@@ -97,11 +100,12 @@ impl Judge {
         self.last_intents[host] = Some(last_intent);
     }
 
-    pub(super) fn note_prune(&mut self, operator: usize, subject: usize, ltime: LamportTime, at: Moment) {
-        self.was_pruned[subject] = true;
-        // A prune with an earlier Lamport time refers to an earlier life.
-        if self.last_intents[subject].is_some_and(|last| ltime >= last) {
-            self.prunes.push(Prune { operator, subject, at });
+    pub(super) fn note_prune(&mut self, prune: Prune, ltime: LamportTime, present: &[usize]) {
+        self.was_pruned[prune.subject] = true;
+        // A prune with an earlier Lamport time refers to an earlier life. A prune that only its operator knows reaches
+        // a returning host only when that host happens to sync with the operator (`serf help known limitations`).
+        if self.last_intents[prune.subject].is_some_and(|last| ltime >= last) && present.len() > 1 {
+            self.prunes.push(prune);
         }
     }
 
