@@ -299,8 +299,11 @@ impl AddressSchedule {
             Some(AddressTask { election: votes.name.clone(), config: Arc::clone(config), step })
         };
         let is_wanted = safeguard.is_some();
-        let may_renew = is_wanted && !address_lifetime(votes.held_until, now).is_zero();
         let has_expired = self.expires.is_none_or(|at| now >= at);
+        // After its term, a leader keeps its addresses while `stop` runs. It does not add expired ones again, because
+        // the other host of a pair may have taken them since.
+        let is_given_up = has_expired && now >= votes.lease_until;
+        let may_renew = is_wanted && !is_given_up && !address_lifetime(votes.held_until, now).is_zero();
         let has_lapsed = has_expired && !may_renew;
         if is_wanted && has_lapsed && self.expires.is_some() {
             let cause = if self.has_just_stalled(now) { LapseCause::Stall } else { LapseCause::LateVotes };

@@ -306,6 +306,27 @@ fn stalled_leader_does_not_resume_its_term_beside_a_leader_whose_requests_it_rec
     });
 }
 
+#[test]
+fn leader_that_has_yielded_during_a_stall_does_not_add_its_expired_address_again() {
+    for stall in (3500..6000).step_by(250).map(MS) {
+        let mut pair = Pair::settled(0, 1);
+        pair.contest.reload(1, |host| {
+            config(host).start = "start".into();
+            config(host).stop = "stop".into();
+            host.stop_takes = MS(800);
+        });
+        pair.contest.split(&[1], S(1000));
+        pair.set_ports(PortState::Dead);
+        pair.run_for(S(15));
+        assert_eq!(pair.holders(), BOTH);
+        pair.contest.world.set_shortage(1, Some(Shortage::Stall));
+        pair.heal();
+        pair.run_for(stall);
+        pair.contest.world.set_shortage(1, None);
+        assert_holder(&mut pair, 0, Duration::ZERO);
+    }
+}
+
 /// `serf help limits of a pair` states this limit. The agent votes again before it has removed its address.
 #[test]
 fn leader_that_wakes_up_with_stalled_scripts_shares_the_address_until_it_expires() {
