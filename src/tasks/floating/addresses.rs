@@ -10,7 +10,7 @@
 use super::budget::ArpBudget;
 use super::window::Window;
 use crate::election::{
-    ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, LapseCause, MIN_ADDRESS_LIFETIME,
+    ADDRESS_EXPIRY_DELAY, AddressObstacle, ElectionResult, LapseCause, MIN_ADDRESS_LIFETIME, Reason,
 };
 use crate::model::{FNV_START, Moment, Network, Text, fnv1a};
 use std::net::IpAddr;
@@ -300,9 +300,10 @@ impl AddressSchedule {
         };
         let is_wanted = safeguard.is_some();
         let has_expired = self.expires.is_none_or(|at| now >= at);
-        // After its term, a leader keeps its addresses while `stop` runs. It does not add expired ones again, because
-        // the other host of a pair may have taken them since.
-        let is_given_up = has_expired && now >= votes.lease_until;
+        // A leader that steps down keeps its addresses while `stop` runs, because its successor waits. If another member
+        // leads already, adding expired addresses again would only take the clients away from that member.
+        let is_replaced = votes.has_other_leader || votes.resignation == Some(Reason::AnotherLeader);
+        let is_given_up = has_expired && is_replaced;
         let may_renew = is_wanted && !is_given_up && !address_lifetime(votes.held_until, now).is_zero();
         let has_lapsed = has_expired && !may_renew;
         if is_wanted && has_lapsed && self.expires.is_some() {

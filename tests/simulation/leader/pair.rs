@@ -327,6 +327,26 @@ fn leader_that_has_yielded_during_a_stall_does_not_add_its_expired_address_again
     }
 }
 
+#[test]
+fn address_that_has_expired_during_a_handover_returns_while_the_successor_waits_for_stop() {
+    for_each_leader(|pair, leader, standby| {
+        pair.contest.reload(leader, |host| {
+            config(host).start = "start".into();
+            config(host).stop = "stop".into();
+            host.stop_takes = MS(4500);
+        });
+        pair.contest.reload(standby, |host| config(host).rules.priority = 1);
+        while pair.contest.status(leader).is_some_and(|status| status.role == Role::Active) {
+            assert!(pair.run_for(STEP).vacant.is_zero() && pair.contest.world.now < Moment::ZERO + S(60));
+        }
+        pair.contest.world.set_shortage(leader, Some(Shortage::Stall));
+        pair.run_for(MS(3200));
+        assert_eq!(pair.holders(), [0; 0]);
+        pair.contest.world.set_shortage(leader, None);
+        assert_holder(pair, standby, MS(100));
+    });
+}
+
 /// `serf help limits of a pair` states this limit. The agent votes again before it has removed its address.
 #[test]
 fn leader_that_wakes_up_with_stalled_scripts_shares_the_address_until_it_expires() {
