@@ -55,6 +55,8 @@ pub(super) struct Everyday {
     fellows: BTreeSet<(Member, Member)>,
     /// Start of each member on a host that had been in the cluster before. The others may still send events to it.
     returns: BTreeMap<Member, Moment>,
+    /// Members that have started without a snapshot during a restart of all hosts.
+    reset_members: BTreeSet<Member>,
     /// Whether the current disturbance is a restart of all hosts.
     is_restarting: bool,
     events: BTreeMap<Vec<u8>, SentEvent>,
@@ -69,6 +71,7 @@ impl Everyday {
             members: BTreeMap::new(),
             fellows: BTreeSet::new(),
             returns: BTreeMap::new(),
+            reset_members: BTreeSet::new(),
             is_restarting: false,
             events: BTreeMap::new(),
         }
@@ -93,6 +96,9 @@ impl Everyday {
             Origin::Restarted(earlier) | Origin::Moved(earlier) => self.members[&earlier],
         };
         self.members.insert(pid, member);
+        if member == pid && self.is_restarting {
+            self.reset_members.insert(member);
+        }
         let name = &self.fleet.hosts[host].name;
         let processes = &self.fleet.world.processes;
         if member == pid
@@ -291,7 +297,9 @@ impl Everyday {
             let joined = joins.chain(self.returns.get(&member).copied()).min();
             let sent = &self.events[&event.payload];
             let is_past = !sent.due.contains(pid) && Some(sent.at + CLOCK_TOLERANCE) < joined;
-            if is_past && !(event.stamp.is_none() && sent.is_during_restart) {
+            // A datagram of a stopped agent can still bring older events to a host that has lost its clocks.
+            let may_lack_date = sent.is_during_restart || self.reset_members.contains(&member);
+            if is_past && !(event.stamp.is_none() && may_lack_date) {
                 return Err(format!("past: process {pid} runs {name}, which was sent at {}", sent.at));
             }
         }
