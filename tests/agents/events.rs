@@ -90,6 +90,12 @@ fn join_with_replay_delivers_past_events_in_order() {
 
     let joins = |name, host: u8| records.configure(net.agent(name, host)).join(net.gossip(2));
     let with_replay = joins("curious", 3).flag("-replay").start();
+    wait_until(soon(), "the past events are replayed", || {
+        records.check_last_event(std::slice::from_ref(&with_replay), "six p")
+    });
+    // A member offers replayed events to its neighbours, in no particular order. These offers must not overtake the
+    // response to the next join.
+    wait_until_spread(&[&with_replay]);
     let without_replay = joins("aloof", 4).start();
     let [joined_with_replay, joined_without_replay] = [("later", 5), ("indifferent", 6)]
         .map(|(name, host)| records.configure(net.agent(name, host)).start());
