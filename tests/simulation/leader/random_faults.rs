@@ -64,6 +64,9 @@ struct Run {
     last_fault: Moment,
     handover: Option<Handover>,
     was_handing_over: bool,
+    /// Pairs of hosts of which the first has listed the second as failed ever since a reload added its election. It
+    /// sends no requests to that host until the two have reconnected (`serf help takeover time`).
+    strangers: Vec<(usize, usize)>,
 }
 
 pub(super) fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
@@ -129,6 +132,7 @@ impl Run {
             last_fault: delays_end,
             handover: None,
             was_handing_over: false,
+            strangers: Vec::new(),
         }
     }
 
@@ -406,6 +410,19 @@ impl Run {
         })
     }
 
+    fn update_strangers(&mut self) {
+        let world = &self.contest.world;
+        let all = self.contest.all_but(&[]);
+        for at in all.iter().filter(|at| world.hosts[**at].election.is_none()) {
+            self.strangers.retain(|(first, _)| first != at);
+            self.strangers.extend(all.iter().map(|other| (*at, *other)));
+        }
+        self.strangers.retain(|(at, other)| {
+            let row = || world.node(world.hosts[*at].pid).members().row(&world.hosts[*other].name);
+            world.has_agent(*at) && row().is_some_and(|row| !row.is_active())
+        });
+    }
+
     /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
     fn has_connected_majority(&self) -> bool {
         let world = &self.contest.world;
@@ -415,6 +432,7 @@ impl Run {
         };
         let reaches = |a: usize, b: usize| {
             self.contest.lists_as_voter(a, b)
+                && !self.strangers.contains(&(a, b))
                 && (a == b || world.network.loss(hosts[a].addr, hosts[b].addr) == 0.0)
         };
         let is_connected = |set: u32| {
@@ -437,6 +455,7 @@ impl Run {
             let terms = self.contest.terms();
             self.contest.run_for(INTERVAL);
             self.check_handover();
+            self.update_strangers();
             let is_working =
                 |at: &usize| self.contest.world.is_running(*at) && !self.contest.world.hosts[*at].start_fails;
             let is_stuck = (0..self.contest.world.hosts.len()).any(|at| self.is_holding_up_election(at));
