@@ -42,8 +42,11 @@ fn check_events_and_queries(world: &mut World) {
     for &pid in &living {
         world.set_query_behaviour(pid, QueryBehaviour::Responds(Duration::ZERO));
     }
+    let mut payloads = Vec::new();
     for &pid in &living {
-        world.send_user_event(pid, "health", format!("{pid} at {}", world.now).as_bytes(), false);
+        let payload = format!("{pid} at {}", world.now).into_bytes();
+        world.send_user_event(pid, "health", &payload, false);
+        payloads.push(payload);
         let name = "health".into();
         let params = QueryParams::default();
         let timeout = Some(BROADCAST_TIME);
@@ -51,7 +54,10 @@ fn check_events_and_queries(world: &mut World) {
         world.run_for(Duration::from_millis(20));
     }
     world.run_for(BROADCAST_TIME + Duration::from_secs(1));
-    if let Err(why) = check_all_delivered(&deliveries(world), living.len(), living.len()) {
+    let mut received = deliveries(world);
+    // An insider can date an event in the future, so that each new member runs it (`serf help malicious member`).
+    received.retain(|payload, _| payloads.contains(payload) || !world.insiders.have_attacked());
+    if let Err(why) = check_all_delivered(&received, living.len(), living.len()) {
         panic!("at {}: {why}", world.now);
     }
     let delivery_log = world.delivery_log.take().expect("deliveries are logged");
