@@ -214,7 +214,7 @@ impl Contest {
     /// Returns the description of the election on each host.
     pub(crate) fn describe(&self) -> String {
         let describe = |(at, host): (usize, &Host)| {
-            let state = self.status(at).map(|it| it.to_string());
+            let state = self.status(at).map(|it| (it.to_string(), it.warnings.clone()));
             let paused = self.world.processes[host.pid].paused;
             format!(
                 "\n{}: {state:?}, effect {}, address {}, paused {paused}",

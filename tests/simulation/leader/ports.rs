@@ -68,6 +68,8 @@ struct Trial {
     candidates: usize,
     networks: u32,
     leader: usize,
+    /// Time in which each candidate gets an ARP reply in each network. With loss, many requests in a row can fail.
+    answer_time: Duration,
 }
 
 impl Trial {
@@ -97,8 +99,10 @@ impl Trial {
                 }
             });
         }
-        contest.run_for(S(15) + MS(rng.u64(..1000)));
-        Trial { leader: contest.leader(), contest, rng, candidates, networks: networks.into() }
+        let answer_time = if loss > 0.0 { S(40) } else { S(15) };
+        // The law holds only for addresses that have answered (`serf help does not answer`).
+        contest.run_for(answer_time + MS(rng.u64(..1000)));
+        Trial { leader: contest.leader(), contest, rng, candidates, networks: networks.into(), answer_time }
     }
 
     fn break_port(&mut self, at: usize) {
@@ -139,7 +143,7 @@ impl Trial {
         self.keep_leader(S(25));
         assert!(!is_unreachable(&self.contest, standby), "{}", self.contest.describe());
         run_until(&mut self.contest, S(15), "the leader warns", |it| warns(it, leader, "gets no answer"));
-        self.repair(standby, S(15));
+        self.repair(standby, self.answer_time);
         self.keep_leader(S(5));
     }
 
@@ -161,7 +165,7 @@ impl Trial {
             tally.count("leaders that only warn");
             self.keep_leader(S(15));
             assert!(warns(&self.contest, old, "gets no answer"), "{}", self.contest.describe());
-            self.repair(old, S(15));
+            self.repair(old, self.answer_time);
             return Duration::ZERO;
         }
         tally.count("handovers");
