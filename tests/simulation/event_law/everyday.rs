@@ -34,6 +34,8 @@ const MAX_HOSTS: usize = 6;
 const DELIVERY_TIME: Duration = Duration::from_secs(120);
 /// Maximum time by which the clock of a sender is behind, after it was copied over two of the slowest links.
 const MAX_CLOCK_LAG: Duration = Duration::from_millis(160);
+/// Time in which a restarted host syncs with the members that it lists, over the slowest links.
+const MAX_SYNC_TIME: Duration = Duration::from_secs(1);
 
 /// A host from the loss of its snapshot until the next one, identified by its first process.
 type Member = Pid;
@@ -275,11 +277,14 @@ impl Everyday {
 
     /// Returns whether a restarted host has joined as a new member just before the event, which then seems to precede
     /// the join. A host is new if it has no snapshot, or if the others have lost theirs in a restart of all hosts.
+    /// After such a restart, a datagram of a stopped agent can make two hosts list each other before they have synced.
     fn is_rejoining(&self, pid: Pid, sent: &SentEvent) -> bool {
         let joined = self.fleet.world.processes[pid].meets_others_at;
-        let is_new =
-            self.returns.contains_key(&pid) || sent.is_during_restart && self.has_snapshot.contains(&false);
-        is_new && (sent.at.minus(MAX_CLOCK_LAG)..=sent.at).contains(&joined)
+        let has_joined_within = |time| (sent.at.minus(time)..=sent.at).contains(&joined);
+        if sent.is_during_restart && self.has_snapshot.contains(&false) {
+            return has_joined_within(MAX_SYNC_TIME);
+        }
+        self.returns.contains_key(&pid) && has_joined_within(MAX_CLOCK_LAG)
     }
 
     fn judge(&self) -> Result<(), String> {
