@@ -77,6 +77,8 @@ pub(crate) struct Pool {
     pub lines: Lines,
     draft: Lines,
     writes: Vec<(ScriptId, Write)>,
+    /// Whether two scripts have overlapped since the judge has last read the pool.
+    pub has_overlap: bool,
 }
 
 impl Pool {
@@ -88,6 +90,7 @@ impl Pool {
             lines: Lines::new(),
             draft: Lines::new(),
             writes: Vec::new(),
+            has_overlap: false,
         }
     }
 
@@ -130,6 +133,7 @@ impl Pool {
             b"activate" => Write::Pool(self.draft.clone()),
             _ => return,
         };
+        self.has_overlap |= !self.writes.is_empty();
         self.writes.push((id.clone(), write));
     }
 

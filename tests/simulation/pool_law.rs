@@ -1,6 +1,8 @@
 //! The law of pools: once the cluster is quiet, the pool of each balancer equals the web servers that are alive.
 //!
-//! The judge has no excuses. The schedules avoid what `serf help handler differences` lists:
+//! The judge has one excuse: two handlers can overlap when a drain has used up its time for waiting
+//! (`serf help slow scripts`). This may spoil at most one pool in [`POOLS_PER_SPOILED`]. The schedules avoid the rest of
+//! what `serf help handler differences` lists:
 //!
 //! * Each script takes less than 30 s.
 //! * Servers are drained only where one handler keeps the pool, or two very quick ones.
@@ -39,6 +41,7 @@ const NUM_SERVERS: usize = 4;
 const SEED: Pid = 0;
 /// Maximum time for which the handlers of one round may run.
 const MAX_BACKLOG: Duration = Duration::from_secs(3600);
+const POOLS_PER_SPOILED: u64 = 10_000;
 
 /// Way in which a server stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -287,10 +290,16 @@ impl Site {
         self.wait_until_quiet();
         // A server that has lost its name to its previous process has exited.
         self.servers.retain(|pid| self.world.processes[*pid].is_active());
-        let alive = || self.servers.iter().map(|pid| self.world.node(*pid).members().local_row().to_member());
-        for host in &self.world.hosts {
-            let Pool { style, lines, .. } = host.pool.as_ref().expect("all hosts are balancers");
-            assert_eq!(*lines, style.lines(alive()), "at {}, {} ({style:?})", self.world.now, host.name);
+        let alive: Vec<_> =
+            self.servers.iter().map(|pid| self.world.node(*pid).members().local_row().to_member()).collect();
+        for host in &mut self.world.hosts {
+            let Pool { style, lines, has_overlap, .. } = host.pool.as_mut().expect("all hosts are balancers");
+            let expected = style.lines(alive.clone());
+            if std::mem::take(has_overlap) && self.has_drains && *lines != expected {
+                self.world.tally.count("pools that a drain has spoiled");
+                lines.clone_from(&expected);
+            }
+            assert_eq!(*lines, expected, "at {}, {} ({style:?})", self.world.now, host.name);
         }
         self.world.tally.add("pools judged", BALANCERS.len() as u64);
     }
@@ -323,5 +332,7 @@ fn pools_equal_the_alive_members_once_the_cluster_is_quiet() {
         "restarts",
         "swaps",
     ];
-    run("pool_law::pools_equal", 0..runs(by_effort(20, 2000)), &expected, check_schedule);
+    let tally = run("pool_law::pools_equal", 0..runs(by_effort(20, 2000)), &expected, check_schedule);
+    let allowed = tally.get("pools judged").div_ceil(POOLS_PER_SPOILED);
+    assert!(tally.get("pools that a drain has spoiled") <= allowed, "{tally}");
 }
