@@ -306,6 +306,12 @@ impl Run {
         self.record_fault();
     }
 
+    /// Returns whether the offers of a host are those of a real agent. The imitation of release 1.2.0 sends no ARP
+    /// requests, so the current code in it withdraws its offer, which that release never does.
+    fn has_real_offers(&self, at: usize) -> bool {
+        self.contest.world.hosts[at].release == Release::Current || self.elections[at].address.is_none()
+    }
+
     /// Checks that the successor of a leader that steps down has a higher priority, and comes without delay.
     fn check_handover(&mut self) {
         let contest = &self.contest;
@@ -341,8 +347,10 @@ impl Run {
         let new = find(|role, _| role == Role::Active).or(hands_on);
         // A leader whose `start` has failed earlier counts its own priority as 0.
         let may_follow = |new| new != old && (priority(new) > Some(0) || unlisted.contains(&new));
+        let is_imitated = |at: &usize| !self.has_real_offers(*at) && priority(*at) > Some(0);
         let deadline = since + S(4) + world.longest_round_trip() * 2;
-        let is_in_order = new.map_or(world.now < deadline, may_follow);
+        let may_be_withdrawn = contest.all_but(&[old]).iter().any(is_imitated);
+        let is_in_order = new.map_or(world.now < deadline, |new| may_follow(new) || may_be_withdrawn);
         assert!(is_in_order, "at {}, m{old} has stepped down in vain: {}", world.now, contest.describe());
         if new.is_some() {
             self.handover = None;
@@ -357,11 +365,9 @@ impl Run {
         let contest = &self.contest;
         assert_eq!(contest.takeovers, takeovers, "the leader keeps changing: {}", contest.describe());
         let leader = contest.leaders().first().copied();
-        // The imitation of release 1.2.0 sends no ARP requests, so the current code passes it over. As the leader, it
-        // announces the current version without reporting its hardware address, so others can stay passed over too.
-        let makes_offers = |at: &usize| {
-            contest.world.hosts[*at].release == Release::Current || self.elections[*at].address.is_none()
-        };
+        // As the leader, the imitation of release 1.2.0 announces the current version without reporting its hardware
+        // address, so others can stay passed over.
+        let makes_offers = |at: &usize| self.has_real_offers(*at);
         let highest = contest
             .all_but(&[])
             .into_iter()
