@@ -119,19 +119,19 @@ fn other_users_may_send_only_the_commands_that_read() {
     agent.wait_logged(1, "Command 'event' from the user '64991'");
     agent.ctl(&["run", "go", "hunter2"]).expect_success();
     target.wait_logged(1, "begins for the user 'root'");
-    assert_reader_gets_only_results(&agent, &scratch);
+    assert_reader_gets_only_results(&agent);
 
     let _readers: Vec<TcpStream> = (0..200).map(|_| connect(&agent, OTHER)).collect();
     assert_eq!(call(&mut connect(&agent, NAMED), &event()), "");
 }
 
 /// Checks that `serf jobs` shows the payload and the output `hunter2` to root, but not to another user.
-fn assert_reader_gets_only_results(agent: &Agent, scratch: &Scratch) {
+fn assert_reader_gets_only_results(agent: &Agent) {
     let listing = agent.ctl(&["jobs"]).expect_success().to_string();
     assert!(listing.contains("go \"hunter2\"  started by root on n1"), "{listing}");
     let id = &listing[..8];
     assert!(agent.ctl(&["jobs", id]).expect_success().contains("  n2: ok\n      hunter2\n"));
-    // The other user may be unable to reach the folder of the build.
+    let scratch = Scratch::for_all_users("serf-reader");
     let program = scratch.path().join("serf-ctl");
     assert!(run(Path::new("cp"), [&serf_ctl(), &program]).code() == Some(0));
     for arguments in [&[][..], &[id], &["-format=json", id]] {
