@@ -7,7 +7,8 @@
 //! * `serf-gossip`, [`QueuedBroadcasts`]: 256 messages, 512 KiB. Further broadcasts are dropped and counted.
 //! * `serf-sync`, [`ToSync`]: 256 messages. If the channel is full, syncs are skipped, and joins fail with an error.
 //! * `serf-events`, [`ToEvents`]: 8192 messages, 1.5 MiB. If the channel is full, received events and queries are
-//!   dropped and counted, and requests fail with an error. A later push/pull delivers the dropped events.
+//!   dropped and counted, and requests fail with an error. A later push/pull delivers the dropped events. The
+//!   responses of handlers are always accepted.
 //! * `serf-snapshot`, `SnapshotSender`: 64 KiB. Above the limit, the waiting lines are dropped and counted, and the
 //!   thread rewrites the whole file.
 //! * `serf-lifecycle`, [`ToLifecycle`]: 256 messages. If the channel is full, key changes fail with an error. Requests

@@ -15,7 +15,6 @@ use crate::node::output::EventReply;
 use crate::node::stream_protocol::JoinOrigin;
 use crate::node::{EventProtocol, Table};
 use crate::system::clock::Clock;
-use crate::telemetry::counters;
 use crate::wire::seal::Keyring;
 use std::ops::Deref;
 use std::sync::atomic::Ordering::Relaxed;
@@ -229,12 +228,10 @@ impl Handle {
     }
 
     /// Reports that the event handlers have finished with a received query, and sends their response if there is one.
+    /// The report is queued even if the channel is full, because nobody repeats it. The queue still stays bounded,
+    /// because each report belongs to a query that `serf-events` has delivered.
     pub(crate) fn finish_query(&self, query: QueryKey, response: Option<Vec<u8>>) {
-        if self.send_to_event_thread(EventInput::HandlerResponse { query, response }.into())
-            == Err(SubmitError::Busy)
-        {
-            counters::MESSAGES_DROPPED.inc();
-        }
+        self.0.channels.events.force_send(EventInput::HandlerResponse { query, response }.into());
     }
 
     /// Passes the stored history for `serf jobs` to the member. Call this before [`Handle::update_jobs`].

@@ -142,7 +142,8 @@ impl EventInput {
             EventInput::RemoteEventHistory { theirs, .. } => theirs.memory_size(),
             EventInput::Request(_, request) => request.memory_size(),
             EventInput::Respond { payload, .. } => payload.len(),
-            EventInput::HandlerResponse { response, .. } => response.as_ref().map_or(0, Vec::len),
+            // A handler's response is always queued. If it counted, it would displace events and requests.
+            EventInput::HandlerResponse { .. } => 0,
             EventInput::JobUpdate(update) => match &**update {
                 JobUpdate::Ended(_, outcome) => outcome.output.len(),
                 _ => 0,

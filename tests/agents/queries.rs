@@ -223,3 +223,35 @@ fn large_responses_reach_a_slow_client_completely() {
     }
     assert!(from.iter().eq(NAMES), "{from:?}");
 }
+
+/// Nobody repeats the response of a local handler, so it has to get through even while other responses fill the agent's
+/// queues.
+#[test]
+fn large_responses_of_local_handlers_arrive_even_if_they_end_together() {
+    const SIZE: usize = 1_000_000;
+    let net = Network::claim();
+    let directory = Scratch::new("own-responses");
+    let response = directory.file("response", &"x".repeat(SIZE));
+    // With more than three unread responses, the agent would close a client's connection.
+    let names: Vec<String> = (0..3).map(|number| format!("large{number}")).collect();
+    let handlers: Vec<String> = names.iter().map(|name| format!("query:{name}=cat {response}")).collect();
+    let settings = serde_json::json!({"query_response_size_limit": 1 << 20, "event_handlers": handlers});
+    let agent = net.agent("n1", 1).settings(&directory, &settings.to_string()).start();
+    let ask_repeatedly = |name: &str| {
+        let call = QueryCall { name: name.into(), timeout: 60_000_000_000, ..QueryCall::default() };
+        let mut client = client(&agent);
+        for _ in 0..10 {
+            let answers = client.ask(&call, Some(Duration::from_secs(90))).unwrap();
+            let sizes = answers.filter_map(|answer| match answer.unwrap() {
+                QueryAnswer::Response { payload, .. } => Some(payload.len()),
+                QueryAnswer::Ack { .. } | QueryAnswer::Done => None,
+            });
+            assert_eq!(sizes.collect::<Vec<_>>(), [SIZE], "{name}");
+        }
+    };
+    std::thread::scope(|scope| {
+        for name in &names {
+            scope.spawn(|| ask_repeatedly(name));
+        }
+    });
+}

@@ -3,7 +3,8 @@
 //! | message | if the channel is full |
 //! | --- | --- |
 //! | replies, changes of settings, the end of a query, the progress of runs | queued anyway; each client waits for only one reply at a time |
-//! | events, and the progress of queries | dropped and counted |
+//! | large responses to queries | queued anyway; other members send them only while there is room |
+//! | events, and other progress of queries | dropped and counted |
 //! | log lines for monitors | dropped and counted as soon as the channel is half full, so that they do not displace events |
 
 use crate::channel::{Receiver, Sender, bounded_with_byte_limit};
@@ -113,13 +114,15 @@ impl RpcSender {
                 self.queue.force_send(message);
                 true
             }
+            // Nobody repeats a large response at this point: it is this agent's own, or its sender has got an ack.
+            RpcMessage::QueryProgress { .. } if large.is_some() => {
+                self.queue.force_send(message);
+                true
+            }
             RpcMessage::Event(_) | RpcMessage::QueryProgress { .. } => self.queue.try_send(message).is_ok(),
             RpcMessage::Log(_) => !self.queue.is_half_full() && self.queue.try_send(message).is_ok(),
         };
         if !queued {
-            if let Some((client, size)) = large {
-                self.release_response_bytes(client, size);
-            }
             self.shared.unreported_drops.fetch_add(1, Ordering::Relaxed);
             self.count_dropped(1);
         }
@@ -273,6 +276,21 @@ mod tests {
         assert!(is_done(&all.pop().unwrap(), 2) && is_done(&all.pop().unwrap(), 1));
         assert_eq!(all.len(), CAPACITY);
         assert_eq!(sender.dropped_records(), 2);
+    }
+
+    #[test]
+    fn large_response_is_queued_behind_another_one_that_fills_the_channel() {
+        let (_poll, sender, receiver) = test_channel();
+        for name in ["remote", "local"] {
+            let from = NodeName::new(name).unwrap();
+            let progress = QueryProgress::Response { from, payload: vec![0; MAX_QUEUED_BYTES] };
+            assert!(
+                sender
+                    .send(RpcMessage::QueryProgress { call_id: CallId { connection: 1, seq: 1 }, progress })
+            );
+            assert!(!sender.has_room_for_response(2, 4096), "other members have to wait");
+        }
+        assert_eq!((receiver.queue_len(), sender.dropped_records()), (2, 0));
     }
 
     #[test]
