@@ -7,7 +7,7 @@ use crate::rpc::server::member_list;
 use crate::{agent, messaging, model, node, telemetry, wire};
 
 /// Maximum sum of all limits, in bytes.
-const TOTAL: usize = 72 << 20;
+const TOTAL: usize = 73 << 20;
 
 /// Purpose and size of each limit, in bytes.
 const BUDGETS: &[(&str, usize)] = &[
@@ -37,7 +37,7 @@ const BUDGETS: &[(&str, usize)] = &[
 
 const MEMBER_EVENTS: usize = node::table::MAX_WAITING_EVENTS * size_of::<model::MemberEvent>();
 const RECORDS_AND_LINES: usize =
-    rpc::channels::MAX_QUEUED_BYTES + telemetry::MAX_QUEUE_BYTES + telemetry::MAX_RECENT_BYTES;
+    2 * rpc::channels::MAX_QUEUED_BYTES + telemetry::MAX_QUEUE_BYTES + telemetry::MAX_RECENT_BYTES;
 
 #[test]
 fn sum_of_memory_limits_matches_manual() {

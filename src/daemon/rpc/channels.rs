@@ -3,7 +3,7 @@
 //! | message | if the channel is full |
 //! | --- | --- |
 //! | replies, changes of settings, the end of a query, the progress of runs | queued anyway; each client waits for only one reply at a time |
-//! | large responses to queries | queued anyway; other members send them only while there is room |
+//! | large responses to queries | queued anyway, and counted apart, so that they displace nothing; other members send them only while there is room |
 //! | events, and other progress of queries | dropped and counted |
 //! | log lines for monitors | dropped and counted as soon as the channel is half full, so that they do not displace events |
 
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 /// Maximum number of queued messages. A query to 10,000 members produces 20,000 acks and responses, but they arrive
 /// gradually, so the queue does not have to hold them all.
 const CAPACITY: usize = 2048;
-/// Maximum total size of queued messages, in bytes.
+/// Maximum total size of queued messages, in bytes. The large responses to queries have a second budget of this size.
 pub(crate) const MAX_QUEUED_BYTES: usize = 1 << 20;
 /// Maximum total size of the large query responses that one client has not read yet, in bytes. If the client has no
 /// unread responses, a single response may exceed this limit.
@@ -50,6 +50,8 @@ struct ChannelState {
     /// Total size of the large query responses that each client has not read yet, in bytes. The key is the number of
     /// the connection.
     large_response_bytes: Lock<BTreeMap<u64, usize>>,
+    /// Total size of the large query responses in the queue, in bytes.
+    queued_response_bytes: AtomicUsize,
 }
 
 /// Receiving side of the channel.
@@ -60,7 +62,8 @@ pub(super) struct RpcReceiver {
 }
 
 pub(super) fn channel(waker: Arc<Waker>) -> (RpcSender, RpcReceiver) {
-    let (sender, receiver) = bounded_with_byte_limit(CAPACITY, MAX_QUEUED_BYTES, RpcMessage::memory_size);
+    let counted_size = |message: &RpcMessage| message.memory_size() - message.large_response_size();
+    let (sender, receiver) = bounded_with_byte_limit(CAPACITY, MAX_QUEUED_BYTES, counted_size);
     let shared = Arc::new(ChannelState::default());
     (RpcSender { queue: sender, waker, shared: Arc::clone(&shared) }, RpcReceiver { queue: receiver, shared })
 }
@@ -70,7 +73,10 @@ impl RpcSender {
     /// does not have too many unread responses, and that the channel has room.
     pub(crate) fn has_room_for_response(&self, client: u64, size: usize) -> bool {
         let buffered = self.shared.large_response_bytes.lock().get(&client).copied().unwrap_or_default();
-        (buffered == 0 || buffered + size <= MAX_LARGE_RESPONSE_BYTES) && self.queue.has_room(size)
+        let queued = self.shared.queued_response_bytes.load(Ordering::Relaxed);
+        (buffered == 0 || buffered + size <= MAX_LARGE_RESPONSE_BYTES)
+            && (queued == 0 || queued + size <= MAX_QUEUED_BYTES)
+            && self.queue.has_room(size)
     }
 
     /// Records that a client has read `bytes` bytes of its large query responses. If the client has disconnected, pass
@@ -116,6 +122,7 @@ impl RpcSender {
             }
             // Nobody repeats a large response at this point: it is this agent's own, or its sender has got an ack.
             RpcMessage::QueryProgress { .. } if large.is_some() => {
+                self.shared.queued_response_bytes.fetch_add(message.large_response_size(), Ordering::Relaxed);
                 self.queue.force_send(message);
                 true
             }
@@ -179,7 +186,9 @@ impl RpcReceiver {
     }
 
     pub(super) fn next(&self) -> Option<RpcMessage> {
-        self.queue.try_recv().ok()
+        let message = self.queue.try_recv().ok()?;
+        self.shared.queued_response_bytes.fetch_sub(message.large_response_size(), Ordering::Relaxed);
+        Some(message)
     }
 
     pub(super) fn queue_len(&self) -> usize {
@@ -217,6 +226,14 @@ pub(crate) enum RpcMessage {
 }
 
 impl RpcMessage {
+    /// Returns the size of the payload if this is a large response to a query, and otherwise 0.
+    fn large_response_size(&self) -> usize {
+        match self {
+            RpcMessage::QueryProgress { progress, .. } => progress.large_response_size(),
+            _ => 0,
+        }
+    }
+
     /// Returns the approximate memory that the message uses, in bytes. The contents of replies and settings are not
     /// counted, because only a limited number of these messages can be queued.
     pub(super) fn memory_size(&self) -> usize {
@@ -279,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn large_response_is_queued_behind_another_one_that_fills_the_channel() {
+    fn large_responses_are_always_queued_and_displace_nothing() {
         let (_poll, sender, receiver) = test_channel();
         for name in ["remote", "local"] {
             let from = NodeName::new(name).unwrap();
@@ -290,7 +307,9 @@ mod tests {
             );
             assert!(!sender.has_room_for_response(2, 4096), "other members have to wait");
         }
-        assert_eq!((receiver.queue_len(), sender.dropped_records()), (2, 0));
+        assert!(sender.send(ack(1)));
+        assert_eq!(std::iter::from_fn(|| receiver.next()).count(), 3);
+        assert!(sender.has_room_for_response(2, MAX_QUEUED_BYTES));
     }
 
     #[test]
