@@ -228,7 +228,7 @@ impl Handle {
     }
 
     /// Reports that the event handlers have finished with a received query, and sends their response if there is one.
-    /// The report is queued even if the channel is full, because nobody repeats it. The queue still stays bounded,
+    /// The report is queued even if the channel is full, because it is sent only once. The queue still stays bounded,
     /// because each report belongs to a query that `serf-events` has delivered.
     pub(crate) fn finish_query(&self, query: QueryKey, response: Option<Vec<u8>>) {
         self.0.channels.events.force_send(EventInput::HandlerResponse { query, response }.into());

@@ -224,8 +224,7 @@ fn large_responses_reach_a_slow_client_completely() {
     assert!(from.iter().eq(NAMES), "{from:?}");
 }
 
-/// Nobody repeats the response of a local handler, so it has to get through even while other responses fill the agent's
-/// queues.
+/// A local handler responds only once, so its response has to arrive even while other responses fill the agent's queues.
 #[test]
 fn large_responses_of_local_handlers_arrive_even_if_they_end_together() {
     const SIZE: usize = 1_000_000;

@@ -1,8 +1,8 @@
 //! The law of pools: once the cluster is quiet, the pool of each balancer equals the web servers that are alive.
 //!
 //! The judge has one excuse: two handlers can overlap when a drain has used up its time for waiting
-//! (`serf help slow scripts`). This may spoil at most one pool in [`POOLS_PER_SPOILED`]. The schedules avoid the rest of
-//! what `serf help handler differences` lists:
+//! (`serf help slow scripts`). This may spoil at most one pool in [`POOLS_PER_SPOILED`], rounded up. The schedules avoid
+//! the rest of what `serf help handler differences` lists:
 //!
 //! * Each script takes less than 30 s.
 //! * Servers are drained only where one handler keeps the pool, or two very quick ones.

@@ -22,7 +22,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 /// Maximum number of queued messages. A query to 10,000 members produces 20,000 acks and responses, but they arrive
 /// gradually, so the queue does not have to hold them all.
 const CAPACITY: usize = 2048;
-/// Maximum total size of queued messages, in bytes. The large responses to queries have a second budget of this size.
+/// Maximum total size of queued messages, in bytes. Large query responses have a second budget of this size, which only
+/// the responses of local handlers can exceed.
 pub(crate) const MAX_QUEUED_BYTES: usize = 1 << 20;
 /// Maximum total size of the large query responses that one client has not read yet, in bytes. If the client has no
 /// unread responses, a single response may exceed this limit.
@@ -110,8 +111,8 @@ impl RpcSender {
             *self.shared.large_response_bytes.lock().entry(client).or_default() += size;
         }
         let queued = match message {
-            // These messages must not be dropped. For example, a client would wait forever for a reply or for the end
-            // of a query.
+            // Replies, runs, settings and the end of a query are never dropped, because a client would wait forever or
+            // the old settings would stay.
             RpcMessage::QueryProgress { progress: QueryProgress::Done, .. }
             | RpcMessage::Reply { .. }
             | RpcMessage::RunProgress { .. }
@@ -120,7 +121,8 @@ impl RpcSender {
                 self.queue.force_send(message);
                 true
             }
-            // Nobody repeats a large response at this point: it is this agent's own, or its sender has got an ack.
+            // A large response is never dropped, because it would not be sent again. A local handler responds only
+            // once, and another member has already received an ack.
             RpcMessage::QueryProgress { .. } if large.is_some() => {
                 self.shared.queued_response_bytes.fetch_add(message.large_response_size(), Ordering::Relaxed);
                 self.queue.force_send(message);

@@ -28,8 +28,8 @@ use std::time::Duration;
 
 /// Maximum time without a leader at one site. Several sites get [`VACANCY_ROUND_TRIPS`] in addition.
 const MAX_VACANCY: Duration = Duration::from_secs(6);
-/// Number of round trips that a takeover can need: the former leader's last request, a test of the connectivity, a
-/// split vote, and the successful vote.
+/// Maximum number of round trips in a takeover. One each is needed for the former leader's last request, a connectivity
+/// test, a split vote, and the successful vote.
 const VACANCY_ROUND_TRIPS: u32 = 4;
 /// Time after the last fault within which the final leader has taken over. A member makes no offer for 30 s after a
 /// failure of its scripts, and each of two handovers then needs an offer that has been steady for 5 s.
@@ -401,8 +401,8 @@ impl Run {
             || host.shortage.is_some() && (holds_votes() == Some(true) || requests_votes())
     }
 
-    /// Returns whether a member lists a host that has no agent as alive and `changing`. It cannot tell that host from a
-    /// restarted leader, so it waits for the host's `stop` script (`serf help takeover time`).
+    /// Returns whether a member lists a stopped host as alive and `changing`. A restarted leader is listed in the same
+    /// way, so the member waits for the host's `stop` script (`serf help takeover time`).
     fn awaits_stop_of_failed_host(&self) -> bool {
         let world = &self.contest.world;
         let changing = Role::Changing.as_str().into();
