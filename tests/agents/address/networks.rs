@@ -127,8 +127,9 @@ fn address_with_a_prefix_takes_no_other_address_with_it() {
     wait_for_addresses(&machine, &["192.0.2.100/32", "192.0.2.7/24"]);
     machine.run("ip route get 10.70.0.1 | grep 'via 192.0.2.1 dev eth1 src 192.0.2.7'");
 
-    // The kernel removes the address of a killed agent.
-    machine.run(&format!("ip addr del 192.0.2.7/24 dev eth1; {NO_PROMOTION}"));
+    // The kernel removes the address of a killed agent. The sysctl is turned off first, because the agent turns it on
+    // as soon as it sees that the other address is gone.
+    machine.run(&format!("{NO_PROMOTION}; ip addr del 192.0.2.7/24 dev eth1"));
     wait_for_addresses(&machine, &["192.0.2.100/24"]);
     agent.kill();
     machine.run(ADD_OWN);
