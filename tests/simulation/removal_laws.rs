@@ -5,7 +5,8 @@
 //!    member has been running since, and the third law has priority (`serf help known limitations`).
 //! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts know them.
 //! 3. A rotation without `-expect` locks out no member that has not been removed, unless all running members have lost
-//!    their stored lists while it was off (`serf help rotate the encryption key`).
+//!    their stored lists while it was off (`serf help rotate the encryption key`), or the rotating agent has forgotten
+//!    it in a long cut (`serf help known limitations`).
 //!
 //! The minute begins when all running members list each other as alive again. `fleet` performs the faults, and `judge`
 //! checks the laws.
@@ -205,6 +206,20 @@ fn frozen_host_learns_of_a_member_that_has_come_and_gone() {
         fleet.run_for(S(10));
         fleet.retire(5, Stop::Crash);
         fleet.run_for(S(23));
+        assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "seed {seed}");
+    }
+}
+
+/// The judge excuses a rotation on host 4 only until that host has learned of the failure.
+#[test]
+fn host_learns_of_a_failure_at_the_end_of_a_long_cut() {
+    for seed in 0..8 {
+        let mut fleet = Fleet::new(seed, Files::New);
+        let length = TIMEOUT + 4 * DETECTION_TIME;
+        fleet.take_away(4, Absence::CutOff, length);
+        fleet.run_for(length - S(1));
+        fleet.retire(5, Stop::Crash);
+        fleet.settle_and_judge();
         assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "seed {seed}");
     }
 }

@@ -62,6 +62,8 @@ pub(super) struct Fleet {
     /// Latest process of each host.
     pids: Vec<Pid>,
     presence: [Presence; HOSTS],
+    /// Start of the absence of each host that runs, but is cut off.
+    cut_off_at: [Option<Moment>; HOSTS],
     judge: Judge,
 }
 
@@ -84,8 +86,14 @@ impl Fleet {
         world.log = Some(Vec::new());
         world.expects_false_failures = true;
         let presence = [Presence::Present; HOSTS];
-        let mut fleet =
-            Fleet { world, next_files: [files; HOSTS], pids: Vec::new(), presence, judge: Judge::default() };
+        let mut fleet = Fleet {
+            world,
+            next_files: [files; HOSTS],
+            pids: Vec::new(),
+            presence,
+            cut_off_at: [None; HOSTS],
+            judge: Judge::default(),
+        };
         fleet.pids = (0..HOSTS).map(|host| fleet.start_agent(host)).collect();
         (0..HOSTS).for_each(|host| fleet.join_seeds(host));
         fleet.world.run_for(S(5));
@@ -158,10 +166,8 @@ impl Fleet {
             Stop::Crash | Stop::Terminate => members.local_row().status_ltime,
             Stop::Leave => members.lamport_time(),
         };
-        // An agent that has lost its clock counts from the start again, so an earlier life can have the later intent.
-        let nodes = self.world.processes.iter().filter_map(|process| process.node.as_ref());
-        let known = nodes.filter_map(|node| Some(node.members().row(name(host))?.status_ltime));
-        self.judge.note_retirement(host, known.fold(last_intent, Ord::max));
+        self.judge.note_intents(&self.world);
+        self.judge.note_retirement(host, last_intent);
         self.stop_agent(host, stop);
     }
 
@@ -186,7 +192,7 @@ impl Fleet {
             Absence::Off(stop) => return self.stop_agent(host, stop),
             Absence::Frozen => self.world.pause(pid, length),
             Absence::Asleep => self.world.suspend(pid, length),
-            Absence::CutOff => {}
+            Absence::CutOff => self.cut_off_at[host] = Some(self.world.now),
         }
         self.cut_off(&[host], length);
     }
@@ -218,6 +224,7 @@ impl Fleet {
                 }
             }
             let present = self.present();
+            self.judge.note_intents(&self.world);
             self.judge.note_lists(&self.world, &self.pids, &present);
             self.judge.check_rotations(&mut self.world, &self.pids, &present);
         }
@@ -231,6 +238,9 @@ impl Fleet {
                 self.pids[host] = self.start_agent(host);
                 self.join_seeds(host);
             }
+        }
+        if let Some(since) = self.cut_off_at[host].take() {
+            self.judge.note_end_of_cut(&self.world, host, since);
         }
         self.presence[host] = Presence::Present;
     }

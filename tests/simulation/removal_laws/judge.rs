@@ -17,6 +17,10 @@ pub(super) struct Prune {
 pub(super) struct Judge {
     /// Lamport time of the last join or leave of each retired host.
     last_intents: [Option<LamportTime>; HOSTS],
+    /// Highest Lamport time with which each host has been listed. A stopped agent can still have it in its snapshot.
+    highest_intents: [LamportTime; HOSTS],
+    /// For each host, whether it has removed each other host in a cut, and has not listed it since.
+    was_forgotten_in_cut: [[bool; HOSTS]; HOSTS],
     prunes: Vec<Prune>,
     /// Time at which each host has last started without its stored list.
     lost_list_at: [Moment; HOSTS],
@@ -68,6 +72,23 @@ impl Judge {
         self.has_had_blackout |= present.is_empty();
     }
 
+    /// Records the highest Lamport times in the lists of all running agents.
+    pub(super) fn note_intents(&mut self, world: &World) {
+        for node in world.processes.iter().filter_map(|process| process.node.as_ref()) {
+            for (subject, highest) in self.highest_intents.iter_mut().enumerate() {
+                *highest =
+                    node.members().row(name(subject)).map_or(*highest, |row| row.status_ltime.max(*highest));
+            }
+        }
+    }
+
+    /// Records which members the agent of `host` has removed in a cut that began at `since`, and ends now.
+    pub(super) fn note_end_of_cut(&mut self, world: &World, host: usize, since: Moment) {
+        for (subject, was_forgotten) in self.was_forgotten_in_cut[host].iter_mut().enumerate() {
+            *was_forgotten |= has_reported_removal(world, host, subject, since);
+        }
+    }
+
     pub(super) fn note_lists(&mut self, world: &World, pids: &[Pid], present: &[usize]) {
         for &host in present {
             self.last_present_at[host] = world.now;
@@ -78,6 +99,7 @@ impl Judge {
                 if previous == Some(pids[host]) && listed_by.is_none() {
                     self.dropped_at[subject] = world.now;
                 }
+                self.was_forgotten_in_cut[host][subject] &= listed_by.is_none();
                 let view = &mut self.views[host][subject];
                 *view = match (*view, members.row(name(subject))) {
                     (View::Removed, _) => View::Removed,
@@ -97,7 +119,10 @@ impl Judge {
     }
 
     pub(super) fn note_retirement(&mut self, host: usize, last_intent: LamportTime) {
-        self.last_intents[host] = Some(last_intent);
+        // An agent that has lost its clock counts from the start again, and one that stops just after its start has not
+        // announced its join. An earlier life can then have the later intent, and the removal comes late
+        // (`serf help known limitations`).
+        self.last_intents[host] = Some(last_intent.max(self.highest_intents[host]));
     }
 
     pub(super) fn note_prune(&mut self, prune: Prune, ltime: LamportTime, present: &[usize]) {
@@ -158,11 +183,12 @@ impl Judge {
             for absent in (0..HOSTS).filter(|other| !present.contains(other) && !listed.contains(other)) {
                 let since = self.last_present_at[absent];
                 // A timeout can expire early, because a witness dates the failure by its own last contact. After a
-                // blackout, a host that was only frozen adds the lost time to all ages
-                // (`serf help known limitations`).
+                // blackout, a host that was only frozen adds the lost time to all ages. After a long cut, the two sides
+                // have forgotten each other (`serf help known limitations`).
                 let is_removed = self.was_pruned[absent]
                     || world.now >= since + TIMEOUT
                     || self.has_had_blackout && self.dropped_at[absent] >= since
+                    || self.was_forgotten_in_cut[host][absent]
                     || has_stayed_removed(world, absent)
                     || (0..HOSTS).any(|witness| has_reported_removal(world, witness, absent, since));
                 let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since);
