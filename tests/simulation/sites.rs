@@ -33,6 +33,12 @@ impl Sites {
         sites
     }
 
+    /// Creates three sites with the round trips 0–1, 0–2 and 1–2. `homes` has the site of each address.
+    pub(crate) fn triangle(homes: &[usize], round_trips: [Duration; 3]) -> Sites {
+        let round_trips = [(0, 1), (0, 2), (1, 2)].into_iter().zip(round_trips).collect();
+        Sites { round_trips, homes: homes.to_vec() }
+    }
+
     /// Draws two or three sites for an odd seed. Even seeds have one site, and so has the profile `local`.
     ///
     /// The distances are independent of each other. As in the Internet, a detour can be faster than the direct way.

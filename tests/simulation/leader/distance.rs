@@ -202,6 +202,28 @@ fn farthest_host_succeeds_directly_however_long_stop_takes() {
     }
 }
 
+/// The leader names host 3, which hands on to host 4 before the leader's release has arrived there. Host 4 then waits
+/// for host 3, and the former leader can win again (`serf help far apart`).
+#[test]
+fn handover_that_a_faster_detour_has_spoiled_is_repeated() {
+    for (last_leg, may_fail) in [(8, true), (250, false)] {
+        let mut has_failed = false;
+        for phase in 0..5 {
+            let mut contest = led_by_first_host(&[0; 5], Duration::ZERO, Task::Scripts, lan());
+            contest.world.set_sites(Sites::triangle(&[0, 0, 0, 1, 2], [160, 400, last_leg].map(MS)));
+            contest.run_for(S(10) + MS(100 * phase));
+            contest.reload(3, raise_priority);
+            contest.reload(4, |host| config(host).rules.priority = 2);
+            run_until(&mut contest, |it| it.takeovers == 2 && !it.leaders().is_empty());
+            has_failed |= contest.leaders() == [0];
+            contest.run_for(S(35));
+            assert_eq!(contest.leaders(), [4], "{last_leg} ms, {phase}");
+            assert!(contest.vacant <= S(3), "{last_leg} ms, {phase}: {:?}", contest.vacant);
+        }
+        assert_eq!(has_failed, may_fail, "{last_leg} ms");
+    }
+}
+
 #[test]
 fn witness_beyond_the_probe_timeout_elects_a_successor() {
     // `start` accepts votes that are so old only in the second term, after the first one has ended for that reason.

@@ -312,6 +312,22 @@ impl Run {
         self.contest.world.hosts[at].release == Release::Current || self.elections[at].address.is_none()
     }
 
+    /// Returns whether a successor of the leader `old` can hand on to a better one before the leader's own message
+    /// arrives there. The handover can then fail (`serf help far apart`).
+    fn has_faster_detour(&self, old: usize) -> bool {
+        let world = &self.contest.world;
+        let priority = |at: usize| world.hosts[at].election.as_ref().map_or(0, |it| it.rules.priority);
+        let time = |a: usize, b: usize| {
+            world.network.inner.sites.round_trip(world.hosts[a].addr, world.hosts[b].addr)
+        };
+        let is_detour = |via, to| {
+            (priority(old) + 1..priority(to)).contains(&priority(via))
+                && time(old, via) + time(via, to) < time(old, to)
+        };
+        let others = self.contest.all_but(&[old]);
+        others.iter().any(|via| others.iter().any(|to| is_detour(*via, *to)))
+    }
+
     /// Checks that the successor of a leader that steps down has a higher priority, and comes without delay.
     fn check_handover(&mut self) {
         let contest = &self.contest;
@@ -349,8 +365,8 @@ impl Run {
         let may_follow = |new| new != old && (priority(new) > Some(0) || unlisted.contains(&new));
         let is_imitated = |at: &usize| !self.has_real_offers(*at) && priority(*at) > Some(0);
         let deadline = since + S(4) + world.longest_round_trip() * 2;
-        let may_be_withdrawn = contest.all_but(&[old]).iter().any(is_imitated);
-        let is_in_order = new.map_or(world.now < deadline, |new| may_follow(new) || may_be_withdrawn);
+        let may_fail = contest.all_but(&[old]).iter().any(is_imitated) || self.has_faster_detour(old);
+        let is_in_order = new.map_or(world.now < deadline, |new| may_follow(new) || may_fail);
         assert!(is_in_order, "at {}, m{old} has stepped down in vain: {}", world.now, contest.describe());
         if new.is_some() {
             self.handover = None;
