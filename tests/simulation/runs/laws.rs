@@ -349,6 +349,11 @@ impl Trial {
         );
         // If the result or the output of the script has not arrived, the report has to mention that.
         let is_complete = ended.is_some_and(|ended| ended.output.is_empty() || output.is_some());
+        // A caller that wakes up after the deadline takes a waiting report of a running script for a new one
+        // (`serf help rollout results`).
+        let caller_woke_at = self.world.processes[self.world.hosts[run.caller].pid].runs_since;
+        let has_caller_stood_still =
+            truth.script.as_ref().is_some_and(|script| caller_woke_at > script.deadline);
         let is_true = match outcome.result {
             JobResult::Ok if params.check.is_some() && !truth.has_passed_check => false,
             JobResult::Ok if !is_complete && outcome.message.is_empty() => false,
@@ -372,6 +377,7 @@ impl Trial {
                     || ended.is_none()
                     || has_ended_with(JobResult::Timeout)
                     || truth.is_end_noticed_late && host.has_had_shortage
+                    || has_caller_stood_still
             }
             JobResult::NoHandler => self.services[at].has_lacked_handler && truth.script.is_none(),
             JobResult::Down | JobResult::Skipped => truth.script.is_none(),

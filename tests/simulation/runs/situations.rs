@@ -4,7 +4,8 @@ use super::trial::{Effect, MS, S, Script, Trial};
 use crate::daemon::Signal;
 use crate::host::{CHECK, exit_with};
 use crate::shortage::Shortage;
-use serf::model::JobResult::{Failed, Ok, Skipped};
+use crate::sites::Sites;
+use serf::model::JobResult::{Failed, Ok, Skipped, Timeout};
 use serf::runs::{BatchSize, CLAIM_TIME, RunParams, RunProgress};
 use std::time::Duration;
 
@@ -78,6 +79,21 @@ fn caller_that_was_cut_off_at_the_start_of_a_batch_does_not_overlap_with_another
     trial.run_for(MS(500));
     trial.world.signal(OTHER_CALLER, Signal::Kill);
     assert_eq!(trial.finish(first).results(), [Ok, Skipped, Skipped]);
+}
+
+/// The last report before the pause says that the script runs, and its result never arrives.
+#[test]
+fn caller_that_stood_still_beyond_the_timeout_does_not_continue_without_a_result() {
+    let mut trial = cluster(S(2));
+    trial.world.set_sites(Sites::equidistant(&[1, 0, 0, 0, 0], MS(400)));
+    let index = trial.start_run(CALLER, RunParams { timeout: S(5), ..rollout(&trial) });
+    while trial.runs[index].truth[0].script.is_none() {
+        trial.step();
+    }
+    trial.world.pause(trial.world.hosts[CALLER].pid, S(20));
+    trial.run_for(S(1));
+    trial.split(&[0], S(60));
+    assert_eq!(trial.finish(index).results(), [Timeout, Skipped, Skipped]);
 }
 
 #[test]
