@@ -27,6 +27,8 @@ const MAX_COMPACTION_DELAY: Duration = Duration::from_secs(20);
 struct Sender {
     stop: Arc<AtomicBool>,
     sent: Arc<AtomicUsize>,
+    /// Number of events after which the thread waits.
+    limit: Arc<AtomicUsize>,
     thread: Option<thread::JoinHandle<()>>,
 }
 
@@ -34,17 +36,23 @@ impl Sender {
     fn new(agent: &Agent) -> Sender {
         let stop = Arc::<AtomicBool>::default();
         let sent = Arc::<AtomicUsize>::default();
+        let limit = Arc::new(AtomicUsize::new(usize::MAX));
+        let allowed = Arc::clone(&limit);
         let ended = Arc::clone(&stop);
         let count = Arc::clone(&sent);
         let mut client = client(agent);
         let thread = thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
-                let n = count.fetch_add(1, Ordering::Relaxed);
-                client.event("talk", n.to_string().as_bytes(), false).expect("the agent accepts the event");
+                if count.load(Ordering::Relaxed) < allowed.load(Ordering::Relaxed) {
+                    let n = count.fetch_add(1, Ordering::Relaxed);
+                    client
+                        .event("talk", n.to_string().as_bytes(), false)
+                        .expect("the agent accepts the event");
+                }
                 poll_until(Duration::from_millis(40), || ended.load(Ordering::Relaxed));
             }
         });
-        Sender { stop, sent, thread: Some(thread) }
+        Sender { stop, sent, limit, thread: Some(thread) }
     }
 }
 
@@ -108,11 +116,14 @@ fn agent_killed_at_random_rejoins_without_repeating_old_events() {
         wait_until(within(30), &what, || check_rejoined(&phoenix));
         wait_until(within(30), &what, || check_statuses(&[&n1, &n2, &phoenix], &all));
         let sent = sender.sent.load(Ordering::Relaxed);
+        // On a busy machine, the handler is slower than the sender, so its backlog would grow with each round.
+        sender.limit.store(sent + 5, Ordering::Relaxed);
         wait_until(within(30), "the agent receives new events", || {
             let latest =
                 files.delivered_events().iter().filter_map(|l| l.rsplit(' ').next()?.parse().ok()).max();
             if latest >= Some(sent) { Ok(()) } else { Err(format!("{latest:?} of {sent}")) }
         });
+        sender.limit.store(usize::MAX, Ordering::Relaxed);
         let since = files.delivered_events().split_off(at_kill.len());
         let repeated: Vec<&String> = since.iter().filter(|event| before.contains(event)).collect();
         assert!(
