@@ -2,11 +2,10 @@
 
 use super::log_thread::await_logged_lines;
 use super::network::{HOST_COUNT, is_free, is_taken};
-use super::{Network, Scratch, free_ipv6_addresses, kernel, poll_until, soon, wait_until};
+use super::{Network, Scratch, free_ipv6_addresses, kernel, soon, wait_until};
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
 use std::path::PathBuf;
-use std::time::Duration;
 
 #[test]
 fn late_log_thread_is_awaited() {
@@ -20,7 +19,10 @@ threading.Event().wait(60)";
     let log = scratch.path().join("log");
     let mut writer = super::command(&python).args(["-c", LATE_WRITER]).arg(&log).spawn().unwrap();
     let folder = PathBuf::from(format!("/proc/{}", writer.id()));
-    poll_until(Duration::from_secs(10), || fs::read(folder.join("comm")).is_ok_and(|it| it == b"serf-log\n"));
+    wait_until(soon(), "the writer has started", || match fs::read_to_string(folder.join("comm")) {
+        Ok(name) if name == "serf-log\n" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
     await_logged_lines(writer.id());
     let text = fs::read_to_string(log).unwrap_or_default();
     writer.kill().and_then(|()| writer.wait()).unwrap();
