@@ -3,9 +3,9 @@
 //! 1. A minute after the last fault, no agent lists a stopped member that it has removed. That excludes a timeout on an
 //!    agent that was alone, or that has missed the member's last join or leave. Such an agent cannot tell whether the
 //!    member has been running since, and the third law has priority (`serf help known limitations`).
-//! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts know them.
+//! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts store them.
 //! 3. A rotation without `-expect` locks out no member that has not been removed, unless all running members have lost
-//!    their stored lists while it was off (`serf help rotate the encryption key`), or the rotating agent has forgotten
+//!    their stored lists while it was off (`serf help rotate the encryption key`), or the rotating agent has removed
 //!    it in a long cut (`serf help known limitations`).
 //!
 //! The minute begins when all running members list each other as alive again. `fleet` performs the faults, and `judge`

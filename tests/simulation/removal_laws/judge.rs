@@ -119,8 +119,8 @@ impl Judge {
     }
 
     pub(super) fn note_retirement(&mut self, host: usize, last_intent: LamportTime) {
-        // An agent that has lost its clock counts from the start again, and one that stops just after its start has not
-        // announced its join. An earlier life can then have the later intent, and the removal comes late
+        // An earlier process of the host can have the highest Lamport time. This happens if the last process has lost
+        // its clock, or has stopped before it announced its join. The removal can then be late
         // (`serf help known limitations`).
         self.last_intents[host] = Some(last_intent.max(self.highest_intents[host]));
     }

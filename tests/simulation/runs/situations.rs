@@ -81,7 +81,7 @@ fn caller_that_was_cut_off_at_the_start_of_a_batch_does_not_overlap_with_another
     assert_eq!(trial.finish(first).results(), [Ok, Skipped, Skipped]);
 }
 
-/// The last report before the pause says that the script runs, and its result never arrives.
+/// During the pause, the target reports that the script is running. A split then blocks the result.
 #[test]
 fn caller_that_stood_still_beyond_the_timeout_does_not_continue_without_a_result() {
     let mut trial = cluster(S(2));
