@@ -86,10 +86,9 @@ pub(crate) struct LinkFault {
 }
 
 impl LinkFault {
-    /// Returns whether the fault impairs the link between two addresses, in either direction.
-    fn is_between(&self, a: SocketAddr, b: SocketAddr) -> bool {
-        let impairs = |from, to| self.from.contains(from) && self.to.contains(to);
-        impairs(&a, &b) || impairs(&b, &a)
+    /// Returns whether the fault affects the packets from one address to another.
+    fn affects(&self, from: SocketAddr, to: SocketAddr) -> bool {
+        self.from.contains(&from) && self.to.contains(&to)
     }
 }
 
@@ -165,16 +164,21 @@ impl<N: Network> Faulty<N> {
     /// Returns whether no fault has impaired the link between two addresses, in either direction, since the given
     /// moment.
     pub(crate) fn is_sound_since(&self, since: Moment, a: SocketAddr, b: SocketAddr) -> bool {
-        let is_recent = |ended: &Moment| *ended > since;
-        let recently_healed = self.healed.iter().filter(|(_, ended)| is_recent(ended)).map(|(cut, _)| cut);
         !self.faults.is_rough()
-            && !self.rough_until.as_ref().is_some_and(is_recent)
-            && !self.cuts.values().chain(recently_healed).any(|cut| cut.is_between(a, b))
+            && self.rough_until.is_none_or(|ended| ended <= since)
+            && !self.was_cut_since(since, a, b)
+            && !self.was_cut_since(since, b, a)
+    }
+
+    /// Returns whether a link fault has affected the packets from one address to another since the given moment.
+    pub(crate) fn was_cut_since(&self, since: Moment, from: SocketAddr, to: SocketAddr) -> bool {
+        let recently_healed = self.healed.iter().filter(|(_, ended)| *ended > since).map(|(cut, _)| cut);
+        self.cuts.values().chain(recently_healed).any(|cut| cut.affects(from, to))
     }
 
     /// Returns the probability that a packet from one address to another is lost.
     pub(crate) fn loss(&self, from: SocketAddr, to: SocketAddr) -> f64 {
-        let cuts = self.cuts.values().filter(|c| c.from.contains(&from) && c.to.contains(&to));
+        let cuts = self.cuts.values().filter(|cut| cut.affects(from, to));
         1.0 - cuts.fold(1.0 - self.faults.loss, |arrives, cut| arrives * (1.0 - cut.loss))
     }
 

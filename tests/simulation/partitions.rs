@@ -5,6 +5,7 @@ use crate::network::LinkFault;
 use crate::setup::{by_effort, cluster, lan, logged_events, percentiles};
 use crate::world::World;
 use serf::model::MemberEventKind::Failed;
+use serf::model::Tags;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -82,4 +83,28 @@ fn long_partition_heals_after_single_join() {
     }
     println!("partition of 120 s: contacts needed: {}", percentiles(contacts));
     println!("partition of 120 s: agreement after (ms) {}", percentiles(took));
+}
+
+/// A host moves to a new address, and suspects another member during a short partition. That member sends its
+/// refutation to the old address, so the host can list it as failed (`serf help known limitations`). The cluster then
+/// recovers without help.
+#[test]
+fn host_that_moves_during_a_partition_recovers_from_a_false_failure() {
+    let mut false_failures = 0;
+    for seed in 0..20 {
+        let mut world = cluster(3, seed, lan());
+        world.log = Some(Vec::new());
+        let [suspect, neighbour, old] = [0, 1, 2].map(|pid| world.processes[pid].addr);
+        let name = world.processes[2].name.clone();
+        world.isolate(&BTreeSet::from([old]), S(60));
+        world.crash(2);
+        let new = world.fresh_address();
+        let moved = world.start(&name, new, Tags::default());
+        world.cut(LinkFault { from: [neighbour, new].into(), to: [suspect].into(), loss: 1.0 }, S(2));
+        world.join(moved, neighbour);
+        world.run_for(S(10));
+        false_failures += logged_events(&world, Failed).iter().filter(|(_, pid, ..)| *pid == moved).count();
+        world.settle_within(S(60) + settling_bound(&lan(), 3));
+    }
+    assert!(false_failures > 0, "the scenario has to cause a false failure");
 }

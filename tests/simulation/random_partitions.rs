@@ -12,6 +12,7 @@ use crate::chaos::run;
 use crate::delivery_checks::{DeliveredEvent, DeliveryLog};
 use crate::network::{LinkFault, NetworkFaults};
 use crate::process::{Pid, QueryBehaviour};
+use crate::reachability_checks::ONE_WAY_FAILURES;
 use crate::restarts::restart;
 use crate::scenario::bridge;
 use crate::seeds::runs;
@@ -44,6 +45,9 @@ const NOT_VACUOUS: &[&str] = &[
     "setups with several sites",
 ];
 
+/// At most one false failure is excused for this number of partitions in one direction (`serf help known limitations`).
+const PARTITIONS_PER_FALSE_FAILURE: u64 = 20;
+
 /// A cluster with random partitions.
 struct Splits {
     world: World,
@@ -58,7 +62,9 @@ struct Splits {
 #[test]
 fn reachable_members_stay_alive_during_random_partitions_with_little_loss() {
     const TEST: &str = "reachable_members_stay_alive_during_random_partitions";
-    run(TEST, 0..runs(by_effort(6, 120)), NOT_VACUOUS, run_one);
+    let tally = run(TEST, 0..runs(by_effort(6, 120)), NOT_VACUOUS, run_one);
+    let allowed = tally.get("partitions in one direction").div_ceil(PARTITIONS_PER_FALSE_FAILURE);
+    assert!(tally.get(ONE_WAY_FAILURES) <= allowed, "{tally}");
 }
 
 /// The two sides of a partition start one query each. After the partition has ended, both queries reach all members.

@@ -31,7 +31,8 @@ impl World {
         self.tally.add("missed departures", process.observer.is_missed_departure(event).into());
         let verdict = process.observer.event(event);
         self.assert_valid(pid, verdict);
-        self.assert_valid(pid, self.check_failure(pid, event));
+        let verdict = self.check_failure(pid, event);
+        self.assert_valid(pid, verdict);
     }
 
     /// Records the incarnation that a process has given itself. No other process may increase it.
