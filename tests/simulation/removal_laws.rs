@@ -5,8 +5,9 @@
 //!    member has been running since, and the third law has priority (`serf help known limitations`).
 //! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts store them.
 //! 3. A rotation without `-expect` locks out no member that has not been removed, unless all running members have lost
-//!    their stored lists while it was off (`serf help rotate the encryption key`), or the rotating agent has removed
-//!    it in a long cut (`serf help known limitations`).
+//!    their stored lists while it was off, or an outdated list has just revived it on another host
+//!    (`serf help rotate the encryption key`), or the rotating agent has removed it in a long cut
+//!    (`serf help known limitations`).
 //!
 //! The minute begins when all running members list each other as alive again. `fleet` performs the faults, and `judge`
 //! checks the laws.
@@ -221,6 +222,24 @@ fn host_learns_of_a_failure_at_the_end_of_a_long_cut() {
         fleet.retire(5, Stop::Crash);
         fleet.settle_and_judge();
         assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "seed {seed}");
+    }
+}
+
+/// Host 0 wakes up with an outdated list, and tells host 1 that the stopped members are alive. At that moment, the
+/// reinstalled host 2 is copying the list of host 1, and can miss them.
+#[test]
+fn reinstalled_host_learns_of_members_that_an_outdated_list_has_revived() {
+    for seed in 0..16 {
+        let mut fleet = Fleet::new(seed, Files::New);
+        fleet.take_away(0, Absence::Frozen, S(30));
+        fleet.run_for(S(10));
+        (3..HOSTS).for_each(|host| fleet.retire(host, Stop::Leave));
+        fleet.run_for(S(5));
+        fleet.next_files[2] = Files::New;
+        fleet.take_away(1, Absence::Off(Stop::Leave), S(15));
+        fleet.take_away(2, Absence::Off(Stop::Terminate), S(5));
+        fleet.run_for(S(75));
+        assert!(fleet.statuses_of(5).iter().all(Option::is_some), "seed {seed}");
     }
 }
 

@@ -5,6 +5,7 @@ use super::S;
 use super::fleet::{HOSTS, TIMEOUT, name};
 use crate::process::Pid;
 use crate::world::World;
+use serf::model::MemberEventKind::{Join, Reap};
 use serf::model::{LamportTime, MemberEventKind, Moment, Status};
 
 pub(super) struct Prune {
@@ -46,11 +47,19 @@ enum View {
     Removed,
 }
 
-/// Returns whether an agent of `host` has reported the removal of `subject` since the given time.
-fn has_reported_removal(world: &World, host: usize, subject: usize, since: Moment) -> bool {
+/// Returns whether an agent of `host` has reported an event about `subject` since the given time.
+fn has_reported(world: &World, host: usize, event: MemberEventKind, subject: usize, since: Moment) -> bool {
     let recent = world.log.iter().flatten().rev().take_while(|(at, ..)| *at >= since);
-    let mut reaps = recent.filter(|(_, _, kind, _)| *kind == MemberEventKind::Reap);
-    reaps.any(|(_, pid, _, member)| *member == name(subject) && world.processes[*pid].name == name(host))
+    let mut reports = recent.filter(|(_, _, kind, _)| *kind == event);
+    reports.any(|(_, pid, _, member)| *member == name(subject) && world.processes[*pid].name == name(host))
+}
+
+/// Returns whether a host has reported the join of `subject` in the last minute, although `subject` has been away since
+/// `left_at`. An outdated list causes such a join. An agent that is just copying the list of that host gets the active
+/// members first and the stopped ones next, so it can miss `subject` until a later sync.
+fn was_just_revived(world: &World, subject: usize, left_at: Moment) -> bool {
+    let since = (left_at + S(1)).max(Moment::ZERO + world.now.since(Moment::ZERO + S(60)));
+    (0..HOSTS).any(|host| has_reported(world, host, Join, subject, since))
 }
 
 /// Returns whether the last report of any other host about `subject` is its removal. A host can be present for a while
@@ -59,7 +68,7 @@ fn has_stayed_removed(world: &World, subject: usize) -> bool {
     let mut reports = world.log.iter().flatten();
     let last = reports
         .rfind(|(_, pid, _, member)| *member == name(subject) && world.processes[*pid].name != *member);
-    last.is_some_and(|(_, _, kind, _)| *kind == MemberEventKind::Reap)
+    last.is_some_and(|(_, _, kind, _)| *kind == Reap)
 }
 
 impl Judge {
@@ -85,7 +94,7 @@ impl Judge {
     /// Records which members the agent of `host` has removed in a cut that began at `since`, and ends now.
     pub(super) fn note_end_of_cut(&mut self, world: &World, host: usize, since: Moment) {
         for (subject, was_forgotten) in self.was_forgotten_in_cut[host].iter_mut().enumerate() {
-            *was_forgotten |= has_reported_removal(world, host, subject, since);
+            *was_forgotten |= has_reported(world, host, Reap, subject, since);
         }
     }
 
@@ -105,7 +114,7 @@ impl Judge {
                     (View::Removed, _) => View::Removed,
                     _ if members.num_active() == 1 => View::Other,
                     (View::Informed(at), None)
-                        if at + S(1) > world.now && has_reported_removal(world, host, subject, at) =>
+                        if at + S(1) > world.now && has_reported(world, host, Reap, subject, at) =>
                     {
                         View::Removed
                     }
@@ -190,8 +199,10 @@ impl Judge {
                     || self.has_had_blackout && self.dropped_at[absent] >= since
                     || self.was_forgotten_in_cut[host][absent]
                     || has_stayed_removed(world, absent)
-                    || (0..HOSTS).any(|witness| has_reported_removal(world, witness, absent, since));
-                let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since);
+                    || (0..HOSTS).any(|witness| has_reported(world, witness, Reap, absent, since));
+                // A host that is off can be missing from the list (`serf help rotate the encryption key`).
+                let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since)
+                    || was_just_revived(world, absent, since);
                 assert!(
                     is_removed || is_unknown,
                     "at {}, a rotation on m{host} locks out m{absent}",
