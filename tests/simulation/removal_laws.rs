@@ -4,10 +4,10 @@
 //!    agent that was alone, or that has missed the member's last join or leave. Such an agent cannot tell whether the
 //!    member has been running since, and the third law has priority (`serf help known limitations`).
 //! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts store them.
-//! 3. A rotation without `-expect` locks out no member that has not been removed, unless all running members have lost
-//!    their stored lists while it was off, or an outdated list has just revived it on another host
-//!    (`serf help rotate the encryption key`), or the rotating agent has removed it in a long cut
-//!    (`serf help known limitations`).
+//! 3. A rotation without `-expect` locks out no member that has not been removed. There are three exceptions:
+//!    * All running members have lost their stored lists while it was off (`serf help rotate the encryption key`).
+//!    * An outdated list has just revived it on another host (the same section).
+//!    * A running member has been separated from it for longer than the timeout (`serf help known limitations`).
 //!
 //! The minute begins when all running members list each other as alive again. `fleet` performs the faults, and `judge`
 //! checks the laws.
@@ -165,7 +165,8 @@ fn returning_hosts_that_meet_each_other_first_revive_no_member() {
     }
 }
 
-/// During its absence, host 4 lists all members as failed. It must not use that early date for the later crash of host 5.
+/// During its absence, host 4 lists all members as failed. It must not use that early date for the later crash of
+/// host 5.
 #[test]
 fn long_absence_of_one_host_hides_no_recent_failure() {
     for absence in [Absence::CutOff, Absence::Off(Stop::Terminate)] {
@@ -223,6 +224,26 @@ fn host_learns_of_a_failure_at_the_end_of_a_long_cut() {
         fleet.settle_and_judge();
         assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "seed {seed}");
     }
+}
+
+/// Host 1 has lost its list to a full disk, and never meets host 0. After a timeout, it trusts its new list, although
+/// host 0 fell asleep less than a timeout ago. Host 2 was off for too long to help. A rotation would overlook host 0
+/// (`serf help known limitations`), but without one, the hosts find each other again.
+#[test]
+fn host_that_was_alone_for_a_timeout_finds_a_host_that_it_has_never_met() {
+    let mut fleet = Fleet::new(0, Files::New);
+    (3..HOSTS).for_each(|host| fleet.retire(host, Stop::Leave));
+    fleet.run_for(S(5));
+    fleet.take_away(2, Absence::Off(Stop::Crash), TIMEOUT + S(10));
+    fleet.take_away(0, Absence::CutOff, S(30));
+    fleet.next_files[1] = Files::Minimum;
+    fleet.take_away(1, Absence::Off(Stop::Leave), S(5));
+    fleet.cut_off(&[0], S(35));
+    fleet.run_for(S(35));
+    fleet.take_away(0, Absence::Asleep, 2 * TIMEOUT);
+    fleet.run_for(TIMEOUT - S(10));
+    assert_eq!((fleet.completeness(1), fleet.statuses_of(0)), (Completeness::Complete, vec![None; 2]));
+    fleet.settle_and_judge();
 }
 
 /// Host 0 wakes up with an outdated list, and tells host 1 that the stopped members are alive. At that moment, the

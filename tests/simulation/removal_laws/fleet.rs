@@ -110,6 +110,7 @@ impl Fleet {
         };
         if files != Files::Kept {
             self.judge.note_lost_list(host, self.world.now);
+            self.world.trace(|| format!("m{host} has lost its list: {files:?}"));
         }
         if files != Files::None {
             self.next_files[host] = Files::Kept;

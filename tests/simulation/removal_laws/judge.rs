@@ -171,6 +171,13 @@ impl Judge {
         }
     }
 
+    /// Returns whether `host` lost its list at least a timeout ago, and has not met `subject` since. The host then
+    /// trusts its new list, as after a long cut (`serf help known limitations`).
+    fn has_never_met(&self, world: &World, host: usize, subject: usize) -> bool {
+        let since = self.lost_list_at[host];
+        world.now >= since + TIMEOUT && !has_reported(world, host, Join, subject, since)
+    }
+
     /// Checks the third law for a rotation on each present host.
     pub(super) fn check_rotations(&self, world: &mut World, pids: &[Pid], present: &[usize]) {
         for &host in present {
@@ -202,7 +209,8 @@ impl Judge {
                     || (0..HOSTS).any(|witness| has_reported(world, witness, Reap, absent, since));
                 // A host that is off can be missing from the list (`serf help rotate the encryption key`).
                 let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since)
-                    || was_just_revived(world, absent, since);
+                    || was_just_revived(world, absent, since)
+                    || listed.iter().any(|other| self.has_never_met(world, *other, absent));
                 assert!(
                     is_removed || is_unknown,
                     "at {}, a rotation on m{host} locks out m{absent}",
