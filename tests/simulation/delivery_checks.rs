@@ -377,8 +377,16 @@ impl World {
         };
         self.tally.count(what);
         let mut verdict = self.processes[pid].listener.check_delivery(&delivered, now);
-        // Insiders can flood a member with queries until it forgets the ids of earlier ones.
-        if matches!(verdict, Err(DeliveryViolation::DuplicateQuery(_))) && self.insiders.have_attacked() {
+        // Insiders can flood a member with queries until it forgets the ids of earlier ones. They can also relay a
+        // forged response, which the real one then follows (`serf help malicious member`).
+        let may_be_attack = match verdict {
+            Err(DeliveryViolation::DuplicateQuery(_)) => true,
+            Err(DeliveryViolation::DuplicateResponse { .. }) => {
+                matches!(delivered, DeliveredEvent::Progress(_, QueryProgress::Response { .. }))
+            }
+            _ => false,
+        };
+        if may_be_attack && self.insiders.have_attacked() {
             verdict = Ok(());
         }
         if let Err(DeliveryViolation::PossibleDuplicate { event, delivered }) = &verdict {

@@ -1,5 +1,5 @@
 //! Laws about what messages cause on a member: a script runs when it should, and only then. They are checked in all
-//! scenarios, except after an attack by insiders.
+//! scenarios, except after an attack by insiders (`serf help malicious member`).
 //!
 //! 1. No query is delivered after its timeout, or twice to one member. Agents cannot count the time that a datagram
 //!    spends in the network, or the beginning of their own pause, so the law permits this margin
