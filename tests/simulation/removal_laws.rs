@@ -4,8 +4,9 @@
 //!    agent that was alone, or that has missed the member's last join or leave. Such an agent cannot tell whether the
 //!    member has been running since, and the third law has priority (`serf help known limitations`).
 //! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts store them.
-//! 3. A rotation without `-expect` locks out no member that has not been removed. There are three exceptions:
+//! 3. A rotation without `-expect` locks out no member that has not been removed. There are four exceptions:
 //!    * All running members have lost their stored lists while it was off (`serf help rotate the encryption key`).
+//!    * Two hosts without their lists have founded a new cluster after a blackout (the same section).
 //!    * An outdated list has just revived it on another host (the same section).
 //!    * A running member has been separated from it for longer than the timeout (`serf help known limitations`).
 //!
@@ -244,6 +245,22 @@ fn host_that_was_alone_for_a_timeout_finds_a_host_that_it_has_never_met() {
     fleet.run_for(TIMEOUT - S(10));
     assert_eq!((fleet.completeness(1), fleet.statuses_of(0)), (Completeness::Complete, vec![None; 2]));
     fleet.settle_and_judge();
+}
+
+/// After a blackout, two reinstalled hosts start first, and found a new cluster. They trust their new lists at first,
+/// so a rotation could overlook host 5 (`serf help rotate the encryption key`).
+#[test]
+fn hosts_reunite_in_a_cluster_that_reinstalled_hosts_have_founded() {
+    for stop in [Stop::Terminate, Stop::Leave] {
+        let mut fleet = Fleet::new(0, Files::New);
+        fleet.run_for(S(30));
+        fleet.next_files[..2].fill(Files::New);
+        for (host, absence) in [10, 10, 20, 20, 20, 60].into_iter().enumerate() {
+            fleet.take_away(host, Absence::Off(stop), S(absence));
+        }
+        fleet.settle_and_judge();
+        assert_eq!(fleet.statuses_of(5), [Some(Status::Alive); HOSTS], "{stop:?}");
+    }
 }
 
 /// Host 0 wakes up with an outdated list, and tells host 1 that the stopped members are alive. At that moment, the

@@ -178,6 +178,12 @@ impl Judge {
         world.now >= since + TIMEOUT && !has_reported(world, host, Join, subject, since)
     }
 
+    /// Returns whether two hosts that have lost their lists since the given time may have founded a new cluster after a
+    /// blackout. They then trust their new lists, which lack the stopped members of the old cluster.
+    fn may_have_new_cluster(&self, since: Moment) -> bool {
+        self.has_had_blackout && self.lost_list_at.iter().filter(|at| **at >= since).count() >= 2
+    }
+
     /// Checks the third law for a rotation on each present host.
     pub(super) fn check_rotations(&self, world: &mut World, pids: &[Pid], present: &[usize]) {
         for &host in present {
@@ -209,6 +215,7 @@ impl Judge {
                     || (0..HOSTS).any(|witness| has_reported(world, witness, Reap, absent, since));
                 // A host that is off can be missing from the list (`serf help rotate the encryption key`).
                 let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since)
+                    || self.may_have_new_cluster(since)
                     || was_just_revived(world, absent, since)
                     || listed.iter().any(|other| self.has_never_met(world, *other, absent));
                 assert!(
