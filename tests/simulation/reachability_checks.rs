@@ -34,8 +34,8 @@ impl World {
         Err(MembershipViolation::ReachableMemberFailed { subject: subject.clone() })
     }
 
-    /// Returns whether a process receives packets from members that cannot hear the member at `addr`. They declare that
-    /// member failed, and the process believes them if that member's refutation is late.
+    /// Returns whether a process receives packets from members that receive none from `addr`. These members declare the
+    /// member at `addr` failed, and the process accepts their dead message if the refutation is late.
     fn hears_false_accusers(&self, pid: Pid, addr: SocketAddr) -> bool {
         let was_cut = |from, to| self.network.was_cut_since(self.start_of_aftermath(), from, to);
         let mut others = self.processes.iter().filter(|process| process.is_active());

@@ -1,8 +1,8 @@
-//! The laws of removals. They hold with any wall clocks, and with hosts that sleep, are cut off or restart.
+//! The laws of removals. They hold with any wall clocks, and with hosts that are suspended, cut off or restarted.
 //!
 //! 1. A minute after the last fault, no agent lists a stopped member that it has removed. That excludes a timeout on an
-//!    agent that was alone, or that has missed the member's last join or leave. Such an agent cannot tell whether the
-//!    member has been running since, and the third law has priority (`serf help known limitations`).
+//!    agent that was alone, or that has missed the member's last join or leave. Such an agent does not know whether
+//!    the member has run since, and the third law has priority (`serf help known limitations`).
 //! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts store them.
 //! 3. A rotation without `-expect` locks out no member that has not been removed. There are four exceptions:
 //!    * All running members have lost their stored lists while it was off (`serf help rotate the encryption key`).
@@ -263,8 +263,8 @@ fn hosts_reunite_in_a_cluster_that_reinstalled_hosts_have_founded() {
     }
 }
 
-/// Host 0 wakes up with an outdated list, and tells host 1 that the stopped members are alive. At that moment, the
-/// reinstalled host 2 is copying the list of host 1, and can miss them.
+/// Host 0 resumes with an outdated list, so host 1 lists the stopped members as alive. At that moment, the reinstalled
+/// host 2 is copying the list of host 1, and can miss these members.
 #[test]
 fn reinstalled_host_learns_of_members_that_an_outdated_list_has_revived() {
     for seed in 0..16 {

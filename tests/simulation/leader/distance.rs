@@ -202,8 +202,8 @@ fn farthest_host_succeeds_directly_however_long_stop_takes() {
     }
 }
 
-/// The leader names host 3 as its successor, and host 3 names host 4. Host 4 ignores that message, because the leader
-/// still holds its vote. It then waits for host 3, so the former leader can win again (`serf help far apart`).
+/// The leader names host 3 as its successor, and host 3 names host 4. Host 4 ignores host 3, because its own vote still
+/// belongs to the leader. Host 4 then waits for host 3, so the same leader can win again (`serf help far apart`).
 #[test]
 fn handover_that_a_faster_detour_has_spoiled_is_repeated() {
     for (last_leg, may_fail) in [(8, true), (250, false)] {

@@ -28,8 +28,8 @@ use std::time::Duration;
 
 /// Maximum time without a leader at one site. Several sites get [`VACANCY_ROUND_TRIPS`] in addition.
 const MAX_VACANCY: Duration = Duration::from_secs(6);
-/// Maximum number of round trips in a takeover: the former leader's last request, a connectivity test, a split vote,
-/// and the successful vote.
+/// Maximum number of round trips in a takeover: the old leader's last request, a connectivity test, a split vote, and
+/// the successful vote.
 const VACANCY_ROUND_TRIPS: u32 = 4;
 /// Time after the last fault within which the final leader has taken over. A member makes no offer for 30 s after a
 /// failure of its scripts, and each of two handovers then needs an offer that has been steady for 5 s.

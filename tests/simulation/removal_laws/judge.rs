@@ -58,7 +58,7 @@ fn has_reported(world: &World, host: usize, event: MemberEventKind, subject: usi
 /// `left_at`. An outdated list causes such a join. An agent that is just copying the list of that host gets the active
 /// members first and the stopped ones next, so it can miss `subject` until a later sync.
 fn was_just_revived(world: &World, subject: usize, left_at: Moment) -> bool {
-    let since = (left_at + S(1)).max(Moment::ZERO + world.now.since(Moment::ZERO + S(60)));
+    let since = (left_at + S(1)).max(world.now.minus(S(60)));
     (0..HOSTS).any(|host| has_reported(world, host, Join, subject, since))
 }
 
