@@ -385,3 +385,35 @@ fn stalled_leader_behind_a_firewall_shares_the_address_for_at_most_six_seconds()
     }
     assert!(!longest.is_zero() && longest <= S(6), "{longest:?}");
 }
+
+/// `serf help limits of a pair` states this limit. The standby stalls just before its takeover, and the other host
+/// boots and takes the address meanwhile. The unanswered ARP requests from before the stall still count afterwards, so
+/// the standby takes over before the reply to its next request arrives. The replies are also too late for the leaders
+/// to find each other.
+#[test]
+fn stalled_standby_of_a_distant_pair_can_share_the_address_until_the_firewall_opens() {
+    let mut num_shared = 0;
+    for (seed, delay) in (0..).zip((1500..4500).step_by(125)) {
+        let (leader, standby) = (seed as usize % 2, 1 - seed as usize % 2);
+        let mut pair = Pair::settled(seed, leader);
+        pair.contest.world.set_sites(Sites::equidistant(&BOTH, MAX_ROUND_TRIP));
+        pair.run_for(S(10));
+        pair.contest.kill(leader);
+        pair.block_gossip();
+        pair.run_for(MS(delay));
+        if pair.holders().contains(&standby) {
+            continue;
+        }
+        pair.contest.world.set_shortage(standby, Some(Shortage::Stall));
+        pair.contest.boot(leader, true);
+        pair.run_for(S(12));
+        assert_eq!(pair.holders(), [leader], "{}", pair.contest.describe());
+        pair.contest.world.set_shortage(standby, None);
+        pair.run_for(S(30));
+        num_shared += usize::from(pair.holders() == BOTH);
+        pair.heal();
+        pair.run_for(S(10));
+        assert!(pair.sole_announcer().is_ok(), "{}", pair.contest.describe());
+    }
+    assert!(num_shared > 0);
+}

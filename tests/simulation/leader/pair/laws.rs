@@ -1,9 +1,11 @@
 //! Pairs under random faults that overlap, also at a distance. Two laws have to hold:
 //!
 //! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
-//!    There are two exceptions (`serf help limits of a pair`). A leader whose term has outlasted a stall of its scripts
-//!    adds the address again, also beside a second leader that is behind a firewall or receives nothing. And a leader
-//!    that wakes up with stalled scripts votes for the other host before its address has expired.
+//!    There are three exceptions (`serf help limits of a pair`):
+//!    * A leader whose term has outlasted a stall of its scripts adds the address again, also beside a second leader
+//!      that is behind a firewall or receives nothing.
+//!    * A leader that wakes up with stalled scripts votes for the other host before its address has expired.
+//!    * A standby that has just stalled takes over before the ARP reply of a distant leader arrives.
 //! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
 //!    handover to a higher priority may just be under way (`serf help takeover time`).
 //!
@@ -23,13 +25,15 @@ use crate::switch::PortState;
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::ArpAbility;
-use serf::model::{Role, Status};
+use serf::model::{Moment, Role, Status};
 use serf::tasks::IfCheckFails;
 use std::time::Duration;
 
 /// Time for which a way has to be open before the first law counts a host as receiving. It is the longest that a host
 /// can act on its last ARP request.
 const RECEPTION_TIME: Duration = Duration::from_millis(800);
+/// Time for which a host waits for the reply to each ARP request before a takeover.
+const ARP_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// Time for a handover between distant hosts.
 const HANDOVER_TIME: Duration = Duration::from_secs(1);
@@ -42,6 +46,8 @@ struct Run {
     receptions: [[Duration; 2]; 2],
     /// Whether each host was a stalled leader after the last step. A repair ends a stall between two steps.
     stalled_leaders: [bool; 2],
+    /// Last time at which the scripts or the whole agent of each host stood still.
+    stalled_at: [Option<Moment>; 2],
 }
 
 impl Run {
@@ -71,7 +77,7 @@ impl Run {
             let [first, second] = &mut pair.contest.world.hosts[..] else { unreachable!("there are two") };
             std::mem::swap(&mut first.name, &mut second.name);
         }
-        Run { pair, rng, receptions: Default::default(), stalled_leaders: [false; 2] }
+        Run { pair, rng, receptions: Default::default(), stalled_leaders: [false; 2], stalled_at: [None; 2] }
     }
 
     fn inject_fault(&mut self) {
@@ -174,6 +180,13 @@ impl Run {
             && world.hosts[at].address_until <= world.now + MAX_ADDRESS_OVERHANG
     }
 
+    /// Returns whether a host has stalled so recently that it cannot have collected a distant host's ARP reply since.
+    fn awaits_reply_after_stall(&self, at: usize) -> bool {
+        let world = &self.pair.contest.world;
+        world.network.inner.sites.round_trip(world.hosts[0].addr, world.hosts[1].addr) > ARP_TIMEOUT
+            && self.stalled_at[at].is_some_and(|time| world.now < time + RECEPTION_TIME)
+    }
+
     /// Advances the time, and checks the first law.
     fn run_for(&mut self, length: Duration) {
         for _ in 0..length.as_millis() / STEP.as_millis() {
@@ -183,12 +196,17 @@ impl Run {
             self.stalled_leaders = BOTH.map(|at| self.is_stalled_leader(at));
             let holders = self.pair.holders();
             for at in BOTH {
+                let world = &self.pair.contest.world;
+                if world.hosts[at].is_stalled() || world.has_agent(at) && !world.is_running(at) {
+                    self.stalled_at[at] = Some(world.now);
+                }
                 let receives = self.receives(at);
                 for (time, receives) in self.receptions[at].iter_mut().zip(receives) {
                     *time = if receives { *time + STEP } else { Duration::ZERO };
                 }
                 if holders.contains(&at) && !before.contains(&at) {
-                    let may_ignore_arp = self.has_leftover_address(1 - at);
+                    let may_ignore_arp =
+                        self.has_leftover_address(1 - at) || self.awaits_reply_after_stall(at);
                     let contest = &mut self.pair.contest;
                     contest.world.tally.count(if holders.len() == 1 {
                         "takeovers"
