@@ -64,8 +64,8 @@ struct Run {
     last_fault: Moment,
     handover: Option<Handover>,
     was_handing_over: bool,
-    /// Pairs of hosts of which the first has listed the second as failed ever since a reload added its election. It
-    /// sends no requests to that host until the two have reconnected (`serf help takeover time`).
+    /// Pairs of hosts of which the first has listed the second as failed ever since it entered the election, after a
+    /// reload or a stalled start. It sends no requests to that host until they reconnect (`serf help takeover time`).
     strangers: Vec<(usize, usize)>,
 }
 
@@ -435,7 +435,8 @@ impl Run {
     fn update_strangers(&mut self) {
         let world = &self.contest.world;
         let all = self.contest.all_but(&[]);
-        for at in all.iter().filter(|at| world.hosts[**at].election.is_none()) {
+        let has_entered = |at: usize| world.hosts[at].election.is_some() && self.contest.status(at).is_some();
+        for at in all.iter().filter(|at| !has_entered(**at)) {
             self.strangers.retain(|(first, _)| first != at);
             self.strangers.extend(all.iter().map(|other| (*at, *other)));
         }

@@ -397,3 +397,28 @@ fn lapse_is_recorded_with_its_cause_unless_another_host_has_led() {
         );
     }
 }
+
+/// An agent whose scripts stall at its start enters the election only afterwards. It sends no vote requests to the
+/// voters that have failed by then, until it has reconnected to them (`serf help takeover time`).
+#[test]
+fn voter_that_enters_the_election_during_a_cut_leads_after_it_has_reconnected() {
+    let mut longest = Duration::ZERO;
+    for seed in 0..8 {
+        let mut contest = Run::new(seed, Voters::Count(2), Scripts::Both, true).contest;
+        contest.reload(0, |host| host.maintenance = Some("vip"));
+        contest.world.set_shortage(1, Some(Shortage::Stall));
+        contest.kill(1);
+        contest.boot(1, true);
+        contest.run_for(S(1));
+        contest.split(&[1], S(40));
+        contest.run_for(S(10));
+        assert!(contest.status(1).is_none(), "{}", contest.describe());
+        contest.world.set_shortage(1, None);
+        contest.run_for(S(30));
+        contest.vacant = Duration::ZERO;
+        contest.run_for(lan().reconnect_interval + S(6));
+        assert_eq!(contest.leaders(), [1], "{}", contest.describe());
+        longest = longest.max(contest.vacant);
+    }
+    assert!(longest > S(6), "{longest:?}");
+}
