@@ -476,8 +476,12 @@ impl Run {
         for _ in 0..length.as_millis() / INTERVAL.as_millis() {
             let vacant = self.contest.vacant;
             let terms = self.contest.terms();
-            self.contest.run_for(INTERVAL);
-            self.check_handover();
+            // Check each step of a handover, because a successor can hand on to a better one within a single step.
+            let step = if self.handover.is_some() { STEP } else { INTERVAL };
+            for _ in 0..INTERVAL.as_millis() / step.as_millis() {
+                self.contest.run_for(step);
+                self.check_handover();
+            }
             self.update_strangers();
             let is_working =
                 |at: &usize| self.contest.world.is_running(*at) && !self.contest.world.hosts[*at].start_fails;
