@@ -224,6 +224,23 @@ fn handover_that_a_faster_detour_has_spoiled_is_repeated() {
     }
 }
 
+/// Host 1 gets no release, so it does not wait for the successor, and can win first (`serf help far apart`).
+#[test]
+fn handover_that_a_candidate_without_contact_to_the_leader_has_spoiled_is_repeated() {
+    let mut has_failed = false;
+    for phase in 0..10 {
+        let mut contest = led_by_first_host(&[0, 0, 0, 1, 0], MS(300), Task::Scripts, lan());
+        contest.cut(&[0], &[1], S(1000));
+        contest.run_for(S(10) + MS(100 * phase));
+        contest.reload(3, raise_priority);
+        run_until(&mut contest, |it| it.takeovers == 2 && !it.leaders().is_empty());
+        has_failed |= contest.leaders() == [1];
+        contest.run_for(S(35));
+        assert_eq!(contest.leaders(), [3], "phase {phase}");
+    }
+    assert!(has_failed);
+}
+
 #[test]
 fn witness_beyond_the_probe_timeout_elects_a_successor() {
     // `start` accepts votes that are so old only in the second term, after the first one has ended for that reason.

@@ -47,8 +47,9 @@ const LONG: Duration = Duration::from_secs(1000);
 struct Handover {
     old: usize,
     since: Moment,
-    /// Hosts that the leader did not list at that time. They get no release, and therefore do not wait for the successor.
-    unlisted: Vec<usize>,
+    /// Hosts that the leader did not list or could not reach at that time. They get no release, and therefore do not
+    /// wait for the successor (`serf help far apart`).
+    uninformed: Vec<usize>,
 }
 
 struct Run {
@@ -347,14 +348,17 @@ impl Run {
                     && host.stop_takes != LONG
                     && !world.processes[host.pid].paused
             });
-        let Some(Handover { old, since, unlisted }) = self.handover.clone().filter(|_| is_calm) else {
+        let Some(Handover { old, since, uninformed }) = self.handover.clone().filter(|_| is_calm) else {
             let old = find(|_, reason| reason == Some(Reason::HigherPriority))
                 .filter(|_| is_calm && !self.was_handing_over);
             self.was_handing_over = find(|_, reason| reason == Some(Reason::HigherPriority)).is_some();
             self.handover = old.map(|old| {
-                let unlisted =
-                    (0..world.hosts.len()).filter(|at| !self.contest.lists_as_voter(old, *at)).collect();
-                Handover { old, since: world.now, unlisted }
+                let gets_release = |at: usize| {
+                    contest.lists_as_voter(old, at)
+                        && world.network.loss(world.hosts[old].addr, world.hosts[at].addr) == 0.0
+                };
+                let uninformed = (0..world.hosts.len()).filter(|at| !gets_release(*at)).collect();
+                Handover { old, since: world.now, uninformed }
             });
             return;
         };
@@ -362,7 +366,7 @@ impl Run {
         let hands_on = find(|_, reason| reason == Some(Reason::HigherPriority)).filter(|at| *at != old);
         let new = find(|role, _| role == Role::Active).or(hands_on);
         // A leader whose `start` has failed earlier counts its own priority as 0.
-        let may_follow = |new| new != old && (priority(new) > Some(0) || unlisted.contains(&new));
+        let may_follow = |new| new != old && (priority(new) > Some(0) || uninformed.contains(&new));
         let is_imitated = |at: &usize| !self.has_real_offers(*at) && priority(*at) > Some(0);
         let deadline = since + S(4) + world.longest_round_trip() * 2;
         let may_fail = contest.all_but(&[old]).iter().any(is_imitated) || self.has_faster_detour(old);
