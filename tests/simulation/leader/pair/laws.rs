@@ -44,8 +44,8 @@ struct Run {
     rng: Rng,
     /// For each host, the times for which it has received the other's requests as a leader, and its ARP replies.
     receptions: [[Duration; 2]; 2],
-    /// Whether each host was a stalled leader after the last step. A repair ends a stall between two steps.
-    stalled_leaders: [bool; 2],
+    /// Last time at which each host was a leader with stalled scripts.
+    stalled_leader_at: [Option<Moment>; 2],
     /// Last time at which the scripts or the whole agent of each host stood still.
     stalled_at: [Option<Moment>; 2],
 }
@@ -77,7 +77,7 @@ impl Run {
             let [first, second] = &mut pair.contest.world.hosts[..] else { unreachable!("there are two") };
             std::mem::swap(&mut first.name, &mut second.name);
         }
-        Run { pair, rng, receptions: Default::default(), stalled_leaders: [false; 2], stalled_at: [None; 2] }
+        Run { pair, rng, receptions: Default::default(), stalled_leader_at: [None; 2], stalled_at: [None; 2] }
     }
 
     fn inject_fault(&mut self) {
@@ -171,6 +171,24 @@ impl Run {
         contest.world.hosts[at].is_stalled() && contest.status(at).is_some_and(|it| it.role == Role::Active)
     }
 
+    fn note_stalls(&mut self) {
+        let world = &self.pair.contest.world;
+        for at in BOTH {
+            if world.hosts[at].is_stalled() || world.has_agent(at) && !world.is_running(at) {
+                self.stalled_at[at] = Some(world.now);
+            }
+            if self.is_stalled_leader(at) {
+                self.stalled_leader_at[at] = Some(world.now);
+            }
+        }
+    }
+
+    /// Returns whether a leader's stall has just ended. If it ends at the very end of a step, the leader adds its
+    /// address in the next step.
+    fn resumes_term(&self, at: usize) -> bool {
+        self.stalled_leader_at[at].is_some_and(|time| self.pair.contest.world.now <= time + STEP * 2)
+    }
+
     /// Returns whether a host's agent has ended its term, but cannot remove the address in its last second.
     fn has_leftover_address(&self, at: usize) -> bool {
         let world = &self.pair.contest.world;
@@ -191,20 +209,16 @@ impl Run {
     fn run_for(&mut self, length: Duration) {
         for _ in 0..length.as_millis() / STEP.as_millis() {
             let before = self.pair.holders();
-            let resumes = BOTH.map(|at| self.stalled_leaders[at] || self.is_stalled_leader(at));
+            self.note_stalls();
             self.pair.run_for(STEP);
-            self.stalled_leaders = BOTH.map(|at| self.is_stalled_leader(at));
             let holders = self.pair.holders();
             for at in BOTH {
-                let world = &self.pair.contest.world;
-                if world.hosts[at].is_stalled() || world.has_agent(at) && !world.is_running(at) {
-                    self.stalled_at[at] = Some(world.now);
-                }
                 let receives = self.receives(at);
                 for (time, receives) in self.receptions[at].iter_mut().zip(receives) {
                     *time = if receives { *time + STEP } else { Duration::ZERO };
                 }
                 if holders.contains(&at) && !before.contains(&at) {
+                    let resumes = self.resumes_term(at);
                     let may_ignore_arp =
                         self.has_leftover_address(1 - at) || self.awaits_reply_after_stall(at);
                     let contest = &mut self.pair.contest;
@@ -215,7 +229,7 @@ impl Run {
                     });
                     let [votes, arp] = self.receptions[at];
                     assert!(
-                        resumes[at] || votes < RECEPTION_TIME && (arp < RECEPTION_TIME || may_ignore_arp),
+                        resumes || votes < RECEPTION_TIME && (arp < RECEPTION_TIME || may_ignore_arp),
                         "law 1: at {}, host {at} takes the address after {votes:?} and {arp:?}: {}",
                         contest.world.now,
                         contest.describe()
