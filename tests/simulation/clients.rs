@@ -159,13 +159,16 @@ impl World {
     pub(crate) fn change_key(&mut self, pid: Pid, change: &KeyChange, query: QueryKey) {
         let shared = self.processes[pid].keyring.clone().expect("only agents with keys change them");
         let mut ring = (*shared.load()).clone();
-        let result = change.apply(&mut ring);
+        let result = if self.is_unreadable_key_command(pid, query, &ring) {
+            Err(Problem::new("the command could not have been decrypted"))
+        } else {
+            change.apply(&mut ring).map_err(Problem::new)
+        };
         if result.is_ok() {
             shared.replace(ring);
         }
         self.check_keyring(pid);
         self.tally.count("changes of keyrings");
-        let result = result.map_err(Problem::new);
         let input = EventInput::KeyChangeFinished { query, step: change.step, result };
         self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
     }

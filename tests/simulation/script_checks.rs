@@ -42,6 +42,8 @@ pub(crate) struct ClusterRecord {
     event_receivers: BTreeMap<EventKey, Vec<Pid>>,
     /// Keyrings that a running member may have. Empty if no operator manages the keys.
     pub keyrings: Vec<Keyring>,
+    /// Time at which each key command was sent, and the fingerprint of its sender's primary key.
+    key_commands: BTreeMap<QueryKey, (Moment, u32)>,
 }
 
 #[derive(Debug)]
@@ -220,6 +222,19 @@ impl World {
     }
 
     // ---- keys and members ----
+
+    /// Returns whether a new process mistakes an old key command for a new one, and lacks the sender's key in `ring`.
+    /// The simulated network does not encrypt, so it delivers delayed datagrams that a real agent could not read. Only
+    /// a copy with a newer key would get through (`serf help attacker in the network`).
+    pub(crate) fn is_unreadable_key_command(&mut self, pid: Pid, query: QueryKey, ring: &Keyring) -> bool {
+        // The first delivery is the one to the sender.
+        let first = (self.now, ring.primary().fingerprint());
+        let (sent, key) = *self.record.key_commands.entry(query).or_insert(first);
+        let process = &self.processes[pid].record;
+        process.started > sent
+            && process.first_query_clock.is_some_and(|clock| clock <= query.ltime)
+            && !ring.fingerprints().contains(&key)
+    }
 
     /// Checks law 3 for a running process.
     pub(crate) fn check_keyring(&self, pid: Pid) {
