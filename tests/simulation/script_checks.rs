@@ -73,6 +73,11 @@ impl ProcessRecord {
         ProcessRecord { started, ..ProcessRecord::default() }
     }
 
+    /// Returns whether the first member that the process has met did not know this query.
+    fn is_unknown_to_first_peer(&self, query: QueryKey) -> bool {
+        self.first_query_clock.is_some_and(|clock| clock <= query.ltime)
+    }
+
     /// Applies member events to the list, as an event handler would.
     pub(crate) fn apply(&mut self, events: &MemberEvents) {
         for member in &events.members {
@@ -129,8 +134,7 @@ impl World {
         let margin = TRANSIT + self.record.delays.get(&key).copied().unwrap_or_default();
         // A new process cannot recognize a query that is unknown to the first member that it meets, if the query has
         // been in the network since before the start of the process.
-        let seems_new = process.first_query_clock.is_some_and(|clock| clock <= key.ltime)
-            && process.started <= sent + margin;
+        let seems_new = process.is_unknown_to_first_peer(key) && process.started <= sent + margin;
         self.assert_law(pid, is_first || seems_new, || {
             format!("law 1: {key:?} is delivered twice to one member")
         });
@@ -232,7 +236,7 @@ impl World {
         let (sent, key) = *self.record.key_commands.entry(query).or_insert(first);
         let process = &self.processes[pid].record;
         process.started > sent
-            && process.first_query_clock.is_some_and(|clock| clock <= query.ltime)
+            && process.is_unknown_to_first_peer(query)
             && !ring.fingerprints().contains(&key)
     }
 
