@@ -17,12 +17,13 @@ use std::time::Duration;
 
 /// Minimum interval between two regular ARP requests for a floating address. `budget.rs` can make it longer.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for the leader's reply to a regular ARP request. It is long, because the network can span distant sites.
+/// Timeout for a leader's reply to a regular ARP request. It is long, because the network can span distant sites.
 ///
 /// A timeout that is too short does harm. The candidate would seem to have a broken network, and would be passed over
-/// as the next leader. In a two-host election, it would take the address while the leader still has it.
+/// as the next leader. In a two-host election, it would take the address while the leader still has it, and two leaders
+/// behind a firewall would never find each other.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for the reply to an ARP request that is not a regular test of the leader. It is shorter than
+/// Timeout for the reply to a repeated ARP request, or to one before a takeover. It is shorter than
 /// `LEADER_REPLY_TIMEOUT`, because a takeover has to wait for several of these timeouts in a row.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// Number of recent ARP requests that are evaluated. In a working network, at least one of them gets a reply, even if
@@ -196,7 +197,8 @@ impl ArpSchedule {
         match self.purpose {
             Purpose::TestLeader if !self.is_in_doubt() => LEADER_REPLY_TIMEOUT,
             Purpose::Takeover if self.misses >= RECENT_REQUESTS => LEADER_REPLY_TIMEOUT,
-            _ => REPLY_TIMEOUT,
+            Purpose::DetectConflict(_) => LEADER_REPLY_TIMEOUT,
+            Purpose::TestLeader | Purpose::Takeover => REPLY_TIMEOUT,
         }
     }
 

@@ -109,8 +109,13 @@ fn hosts_that_boot_behind_a_firewall_never_both_take_over() {
 fn leaders_that_meet_end_with_one_that_announces_last() {
     let heal_all: fn(&mut Pair) = Pair::heal;
     let heal_only_arp: fn(&mut Pair) = |pair| pair.set_ports(PortState::Working);
-    for (heal, limit) in [(heal_all, MS(300)), (heal_only_arp, S(5))] {
+    for (heal, round_trip, limit) in [
+        (heal_all, Duration::ZERO, MS(300)),
+        (heal_only_arp, Duration::ZERO, S(5)),
+        (heal_only_arp, MAX_ROUND_TRIP, S(5)),
+    ] {
         for_each_leader(|pair, _, _| {
+            pair.contest.world.set_sites(Sites::equidistant(&BOTH, round_trip));
             pair.separate();
             let healed = pair.contest.world.now;
             heal(pair);
@@ -388,10 +393,9 @@ fn stalled_leader_behind_a_firewall_shares_the_address_for_at_most_six_seconds()
 
 /// `serf help limits of a pair` states this limit. The standby stalls just before its takeover, and the other host
 /// boots and takes the address meanwhile. The unanswered ARP requests from before the stall still count afterwards, so
-/// the standby takes over before the reply to its next request arrives. The replies are also too late for the leaders
-/// to find each other.
+/// the standby takes over before the reply to its next request arrives.
 #[test]
-fn stalled_standby_of_a_distant_pair_can_share_the_address_until_the_firewall_opens() {
+fn stalled_standby_of_a_distant_pair_can_become_a_second_leader_briefly() {
     let mut num_shared = 0;
     for (seed, delay) in (0..).zip((1500..4500).step_by(125)) {
         let (leader, standby) = (seed as usize % 2, 1 - seed as usize % 2);
@@ -409,11 +413,33 @@ fn stalled_standby_of_a_distant_pair_can_share_the_address_until_the_firewall_op
         pair.run_for(S(12));
         assert_eq!(pair.holders(), [leader], "{}", pair.contest.describe());
         pair.contest.world.set_shortage(standby, None);
-        pair.run_for(S(30));
-        num_shared += usize::from(pair.holders() == BOTH);
-        pair.heal();
-        pair.run_for(S(10));
+        let times = pair.run_for(S(30));
+        num_shared += usize::from(!times.two_holders.is_zero());
+        assert!(times.two_holders <= S(5), "{times:?}");
         assert!(pair.sole_announcer().is_ok(), "{}", pair.contest.describe());
     }
     assert!(num_shared > 0);
+}
+
+/// `serf help limits of a pair` states this limit. Both hosts boot during a cut, which ends when the first takes over.
+/// The second is then still sending its ARP requests.
+#[test]
+fn distant_standby_can_take_over_after_a_cut_before_the_first_reply_arrives() {
+    for round_trip in [Duration::ZERO, MAX_ROUND_TRIP] {
+        let mut pair = Pair::switched_off(0, |_| ());
+        pair.contest.world.set_sites(Sites::equidistant(&BOTH, round_trip));
+        pair.block_gossip();
+        pair.set_ports(PortState::Dead);
+        pair.contest.boot(1, true);
+        pair.run_for(MS(600));
+        pair.contest.boot(0, true);
+        while pair.holders().is_empty() {
+            assert!(pair.contest.world.now < Moment::ZERO + S(60));
+            pair.run_for(STEP);
+        }
+        pair.heal();
+        let shared = pair.run_for(S(15)).two_holders;
+        assert!(shared.is_zero() == round_trip.is_zero() && shared <= S(2), "{round_trip:?}: {shared:?}");
+        assert!(pair.sole_announcer().is_ok(), "{}", pair.contest.describe());
+    }
 }

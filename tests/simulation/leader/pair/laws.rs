@@ -5,7 +5,7 @@
 //!    * A leader whose term has outlasted a stall of its scripts adds the address again, also beside a second leader
 //!      that is behind a firewall or receives nothing.
 //!    * A leader that wakes up with stalled scripts votes for the other host before its address has expired.
-//!    * A standby that has just stalled takes over before the ARP reply of a distant leader arrives.
+//!    * After a stall or a cut, a standby takes over before the ARP reply of a distant leader arrives.
 //! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
 //!    handover to a higher priority may just be under way (`serf help takeover time`).
 //!
@@ -198,11 +198,14 @@ impl Run {
             && world.hosts[at].address_until <= world.now + MAX_ADDRESS_OVERHANG
     }
 
-    /// Returns whether a host has stalled so recently that it cannot have collected a distant host's ARP reply since.
-    fn awaits_reply_after_stall(&self, at: usize) -> bool {
+    /// Returns whether a host may still be waiting for a distant host's first ARP reply. Such a reply counts only for
+    /// the next request, and a stalled host sends no requests.
+    fn awaits_distant_reply(&self, at: usize) -> bool {
         let world = &self.pair.contest.world;
+        let [_, arp] = self.receptions[at];
+        let has_stalled = self.stalled_at[at].is_some_and(|time| world.now < time + RECEPTION_TIME);
         world.network.inner.sites.round_trip(world.hosts[0].addr, world.hosts[1].addr) > ARP_TIMEOUT
-            && self.stalled_at[at].is_some_and(|time| world.now < time + RECEPTION_TIME)
+            && (has_stalled || arp < RECEPTION_TIME + ARP_TIMEOUT)
     }
 
     /// Advances the time, and checks the first law.
@@ -219,8 +222,7 @@ impl Run {
                 }
                 if holders.contains(&at) && !before.contains(&at) {
                     let resumes = self.resumes_term(at);
-                    let may_ignore_arp =
-                        self.has_leftover_address(1 - at) || self.awaits_reply_after_stall(at);
+                    let may_ignore_arp = self.has_leftover_address(1 - at) || self.awaits_distant_reply(at);
                     let contest = &mut self.pair.contest;
                     contest.world.tally.count(if holders.len() == 1 {
                         "takeovers"
