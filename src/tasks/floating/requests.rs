@@ -23,8 +23,8 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// as the next leader. In a two-host election, it would take the address while the leader still has it, and two leaders
 /// behind a firewall would never find each other.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for the reply to a repeated ARP request, or to one before a takeover. It is shorter than
-/// `LEADER_REPLY_TIMEOUT`, because a takeover has to wait for several of these timeouts in a row.
+/// Timeout for the reply to an ARP request that a fast retry may follow. It is shorter than `LEADER_REPLY_TIMEOUT`,
+/// because a takeover has to wait for several of these timeouts in a row.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// Number of recent ARP requests that are evaluated. In a working network, at least one of them gets a reply, even if
 /// many frames are lost.
@@ -192,7 +192,7 @@ impl ArpSchedule {
     }
 
     /// Returns how long to wait for the reply to the current ARP request. Fast retries use a short timeout, because a
-    /// late reply is still counted for the next retry.
+    /// late reply is still counted for the next retry. That reply is lost if the ARP rate limit delays the retry.
     fn reply_timeout(&self) -> Duration {
         match self.purpose {
             Purpose::TestLeader if !self.is_in_doubt() => LEADER_REPLY_TIMEOUT,
