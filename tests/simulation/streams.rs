@@ -304,7 +304,10 @@ impl World {
             (StreamPurpose::Ping(_), _) => self.tally.count("pings over TCP failed"),
             (StreamPurpose::Join(join), StreamMessage::PushPull(theirs)) => {
                 let process = &mut self.processes[opener];
-                if !process.replay && process.joining == Some(*join) && process.record.joins_as_newcomer {
+                // A forged sync can overtake the join, and then decides which events are past
+                // (`serf help what a malicious member can do`).
+                let is_first_sync = process.record.joins_as_newcomer && !self.insiders.have_attacked();
+                if !process.replay && process.joining == Some(*join) && is_first_sync {
                     self.tally.count("joins without replay");
                     process.listener.set_min_time(theirs.event_history.event_ltime, self.now);
                 }
