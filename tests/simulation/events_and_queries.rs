@@ -1,14 +1,14 @@
 //! Delivery of user events and queries with and without packet loss, and correctness of the query results.
 
 use crate::delivery_checks::DeliveredEvent;
-use crate::network::NetworkFaults;
+use crate::network::{LinkFault, NetworkFaults};
 use crate::process::{Pid, QueryBehaviour};
 use crate::recorded_events::{
     Deliveries, check_all_delivered, delays, deliveries, delivery_log, num_by_push_pull,
     start_recorded_cluster,
 };
 use crate::setup::{by_effort, lan, percentiles};
-use crate::world::{Via, World};
+use crate::world::{Start, Via, World};
 use serf::membership::Config;
 use serf::messaging::{QueryParams, QueryProgress};
 use serf::model::{Moment, NodeName, QueryKey};
@@ -306,6 +306,37 @@ fn query_does_not_wait_for_failed_member() {
         took.push(result.done.expect("checked").since(result.asked).as_millis());
     }
     println!("a member of {N} fails: a query is over after (ms) {}", percentiles(took));
+}
+
+/// `serf help known limitations` states this limit. The restarted member joins through a member that has missed the
+/// query. The sender is paused meanwhile, and repeats the query afterwards.
+#[test]
+fn restarted_member_repeats_a_query_only_if_it_lacks_its_snapshot_and_is_paused() {
+    for (keeps_snapshot, is_paused) in [(true, true), (false, false), (false, true)] {
+        let mut world = start_recorded_cluster(3, 0, lan());
+        let [sender, late, restarted] = [0, 1, 2].map(|pid| world.processes[pid].addr);
+        world.isolate(&BTreeSet::from([late]), MS(100));
+        world.cut(LinkFault { from: [restarted].into(), to: [sender].into(), loss: 1.0 }, MS(100));
+        start_query(&mut world, 0, query_params(0, Some(S(60))));
+        world.run_for(MS(50));
+        world.crash(2);
+        world.pause(0, S(2));
+        world.run_for(MS(200));
+        let name = world.processes[2].name.clone();
+        let snapshot = if keeps_snapshot { world.processes[2].snapshot.clone() } else { Vec::new() };
+        let successor = world.start_with(&name, restarted, Start { snapshot, ..Start::default() });
+        world.join(successor, late);
+        world.run_for(MS(1500));
+        if is_paused {
+            world.pause(successor, S(2));
+        }
+        world.run_for(S(30));
+        let queries =
+            delivery_log(&world).delivered.iter().filter(|it| matches!(it.2, DeliveredEvent::Query(_)));
+        let receivers = BTreeSet::from_iter(queries.map(|(_, pid, _)| *pid));
+        assert!(receivers.is_superset(&BTreeSet::from([1, 2])), "{receivers:?}");
+        assert_eq!(receivers.contains(&successor), is_paused && !keeps_snapshot);
+    }
 }
 
 // ---- tests of the checks above ---------------------------------------------------------------

@@ -3,7 +3,8 @@
 //!
 //! 1. No query is delivered after its timeout, or twice to one member. Agents cannot count the time that a datagram
 //!    spends in the network, or the beginning of their own pause, so the law permits this margin
-//!    (`serf help known limitations`).
+//!    (`serf help known limitations`). That section also lets a frozen agent run a query again after a restart without
+//!    a current snapshot.
 //! 2. A member delivers every user event that was sent since it became a member, whatever joins happen. `event_law`
 //!    checks the first seconds after a join, and restarts.
 //! 3. Members that run during successful key commands have the same keyring.
@@ -57,6 +58,8 @@ struct SentQuery {
 #[derive(Debug, Default)]
 pub(crate) struct ProcessRecord {
     started: Moment,
+    /// Lamport time of the last query that the process's snapshot had recorded at the start.
+    pub restored_query_time: LamportTime,
     /// Query clock of the first member from which the process has received a state.
     pub first_query_clock: Option<LamportTime>,
     /// Whether the process has received no state before the reply to its current join.
@@ -135,7 +138,12 @@ impl World {
         // A new process cannot recognize a query that is unknown to the first member that it meets, if the query has
         // been in the network since before the start of the process.
         let seems_new = process.is_unknown_to_first_peer(key) && process.started <= sent + margin;
-        self.assert_law(pid, is_first || seems_new, || {
+        // A process also drops a query whose stated age exceeds the process's uptime. But if the query waits during a
+        // pause, only the uptime grows, and then only the snapshot can show that the query is old.
+        let is_forgotten = process.is_unknown_to_first_peer(key)
+            && (sent..self.processes[pid].runs_since).contains(&process.started)
+            && process.restored_query_time < key.ltime;
+        self.assert_law(pid, is_first || seems_new || is_forgotten, || {
             format!("law 1: {key:?} is delivered twice to one member")
         });
         self.assert_law(pid, process.started <= deadline || seems_new, || {
