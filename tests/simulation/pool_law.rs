@@ -7,7 +7,8 @@
 //! * Each script takes less than 30 s.
 //! * Servers are drained only where one handler keeps the pool, or two very quick ones.
 //! * An address is reused only after all running balancers have seen the leave of its previous holder.
-//! * Balancers restart briefly, with idle handlers, and outside partitions.
+//! * Balancers restart briefly, with idle handlers, outside partitions, and after the new servers have joined
+//!   (`serf help missed departures`).
 
 use crate::agreement::settling_bound;
 use crate::chaos::run;
@@ -15,7 +16,7 @@ use crate::daemon::Signal;
 use crate::host::HostId;
 use crate::node::Node;
 use crate::pool::{Pool, Style, WEB_TAG};
-use crate::process::Pid;
+use crate::process::{Pid, Process};
 use crate::scenario::bridge;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
@@ -217,15 +218,29 @@ impl Site {
         }
     }
 
-    fn operate_without_balancers(&mut self) {
-        self.world.tally.count("absences");
+    fn stop_balancers(&mut self) {
         for at in BALANCERS {
             self.world.signal(at, if self.rng.bool() { Signal::Interrupt } else { Signal::Terminate });
         }
         while BALANCERS.into_iter().any(|at| self.world.has_agent(at)) {
             self.world.run_for(MS(20));
         }
+    }
+
+    fn wait_for_joins(&mut self) {
+        let end = self.world.now + settling_bound(&lan(), self.world.names());
+        let is_joining = |process: &Process| process.is_active() && process.seed_join.is_some();
+        while self.servers.iter().any(|pid| is_joining(&self.world.processes[*pid])) {
+            assert!(self.world.now < end, "a server does not join");
+            self.world.run_for(MS(5));
+        }
+    }
+
+    fn operate_without_balancers(&mut self) {
+        self.world.tally.count("absences");
+        self.stop_balancers();
         self.operate_repeatedly();
+        self.wait_for_joins();
         for at in BALANCERS {
             self.world.start_agent(at);
             self.wait_a_little();
@@ -335,4 +350,36 @@ fn pools_equal_the_alive_members_once_the_cluster_is_quiet() {
     let tally = run("pool_law::pools_equal", 0..runs(by_effort(20, 2000)), &expected, check_schedule);
     let allowed = tally.get("pools judged").div_ceil(POOLS_PER_SPOILED);
     assert!(tally.get("pools that a drain has spoiled") <= allowed, "{tally}");
+}
+
+/// `serf help missed departures` states this limit. The balancer concludes that it has been moved to another cluster,
+/// and forgets the members of its snapshot.
+#[test]
+fn balancer_keeps_departed_servers_if_it_first_reaches_new_hosts_outside_its_cluster() {
+    for is_outside in [false, true] {
+        let mut site = Site::new(0);
+        site.judge();
+        site.stop_balancers();
+        site.world.hosts[0].pool.as_mut().expect("all hosts are balancers").style = Style::ByName;
+        let departed = site.stop_servers(NUM_SERVERS, Stop::Leave);
+        site.world.run_for(S(5));
+        if is_outside {
+            site.world.pause(SEED, S(20));
+        }
+        for pid in &departed {
+            site.start_server(None, Some(site.world.processes[*pid].addr));
+        }
+        for pid in &site.servers[1..] {
+            site.world.join(*pid, site.world.processes[site.servers[0]].addr);
+        }
+        site.world.run_for(S(2));
+        for at in BALANCERS {
+            site.world.start_agent(at);
+            site.world.run_for(S(2));
+        }
+        site.wait_until_quiet();
+        let lines = &site.world.hosts[0].pool.as_ref().expect("all hosts are balancers").lines;
+        let is_kept = |pid: &Pid| lines.contains_key(&site.world.processes[*pid].name.to_string());
+        assert_eq!(departed.iter().any(is_kept), is_outside, "{lines:?}");
+    }
 }
