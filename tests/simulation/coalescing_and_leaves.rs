@@ -114,6 +114,42 @@ fn leaving_process_exits_after_all_members_marked_it_as_left() {
     }
 }
 
+/// Like a voter behind a firewall, one member is silent but still listed as alive. It must not delay a restart, because
+/// the restarting member may be needed for a majority.
+#[test]
+fn silent_member_delays_a_leave_by_less_than_two_seconds() {
+    for n in [3, 5, 30] {
+        for seed in 0..10 {
+            let mut world = cluster(n, seed, lan());
+            world.pause(0, S(60));
+            world.with_node(1, Node::leave);
+            world.run_for(S(2));
+            assert!(world.processes[1].node.is_none(), "n {n}, seed {seed}: the leave has not ended");
+            for pid in 2..n {
+                let status = world.node(pid).members().row(&world.processes[1].name).map(|row| row.status());
+                assert_eq!(status, Some(Status::Left), "n {n}, seed {seed}, process {pid}");
+            }
+        }
+    }
+}
+
+/// Two members leave while their site is cut off for a moment. If they relied on each other, nobody would hear of it.
+#[test]
+fn members_that_leave_together_wait_for_one_that_stays() {
+    for seed in 0..20 {
+        let mut world = cluster(5, seed, lan());
+        world.isolate(&[0, 1].map(|pid| world.processes[pid].addr).into(), Duration::from_millis(2500));
+        world.with_node(0, Node::leave);
+        world.with_node(1, Node::leave);
+        world.run_for(S(30));
+        for (observer, gone) in (2..5).flat_map(|observer| [(observer, 0), (observer, 1)]) {
+            let status =
+                world.node(observer).members().row(&world.processes[gone].name).map(|row| row.status());
+            assert_eq!(status, Some(Status::Left), "seed {seed}, process {observer}");
+        }
+    }
+}
+
 /// A member without others has no broadcast to wait for.
 #[test]
 fn single_member_leaves_immediately() {

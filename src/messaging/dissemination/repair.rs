@@ -14,7 +14,7 @@ use super::retries::{MAX_NEIGHBOURS_PER_SIDE, Retry, RetryClass, first_retry_del
 use super::store::{Confirmer, LamportKind, ReceivedVia, StoredBroadcast, is_far_behind};
 use super::{DisseminationContext, Disseminator, finish_datagram, send_broadcasts};
 use crate::membership::{Direction, Members, REPAIR_RING, Row, neighbours, ring_position};
-use crate::model::{LamportTime, NodeName};
+use crate::model::{LamportTime, NodeName, Status};
 use crate::telemetry::counters;
 use crate::wire::datagram::{PART_OVERHEAD, Packer};
 use crate::wire::message::{
@@ -34,6 +34,9 @@ const MAX_IDS: usize = 120;
 const MAX_LISTED_IDS: usize = 4 * MAX_IDS;
 /// Maximum number of times that a broadcast is resent on request.
 const MAX_RESENDS: u8 = 24;
+/// Number of retries after which a caller stops waiting for a silent neighbour, if another member has the broadcast.
+/// They take 0.8 seconds.
+const AWAITED_RETRIES: u8 = 5;
 /// Minimum time between two requests for the same broadcast.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(20);
 /// Maximum number of ids stored as recently requested. The set is cleared when it exceeds this size.
@@ -216,6 +219,10 @@ impl Disseminator {
 
     /// Reports the broadcasts in `ids` that are finished. A broadcast is finished when both ring neighbours have
     /// confirmed it, and no copy is still scheduled for members without tree broadcast.
+    ///
+    /// A silent neighbour would delay a leave by ten seconds, in which the leaving agent gives no votes. So after
+    /// [`AWAITED_RETRIES`], the confirmation of a member behind that neighbour is enough, because it resends the
+    /// broadcast too. A member that is leaving does not count, because the broadcast could end with it.
     pub(super) fn report_confirmed_broadcasts(&mut self, ids: &[BroadcastId], members: &Members) {
         for id in ids {
             let Some(item) = self.store.get_mut(*id).filter(|item| item.notify_id.is_some()) else {
@@ -223,7 +230,11 @@ impl Disseminator {
             };
             let is_confirmed = |row: &Row| item.is_confirmed_by(Confirmer::new(&row.name));
             let confirmed = (0..num_neighbour_sides(members)).all(|side| {
-                item.repair_states[side].done || nearest_neighbour(members, side).is_none_or(is_confirmed)
+                let repair = &item.repair_states[side];
+                let can_take_over = |row: &Row| row.status() == Status::Alive && is_confirmed(row);
+                let is_taken_over = repair.retries >= AWAITED_RETRIES
+                    && nearest_neighbours(members, side).into_iter().any(can_take_over);
+                repair.done || is_taken_over || nearest_neighbour(members, side).is_none_or(is_confirmed)
             });
             let is_scheduled = self.off_ring_sends.iter().any(|(_, scheduled)| scheduled == id);
             let is_sent_off_ring = members.rings().num_without_tree_broadcast() == 0 || !is_scheduled;

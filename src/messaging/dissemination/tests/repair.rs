@@ -182,6 +182,22 @@ fn sender_is_notified_when_both_neighbours_have_confirmed() {
 }
 
 #[test]
+fn sender_stops_waiting_for_a_silent_neighbour_only_if_another_member_has_confirmed() {
+    for has_confirmer in [true, false] {
+        let mut w = TestDisseminator::new(TestMember::with(&["silent", "other"]));
+        let x: Message = leave("me", 9).into();
+        w.broadcast(x.clone(), Some(7));
+        if has_confirmer {
+            w.receive("other", vec![have(&x, false)]);
+        }
+        w.run(MS(700));
+        assert!(w.disseminator.take_finished().is_empty(), "a distant neighbour gets no time to confirm");
+        w.run(MS(300));
+        assert_eq!(w.disseminator.take_finished() == [7], has_confirmer);
+    }
+}
+
+#[test]
 fn replaced_and_outdated_membership_messages_are_not_resent() {
     let old: Message = alive("m9", 4).into();
     let new: Message = alive("m9", 5).into();
