@@ -338,11 +338,10 @@ fn members_run_each_new_event_once_and_no_past_one() {
 }
 
 #[test]
-fn judge_finds_each_kind_of_breach() {
+fn judge_finds_lost_and_repeated_events() {
     type Damage = fn(&mut Fleet);
-    let damages: [(&str, Damage); 3] = [
+    let damages: [(&str, Damage); 2] = [
         ("lost", |fleet| fleet.release = Release::WithoutStamps),
-        ("past", |fleet| fleet.release = Release::WithoutStamps),
         ("twice", |fleet| fleet.dropped_lines = super::HANDLED_LINES),
     ];
     for (breach, damage) in damages {
@@ -353,5 +352,23 @@ fn judge_finds_each_kind_of_breach() {
         };
         // Only one or two schedules in a hundred show a breach, and each change of the protocol selects other ones.
         assert!((0..2000).any(has_breach), "{breach}");
+    }
+}
+
+/// Hardly any schedule shows a past event, even without stamps. So a new host asks for one, as with `-replay`.
+#[test]
+fn judge_finds_a_past_event() {
+    for replay in [false, true] {
+        let mut everyday = Everyday::new(0);
+        let first = everyday.add_host(Vec::new(), true);
+        everyday.add_host(vec![first], true);
+        assert_eq!(everyday.settle(), Ok(()));
+        everyday.send(first);
+        assert_eq!(everyday.settle(), Ok(()));
+        let new = everyday.add_host(Vec::new(), true);
+        let (pid, addr) = (everyday.fleet.pid(new).unwrap(), everyday.fleet.addr(first));
+        everyday.fleet.world.with_node(pid, |node, now, out| node.join(vec![addr], replay, now, out));
+        let verdict = everyday.settle();
+        assert_eq!(verdict.as_ref().is_err_and(|found| found.starts_with("past")), replay, "{verdict:?}");
     }
 }
