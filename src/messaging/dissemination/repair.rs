@@ -220,8 +220,8 @@ impl Disseminator {
     /// Reports the broadcasts in `ids` that are finished. A broadcast is finished when both ring neighbours have
     /// confirmed it, and no copy is still scheduled for members without tree broadcast.
     ///
-    /// A silent neighbour would delay a leave by ten seconds, in which the leaving agent gives no votes. So after
-    /// [`AWAITED_RETRIES`], the confirmation of a member behind that neighbour is enough, because it resends the
+    /// A silent neighbour would delay a leave by up to ten seconds, in which the leaving agent gives no votes. So
+    /// after [`AWAITED_RETRIES`], the confirmation of a member behind that neighbour is enough, because it resends the
     /// broadcast too. A member that is leaving does not count, because the broadcast could end with it.
     pub(super) fn report_confirmed_broadcasts(&mut self, ids: &[BroadcastId], members: &Members) {
         for id in ids {
