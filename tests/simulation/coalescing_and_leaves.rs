@@ -133,19 +133,29 @@ fn silent_member_delays_a_leave_by_less_than_two_seconds() {
     }
 }
 
-/// Two members leave while their site is cut off for a moment. If they relied on each other, nobody would hear of it.
+/// Two members leave while their site is cut off for a moment, together or one after the other. The second one may be
+/// the only member that knows of the first leave, so it must not take that knowledge with it.
 #[test]
-fn members_that_leave_together_wait_for_one_that_stays() {
-    for seed in 0..20 {
-        let mut world = cluster(5, seed, lan());
-        world.isolate(&[0, 1].map(|pid| world.processes[pid].addr).into(), Duration::from_millis(2500));
-        world.with_node(0, Node::leave);
-        world.with_node(1, Node::leave);
-        world.run_for(S(30));
-        for (observer, gone) in (2..5).flat_map(|observer| [(observer, 0), (observer, 1)]) {
-            let status =
-                world.node(observer).members().row(&world.processes[gone].name).map(|row| row.status());
-            assert_eq!(status, Some(Status::Left), "seed {seed}, process {observer}");
+fn leaves_in_a_site_that_is_cut_off_reach_the_other_members() {
+    let cuts_and_gaps =
+        [1200, 2500, 4000].into_iter().flat_map(|cut| (0..cut).step_by(500).map(move |gap| [cut, gap]));
+    for [cut, gap] in cuts_and_gaps.map(|times| times.map(Duration::from_millis)) {
+        for seed in 0..20 {
+            let mut world = cluster(5, seed, lan());
+            world.isolate(&[0, 1].map(|pid| world.processes[pid].addr).into(), cut);
+            world.with_node(0, Node::leave);
+            world.run_for(gap);
+            world.with_node(1, Node::leave);
+            world.run_for(S(30));
+            for (observer, gone) in (2..5).flat_map(|observer| [(observer, 0), (observer, 1)]) {
+                let status =
+                    world.node(observer).members().row(&world.processes[gone].name).map(|row| row.status());
+                assert_eq!(
+                    status,
+                    Some(Status::Left),
+                    "cut {cut:?}, gap {gap:?}, seed {seed}, {gone} seen by {observer}"
+                );
+            }
         }
     }
 }

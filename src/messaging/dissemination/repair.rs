@@ -203,7 +203,7 @@ impl Disseminator {
         let room = Packer::new(ctx.members.config().datagram_budget).remaining_bytes();
         let mut packed: Vec<(BroadcastId, Transmission)> = Vec::new();
         let mut remaining = room.saturating_sub(HEADER_BYTES);
-        for id in ids {
+        for id in self.leaves_to_hand_over(ids, ctx.members).iter().chain(ids) {
             let Some(item) = self.store.get(*id) else { continue };
             let transmission = Transmission::new(*id, item, ctx.now);
             let size = transmission.native_size() + PART_OVERHEAD + ID_BYTES;
@@ -215,6 +215,24 @@ impl Disseminator {
             packed.push((*id, transmission));
         }
         send_with_ihave(row, packed, ctx);
+    }
+
+    /// If `ids` contains this agent's own leave, returns the other leaves for which it still resends to a silent
+    /// neighbour. Their origins may have exited in reliance on this agent, which may exit before their next retry.
+    fn leaves_to_hand_over(&self, ids: &BTreeSet<BroadcastId>, members: &Members) -> BTreeSet<BroadcastId> {
+        if !ids.iter().filter_map(|id| self.store.get(*id)).any(|item| item.notify_id.is_some()) {
+            return BTreeSet::new();
+        }
+        let is_overdue_leave = |item: &StoredBroadcast, side: usize| {
+            item.repair_states[side].retries >= AWAITED_RETRIES
+                && RetryClass::from_broadcast(item, members) == RetryClass::Leave
+        };
+        let retries = self.repair_schedule.retries.iter().filter(|(_, id, _)| !ids.contains(id));
+        retries
+            .filter(|(_, id, side)| self.store.get(*id).is_some_and(|item| is_overdue_leave(item, *side)))
+            .map(|(_, id, _)| *id)
+            .take(MAX_PER_TICK)
+            .collect()
     }
 
     /// Reports the broadcasts in `ids` that are finished. A broadcast is finished when both ring neighbours have
