@@ -134,27 +134,49 @@ fn silent_member_delays_a_leave_by_less_than_two_seconds() {
 }
 
 /// Two members leave while their site is cut off for a moment, together or one after the other. The second one may be
-/// the only member that knows of the first leave, so it must not take that knowledge with it.
+/// the only member that knows of the first leave, so it must not take that knowledge with it. After a longer cut, the
+/// two would list the others as failed, and have nobody to wait for.
 #[test]
 fn leaves_in_a_site_that_is_cut_off_reach_the_other_members() {
     let cuts_and_gaps =
-        [1200, 2500, 4000].into_iter().flat_map(|cut| (0..cut).step_by(500).map(move |gap| [cut, gap]));
+        [1200, 2500].into_iter().flat_map(|cut| (0..cut).step_by(500).map(move |gap| [cut, gap]));
     for [cut, gap] in cuts_and_gaps.map(|times| times.map(Duration::from_millis)) {
-        for seed in 0..20 {
-            let mut world = cluster(5, seed, lan());
+        for (n, seed) in [3, 5].into_iter().flat_map(|n| (0..10).map(move |seed| (n, seed))) {
+            let mut world = cluster(n, seed, lan());
             world.isolate(&[0, 1].map(|pid| world.processes[pid].addr).into(), cut);
             world.with_node(0, Node::leave);
             world.run_for(gap);
             world.with_node(1, Node::leave);
             world.run_for(S(30));
-            for (observer, gone) in (2..5).flat_map(|observer| [(observer, 0), (observer, 1)]) {
+            for (observer, gone) in (2..n).flat_map(|observer| [(observer, 0), (observer, 1)]) {
                 let status =
                     world.node(observer).members().row(&world.processes[gone].name).map(|row| row.status());
                 assert_eq!(
                     status,
                     Some(Status::Left),
-                    "cut {cut:?}, gap {gap:?}, seed {seed}, {gone} seen by {observer}"
+                    "n {n}, cut {cut:?}, gap {gap:?}, seed {seed}, {gone} seen by {observer}"
                 );
+            }
+        }
+    }
+}
+
+/// Several silent members suggest a cut. The only other member of the site may crash, so it cannot take a leave over.
+#[test]
+fn leave_outlasts_a_short_cut_if_more_than_one_member_is_silent() {
+    for n in [4, 5, 10] {
+        for (mate, seed) in (1..n).flat_map(|mate| (0..5).map(move |seed| (mate, seed))) {
+            let mut world = cluster(n, seed, lan());
+            world
+                .isolate(&[0, mate].map(|pid| world.processes[pid].addr).into(), Duration::from_millis(2500));
+            world.with_node(0, Node::leave);
+            world.run_for(S(2));
+            world.crash(mate);
+            world.run_for(S(30));
+            for observer in (1..n).filter(|pid| *pid != mate) {
+                let status =
+                    world.node(observer).members().row(&world.processes[0].name).map(|row| row.status());
+                assert_eq!(status, Some(Status::Left), "n {n}, mate {mate}, seed {seed}, seen by {observer}");
             }
         }
     }

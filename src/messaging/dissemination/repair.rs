@@ -239,21 +239,23 @@ impl Disseminator {
     /// confirmed it, and no copy is still scheduled for members without tree broadcast.
     ///
     /// A silent neighbour would delay a leave by up to ten seconds, in which the leaving agent gives no votes. So
-    /// after [`AWAITED_RETRIES`], the confirmation of a member behind that neighbour is enough, because it resends the
-    /// broadcast too. A member that is leaving does not count, because the broadcast could end with it.
+    /// after [`AWAITED_RETRIES`], the confirmation of the next member behind it is enough, unless that member is
+    /// leaving too. If more than one member is silent, this agent's own site may be cut off, so it keeps waiting.
     pub(super) fn report_confirmed_broadcasts(&mut self, ids: &[BroadcastId], members: &Members) {
         for id in ids {
             let Some(item) = self.store.get_mut(*id).filter(|item| item.notify_id.is_some()) else {
                 continue;
             };
             let is_confirmed = |row: &Row| item.is_confirmed_by(Confirmer::new(&row.name));
-            let confirmed = (0..num_neighbour_sides(members)).all(|side| {
-                let repair = &item.repair_states[side];
-                let can_take_over = |row: &Row| row.status() == Status::Alive && is_confirmed(row);
-                let is_taken_over = repair.retries >= AWAITED_RETRIES
-                    && nearest_neighbours(members, side).into_iter().any(can_take_over);
-                repair.done || is_taken_over || nearest_neighbour(members, side).is_none_or(is_confirmed)
+            let mut silent_sides = (0..num_neighbour_sides(members)).filter(|side| {
+                !item.repair_states[*side].done && !nearest_neighbour(members, *side).is_none_or(is_confirmed)
             });
+            let is_taken_over = |side: usize| {
+                let can_take_over = |row: &&Row| row.status() == Status::Alive && is_confirmed(row);
+                item.repair_states[side].retries >= AWAITED_RETRIES
+                    && nearest_neighbours(members, side).get(1).is_some_and(can_take_over)
+            };
+            let confirmed = silent_sides.next().is_none_or(is_taken_over) && silent_sides.next().is_none();
             let is_scheduled = self.off_ring_sends.iter().any(|(_, scheduled)| scheduled == id);
             let is_sent_off_ring = members.rings().num_without_tree_broadcast() == 0 || !is_scheduled;
             if confirmed && is_sent_off_ring {

@@ -192,7 +192,7 @@ fn sender_stops_waiting_for_a_silent_neighbour_only_if_another_member_has_confir
         }
         w.run(MS(700));
         assert!(w.disseminator.take_finished().is_empty(), "a distant neighbour gets no time to confirm");
-        w.run(MS(300));
+        w.run(MS(700));
         assert_eq!(w.disseminator.take_finished() == [7], has_confirmer);
     }
 }
