@@ -38,7 +38,7 @@ jobs:
     # container has to reap the orphans of scripts. With cgroup v2, systemd cannot boot below the private cgroup of a
     # container.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     env:
       SERF_SIM_SERIES: ${{ inputs.series }}
@@ -82,7 +82,7 @@ jobs:
     timeout-minutes: 30
     env:
       # The same compiler as in the other jobs.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v6
         with:

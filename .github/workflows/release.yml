@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 120
     env:
       # The same compiler as in the tests.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v6
         with:

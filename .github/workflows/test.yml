@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: rust:1.95-slim-bookworm
+      image: rust:1.100-slim-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v6
@@ -40,7 +40,7 @@ jobs:
     # The tests install Debian's packages as root, and create network namespaces and mounts. The first process of the
     # container has to reap the orphans of scripts.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v6

@@ -4,7 +4,7 @@
 #   target `busybox`    adds a shell, which event handlers, checks and `serf run` need
 
 ARG BUSYBOX=docker.io/library/busybox:1.37-musl
-ARG RUST=docker.io/library/rust:1.95-bookworm
+ARG RUST=docker.io/library/rust:1.100-bookworm
 
 # Compiles the static programs of the packages. To skip this stage, name a folder that contains the two programs:
 # `--build-context programs=FOLDER`.

@@ -19,7 +19,7 @@ use group::MulticastGroup;
 use message::{Instance, MAX_LABEL, MAX_SERVICE};
 use mio::{Events, Poll, Token, Waker};
 use peers::Peers;
-use simple_dns::{Packet, PacketFlag};
+use simple_dns::PacketFlag;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const SECOND_QUERY_DELAY: Duration = Duration::from_secs(1);
 const QUERY_INTERVAL_WHILE_ALONE: Duration = Duration::from_secs(60);
 /// Interval between queries while the cluster has other live members. These queries find groups of agents that have
 /// formed separate clusters.
-const QUERY_INTERVAL: Duration = Duration::from_secs(3600);
+const QUERY_INTERVAL: Duration = Duration::from_hours(1);
 /// Minimum time between two multicast announcements (RFC 6762, section 6).
 const MIN_ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -168,7 +168,7 @@ impl MdnsActor {
             let mut receive = |group| Some((group, MulticastGroup::receive(group, &mut buffer)?));
             let received = self.groups.iter().find_map(&mut receive);
             let Some((group, (len, sender))) = received else { return false };
-            let Ok(message) = Packet::parse(buffer.get(..len).unwrap_or_default()) else { continue };
+            let Some(message) = message::parse(buffer.get(..len).unwrap_or_default()) else { continue };
             let now = self.shared.now();
             if message.has_flags(PacketFlag::RESPONSE) {
                 for addr in self.instance.announced_addresses(&message) {

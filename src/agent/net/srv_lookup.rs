@@ -44,7 +44,7 @@ enum Reply {
     /// The reply does not fit into a datagram, or exceeds the maximum size.
     Truncated,
     /// The reply has an error code, such as SERVFAIL or REFUSED.
-    ErrorCode(u8),
+    ErrorCode(u16),
     /// The reply is a referral or malformed. The text describes the problem.
     Failed(String),
 }
@@ -266,7 +266,7 @@ impl Query {
                     addrs.map(|ip| SrvTarget { addrs: vec![ip], ..SrvTarget::default() }).collect()
                 }
             }),
-            code => Reply::ErrorCode(code as u8),
+            code => Reply::ErrorCode(code.into()),
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::agent::net::srv_lookup::{new_query, parse_srv_targets};
 use simple_dns::rdata::{A, AAAA, PTR, RData, SRV, TXT};
-use simple_dns::{CLASS, Label, Name, Packet, PacketFlag, ResourceRecord, TYPE};
+use simple_dns::{CLASS, Label, Name, Packet, PacketFlag, ParsingOptions, ResourceRecord, TYPE};
 use std::net::{IpAddr, SocketAddr};
 
 /// Maximum length of a label in a DNS name, in bytes.
@@ -35,7 +35,7 @@ pub(super) struct Instance {
 impl Instance {
     pub(super) fn new(cluster: &str, node: &str, addr: SocketAddr) -> Self {
         let service = Name::new_unchecked(&format!("_serf_{cluster}._tcp.local")).into_owned();
-        let label = Label::new_unchecked(node.as_bytes().get(..MAX_LABEL).unwrap_or(node.as_bytes()));
+        let label = Label::new_unchecked(node.split_at(node.floor_char_boundary(MAX_LABEL)).0.as_bytes());
         let name = Name::new_with_labels(&[&[label], service.get_labels()].concat()).into_owned();
         let host: String =
             addr.to_string().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
@@ -121,6 +121,12 @@ impl Instance {
     }
 }
 
+/// Parses a message. The rules of mDNS allow several questions in a query, but require names in UTF-8. Agents up to
+/// 1.9.0 may cut a long name within a character, so the rules of ordinary DNS are the second choice.
+pub(super) fn parse(message: &[u8]) -> Option<Packet<'_>> {
+    Packet::parse_with(message, ParsingOptions::new().mdns(true)).or_else(|_| Packet::parse(message)).ok()
+}
+
 /// Returns whether a query asks for a record.
 fn matches_query(record: &ResourceRecord<'_>, query: &Packet<'_>) -> bool {
     let mut asked = query.questions.iter().take(MAX_RECORDS);
@@ -151,7 +157,7 @@ mod tests {
     }
 
     fn parse(message: &[u8]) -> Packet<'_> {
-        Packet::parse(message).unwrap()
+        super::parse(message).unwrap()
     }
 
     #[test]
@@ -179,6 +185,26 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn long_name_is_cut_between_characters_but_found_if_it_was_not() {
+        let mut one = instance("home", &"é".repeat(100), "10.0.0.1:7946");
+        assert!(Packet::parse_with(&one.encode_announcement(), ParsingOptions::new().mdns(true)).is_ok());
+        let half_a_character = Label::new_unchecked(&"é".as_bytes()[..1]);
+        one.name =
+            Name::new_with_labels(&[&[half_a_character], one.service.get_labels()].concat()).into_owned();
+        assert_eq!(one.announced_addresses(&parse(&one.encode_announcement())), [one.addr]);
+    }
+
+    #[test]
+    fn query_with_several_questions_gets_a_reply() {
+        let one = instance("home", "n1", "10.0.0.1:7946");
+        let mut query = new_query(0, Name::new_unchecked("_http._tcp.local"), TYPE::PTR);
+        query.questions.extend(new_query(0, one.service.clone(), TYPE::PTR).questions);
+        let query = encode_packet(&query);
+        assert!(one.has_new_answers(&parse(&query)));
+        assert_eq!(one.announced_addresses(&parse(&one.encode_unicast_reply(parse(&query)))), [one.addr]);
     }
 
     #[test]
