@@ -531,8 +531,8 @@ mod tests {
         let (mailbox, messages) = Mailbox::<()>::with_parking(bounded(4));
         let parking = Arc::clone(&messages.parking);
         let long_ago = Moment::ZERO + Duration::from_nanos(1);
-        let sleeper = thread::Builder::new()
-            .spawn(move || messages.wait(long_ago, |_| Some(Duration::from_secs(3600))));
+        let sleeper =
+            thread::Builder::new().spawn(move || messages.wait(long_ago, |_| Some(Duration::from_hours(1))));
         while parking.waits_until.load(Ordering::SeqCst) == 0 {
             thread::yield_now();
         }

@@ -65,7 +65,7 @@ impl KeyringStore {
         let ring =
             parse_keyring(&file.text).map_err(|problem| io::Error::other(file.error_message(problem)))?;
         // Key changes cannot be saved to a pipe, so keys that were read from a pipe are kept only in memory.
-        let kept = Some(path.clone()).filter(|_| file.is_regular_file());
+        let kept = file.is_regular_file().then(|| path.clone());
         Ok(Some(KeyringStore::new(ring, kept)))
     }
 

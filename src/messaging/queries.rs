@@ -52,7 +52,7 @@ const TIMEOUT_MULT: u32 = 16;
 /// Maximum number of members that relay a response, even if the query requests more. Each relay costs two datagrams.
 pub const MAX_RELAY_FACTOR: u8 = 5;
 /// Maximum timeout of a query. Longer ones are reduced.
-pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
+pub const MAX_TIMEOUT: Duration = Duration::from_hours(1);
 /// Maximum number of queries per second and sender for which this agent uses relays to respond. Each relay adds a copy
 /// of the response. Without a limit, an attacker could forge queries in a victim's name, and flood the victim with
 /// responses.

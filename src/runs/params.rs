@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Name of the internal query that carries the jobs of `serf run`.
 pub const RUN_QUERY: &str = "_serf_run";
 /// Maximum timeout of a batch.
-pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+pub const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 /// Grace period after a job's deadline, during which the job's output may still arrive over TCP.
 pub(crate) const OUTPUT_GRACE: Duration = Duration::from_secs(20);
 /// Maximum time for which a rollout waits for a target's agent to restart. It applies only to targets with a snapshot.

@@ -161,8 +161,7 @@ impl CounterFamily {
     /// Increases the counter of a name. Allocates memory only for new names.
     pub fn add(&self, name: &str, amount: usize) {
         let mut counts = self.0.lock();
-        let end = name.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= MAX_NAME_LEN);
-        let mut name = &name[..end.last().unwrap_or(0)];
+        let mut name = &name[..name.floor_char_boundary(MAX_NAME_LEN)];
         if counts.len() >= MAX_NAMES && !counts.iter().any(|(known, _)| known == name) {
             name = OTHERS;
         }

@@ -393,8 +393,8 @@ fn split_compound(compound: &[u8]) -> Result<Vec<&[u8]>, WireError> {
     let (lengths, mut rest) =
         rest.split_at_checked(usize::from(count) * PART_OVERHEAD).ok_or(WireError::Truncated)?;
     let mut parts = Vec::with_capacity(usize::from(count));
-    for len in lengths.chunks_exact(PART_OVERHEAD) {
-        let len = usize::from(u16::from_be_bytes([len[0], len[1]]));
+    for len in lengths.as_chunks::<PART_OVERHEAD>().0 {
+        let len = usize::from(u16::from_be_bytes(*len));
         let (part, tail) = rest.split_at_checked(len).ok_or(WireError::Truncated)?;
         match part.first() {
             None => return Err(WireError::Empty),

@@ -22,7 +22,7 @@ fn agents_derive_their_ceilings_from_the_wall_clock() {
     let mut cluster = Cluster::start(Network::claim(), 3);
     let insider = cluster.insider();
     let agent = &cluster.agents[0];
-    let ceilings = [Duration::ZERO, Duration::from_secs(24 * 3600)].map(ceilings_in);
+    let ceilings = [Duration::ZERO, Duration::from_hours(24)].map(ceilings_in);
 
     let [highest, too_high] = ceilings.map(|ceilings| ceilings.max_accused_incarnation(Moment::ZERO));
     let accuse = |incarnation: Incarnation| {

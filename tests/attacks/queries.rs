@@ -14,7 +14,7 @@ use serf::wire::Dialect;
 use serf::wire::message::{Message, Query, Source};
 use std::time::{Duration, Instant};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Number of queries. The store has room for 4,096.
 const QUERIES: u32 = 4_700;

@@ -275,7 +275,7 @@ fn run_scenarios(scenarios: &[Scenario]) {
     for scenario in scenarios {
         for (n, seed) in scenario.sizes.iter().flat_map(|n| (0..2).map(|seed| (*n, seed))) {
             println!("{}, n {n}, seed {seed}", scenario.name);
-            let voters = Some(n).filter(|_| seed == 0 || !scenario.works_without_voters);
+            let voters = (seed == 0 || !scenario.works_without_voters).then_some(n);
             let mut contest = Contest::settled(n, voters, seed, lan());
             let leader = contest.leader();
             let others = contest.all_but(&[leader]);

@@ -41,7 +41,7 @@ const NUM_SERVERS: usize = 4;
 /// Member that never stops, and that all others join.
 const SEED: Pid = 0;
 /// Maximum time for which the handlers of one round may run.
-const MAX_BACKLOG: Duration = Duration::from_secs(3600);
+const MAX_BACKLOG: Duration = Duration::from_hours(1);
 const POOLS_PER_SPOILED: u64 = 10_000;
 
 /// Way in which a server stops.

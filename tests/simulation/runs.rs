@@ -29,7 +29,7 @@ use trial::{Effect, HANDLER, MS, S, Script, Trial, handler};
 const N: usize = 7;
 const CALLER: usize = 2;
 /// Duration of faults that last until the end of a test.
-const LONG: Duration = Duration::from_secs(3600);
+const LONG: Duration = Duration::from_hours(1);
 const SIGNALS: [Signal; 3] = [Signal::Interrupt, Signal::Terminate, Signal::Kill];
 
 fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {

@@ -17,7 +17,7 @@ const MAX_LISTED: usize = 10;
 /// Maximum number of members with the status `left` to list in the text report.
 const MAX_LISTED_LEFT: usize = 5;
 /// Maximum age of the events that a report mentions: leader changes, and temporary losses of a floating address.
-const MAX_EVENT_AGE: Duration = Duration::from_secs(24 * 3600);
+const MAX_EVENT_AGE: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {

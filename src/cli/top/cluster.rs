@@ -141,7 +141,7 @@ impl Cluster {
             AgentUpdate::Lost(why) => self.connection_error = Some(why),
             AgentUpdate::Members(members) => {
                 let mut old = std::mem::take(&mut self.peers);
-                let since_now = Some((Duration::ZERO, now)).filter(|_| !old.is_empty());
+                let since_now = (!old.is_empty()).then_some((Duration::ZERO, now));
                 let unknown = AgentInfo::default();
                 let agent = self.agent.as_ref().unwrap_or(&unknown);
                 self.summary = ClusterSummary::new(&members.as_slice(), agent);

@@ -44,7 +44,7 @@ const MAX_QUERY_SIZE: i64 = 64 * 1024;
 /// Default time after which members that have left or failed are removed from the member list. A shorter time is also
 /// safe. The agent keeps a record of removed members, so stale gossip cannot bring them back
 /// (`membership/removed_members.rs`).
-const DEFAULT_TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const DEFAULT_TOMBSTONE_TIMEOUT: Duration = Duration::from_hours(24);
 
 pub(crate) const CHECK_CONFIG: Flag<bool> = option(
     Switch,

@@ -88,16 +88,13 @@ impl ServiceUser {
     /// Finds the user and the groups that the service runs as. Returns `None` for root, and for a user that is not in
     /// `/etc/passwd`.
     fn find(config: &AgentConfig, accounts: &Accounts) -> Option<ServiceUser> {
-        let name;
-        let group_names;
-        if service::is_installed() {
-            name = read_property("User")?;
-            group_names = read_property("Group")? + &read_property("SupplementaryGroups")?;
+        let (name, group_names) = if service::is_installed() {
+            (read_property("User")?, read_property("Group")? + &read_property("SupplementaryGroups")?)
         } else {
-            name = find_user_by_files(config).map_or(service::USER.into(), |uid| uid.to_string());
+            let name = find_user_by_files(config).map_or(service::USER.into(), |uid| uid.to_string());
             // Without systemd, the service's group has the same name as the default service user.
-            group_names = service::USER.into();
-        }
+            (name, service::USER.into())
+        };
         let (uid, primary_group) = accounts.ids(name.trim()).filter(|(uid, _)| *uid != 0)?;
         let mut groups = vec![primary_group];
         groups.extend(group_names.split_whitespace().filter_map(|group| accounts.group_id(group)));

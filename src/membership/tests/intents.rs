@@ -254,7 +254,7 @@ fn joining_member_broadcasts_its_own_alive_message() {
     let mut b = TestMember::with(&["a"]);
     let mut other = TestMember::named("other", Config::for_profile(Profile::Lan));
     b.apply_rule(|m, now, effects| m.announce_join(now, effects));
-    let said: Vec<Message> = b.effects.broadcasts.drain(..).collect();
+    let said = std::mem::take(&mut b.effects.broadcasts);
     for _ in 0..2 {
         other.receive("me", said.clone());
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::model::MAX_META_LEN;
 use crate::wire::{WireError, datagram, decode};
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 // ---- removal of old entries ------------------------------------------------------------
 

@@ -21,7 +21,7 @@ const MAX_WAITING_BYTES: usize = 64 * 1024;
 const CLUSTER_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum interval between two lines that record the current date. After a power failure, the agent computes the ages
 /// of failed and left members from the last stored date.
-const DATE_INTERVAL: Duration = Duration::from_secs(3600);
+const DATE_INTERVAL: Duration = Duration::from_hours(1);
 /// Minimum interval between two writes of changed tags. Tags can change so often that writing every change would wear
 /// out flash storage.
 const TAGS_INTERVAL: Duration = Duration::from_secs(60);

@@ -66,7 +66,7 @@ fn set_up(host: &mut Host) {
 
 impl Trial {
     fn new(seed: u64) -> Trial {
-        let voters = Some(SIZE).filter(|_| seed.is_multiple_of(2));
+        let voters = seed.is_multiple_of(2).then_some(SIZE);
         let mut contest = Contest::settled(SIZE, voters, seed, lan());
         for host in &mut contest.world.hosts {
             set_up(host);
