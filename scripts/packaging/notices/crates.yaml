@@ -64,7 +64,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: aes
-  package_version: 0.9.2
+  package_version: 0.9.4
   repository: https://github.com/RustCrypto/block-ciphers
   license: MIT
   licenses:
@@ -192,7 +192,7 @@ third_party_libraries:
   - license: MIT
     text: "The MIT License (MIT)\r\n\r\nCopyright (c) 2014 Ty Overby\r\n\r\nPermission is hereby granted, free of charge, to any person obtaining a copy\r\nof this software and associated documentation files (the \"Software\"), to deal\r\nin the Software without restriction, including without limitation the rights\r\nto use, copy, modify, merge, publish, distribute, sublicense, and/or sell\r\ncopies of the Software, and to permit persons to whom the Software is\r\nfurnished to do so, subject to the following conditions:\r\n\r\nThe above copyright notice and this permission notice shall be included in all\r\ncopies or substantial portions of the Software.\r\n\r\nTHE SOFTWARE IS PROVIDED \"AS IS\", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR\r\nIMPLIED, INCLUDING BUT NOT LIMITED TO THE WARRANTIES OF MERCHANTABILITY,\r\nFITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT. IN NO EVENT SHALL THE\r\nAUTHORS OR COPYRIGHT HOLDERS BE LIABLE FOR ANY CLAIM, DAMAGES OR OTHER\r\nLIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM,\r\nOUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE\r\nSOFTWARE.\r\n"
 - package_name: bitflags
-  package_version: 2.13.2
+  package_version: 2.13.5
   repository: https://github.com/bitflags/bitflags
   license: MIT
   licenses:
@@ -224,7 +224,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: block-buffer
-  package_version: 0.12.1
+  package_version: 0.12.3
   repository: https://github.com/RustCrypto/utils
   license: MIT
   licenses:
@@ -288,7 +288,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: cipher
-  package_version: 0.5.2
+  package_version: 0.5.3
   repository: https://github.com/RustCrypto/traits
   license: MIT
   licenses:
@@ -380,7 +380,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: command-fds
-  package_version: 0.3.3
+  package_version: 0.3.4
   repository: https://github.com/google/command-fds/
   license: Apache-2.0
   licenses:
@@ -620,7 +620,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: cpufeatures
-  package_version: 0.3.1
+  package_version: 0.3.2
   repository: https://github.com/RustCrypto/utils
   license: MIT
   licenses:
@@ -652,7 +652,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: crc32fast
-  package_version: 1.5.5
+  package_version: 1.5.6
   repository: https://github.com/srijs/rust-crc32fast
   license: MIT
   licenses:
@@ -813,7 +813,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: ctutils
-  package_version: 0.4.8
+  package_version: 0.4.9
   repository: https://github.com/RustCrypto/utils
   license: MIT
   licenses:
@@ -845,7 +845,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: env_filter
-  package_version: 2.0.0
+  package_version: 2.1.0
   repository: https://github.com/rust-cli/env_logger
   license: MIT
   licenses:
@@ -871,7 +871,7 @@ third_party_libraries:
       OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
       SOFTWARE.
 - package_name: env_logger
-  package_version: 0.11.11
+  package_version: 0.11.13
   repository: https://github.com/rust-cli/env_logger
   license: MIT
   licenses:
@@ -897,7 +897,7 @@ third_party_libraries:
       OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
       SOFTWARE.
 - package_name: errno
-  package_version: 0.3.15
+  package_version: 0.3.16
   repository: https://github.com/lambda-fairy/rust-errno
   license: MIT
   licenses:
@@ -959,7 +959,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: getrandom
-  package_version: 0.4.3
+  package_version: 0.4.4
   repository: https://github.com/rust-random/getrandom
   license: MIT
   licenses:
@@ -1051,7 +1051,7 @@ third_party_libraries:
       THE SOFTWARE.
 
 - package_name: hybrid-array
-  package_version: 0.4.15
+  package_version: 0.4.16
   repository: https://github.com/RustCrypto/hybrid-array
   license: MIT
   licenses:
@@ -1083,7 +1083,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: if-addrs
-  package_version: 0.15.0
+  package_version: 0.16.0
   repository: https://github.com/messense/if-addrs
   license: MIT
   licenses:
@@ -1098,7 +1098,7 @@ third_party_libraries:
 
       THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR IMPLIED, INCLUDING BUT NOT LIMITED TO THE WARRANTIES OF MERCHANTABILITY, FITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT. IN NO EVENT SHALL THE AUTHORS OR COPYRIGHT HOLDERS BE LIABLE FOR ANY CLAIM, DAMAGES OR OTHER LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM, OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE SOFTWARE.
 - package_name: inout
-  package_version: 0.2.5
+  package_version: 0.2.6
   repository: https://github.com/RustCrypto/utils
   license: MIT
   licenses:
@@ -1161,7 +1161,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: libc
-  package_version: 0.2.191
+  package_version: 0.2.192
   repository: https://github.com/rust-lang/libc
   license: MIT
   licenses:
@@ -1255,7 +1255,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: memchr
-  package_version: 2.8.3
+  package_version: 2.8.4
   repository: https://github.com/BurntSushi/memchr
   license: MIT
   licenses:
@@ -1342,7 +1342,7 @@ third_party_libraries:
       OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
       SOFTWARE.
 - package_name: miniz_oxide
-  package_version: 0.9.1
+  package_version: 0.9.2
   repository: https://github.com/Frommi/miniz_oxide/tree/master/miniz_oxide
   license: MIT
   licenses:
@@ -1373,41 +1373,13 @@ third_party_libraries:
       OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
       SOFTWARE.
 - package_name: mio
-  package_version: 1.2.5
+  package_version: 1.2.6
   repository: https://github.com/tokio-rs/mio
   license: MIT
   licenses:
   - license: MIT
     text: |
       Copyright (c) 2014 Carl Lerche and other MIO contributors
-
-      Permission is hereby granted, free of charge, to any person obtaining a copy
-      of this software and associated documentation files (the "Software"), to deal
-      in the Software without restriction, including without limitation the rights
-      to use, copy, modify, merge, publish, distribute, sublicense, and/or sell
-      copies of the Software, and to permit persons to whom the Software is
-      furnished to do so, subject to the following conditions:
-
-      The above copyright notice and this permission notice shall be included in
-      all copies or substantial portions of the Software.
-
-      THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR
-      IMPLIED, INCLUDING BUT NOT LIMITED TO THE WARRANTIES OF MERCHANTABILITY,
-      FITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT. IN NO EVENT SHALL THE
-      AUTHORS OR COPYRIGHT HOLDERS BE LIABLE FOR ANY CLAIM, DAMAGES OR OTHER
-      LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM,
-      OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN
-      THE SOFTWARE.
-- package_name: nix
-  package_version: 0.31.4
-  repository: https://github.com/nix-rust/nix
-  license: MIT
-  licenses:
-  - license: MIT
-    text: |
-      The MIT License (MIT)
-
-      Copyright (c) 2015 Carl Lerche + nix-rust Authors
 
       Permission is hereby granted, free of charge, to any person obtaining a copy
       of this software and associated documentation files (the "Software"), to deal
@@ -1608,7 +1580,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: proc-macro2
-  package_version: 1.0.107
+  package_version: 1.0.115
   repository: https://github.com/dtolnay/proc-macro2
   license: MIT
   licenses:
@@ -1668,7 +1640,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: r-efi
-  package_version: 6.0.0
+  package_version: 7.2.0
   repository: https://github.com/r-efi/r-efi
   license: MIT
   licenses:
@@ -1863,7 +1835,7 @@ third_party_libraries:
       OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
       SOFTWARE.
 - package_name: rustix
-  package_version: 1.1.6
+  package_version: 1.1.7
   repository: https://github.com/bytecodealliance/rustix
   license: MIT
   licenses:
@@ -1893,7 +1865,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: serde
-  package_version: 1.0.229
+  package_version: 1.0.230
   repository: https://github.com/serde-rs/serde
   license: MIT
   licenses:
@@ -1953,7 +1925,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: serde_core
-  package_version: 1.0.229
+  package_version: 1.0.230
   repository: https://github.com/serde-rs/serde
   license: MIT
   licenses:
@@ -1983,7 +1955,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: serde_derive
-  package_version: 1.0.229
+  package_version: 1.0.230
   repository: https://github.com/serde-rs/serde
   license: MIT
   licenses:
@@ -2013,7 +1985,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: serde_json
-  package_version: 1.0.154
+  package_version: 1.0.158
   repository: https://github.com/serde-rs/json
   license: MIT
   licenses:
@@ -2043,7 +2015,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: signal-hook
-  package_version: 0.4.6
+  package_version: 0.4.7
   repository: https://github.com/vorner/signal-hook
   license: MIT
   licenses:
@@ -2075,7 +2047,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: signal-hook-registry
-  package_version: 1.4.8
+  package_version: 1.4.9
   repository: https://github.com/vorner/signal-hook
   license: MIT
   licenses:
@@ -2107,7 +2079,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: simple-dns
-  package_version: 0.13.1
+  package_version: 1.0.0
   repository: https://github.com/balliegojr/simple-dns
   license: MIT
   licenses:
@@ -2135,7 +2107,7 @@ third_party_libraries:
       OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
       SOFTWARE.
 - package_name: siphasher
-  package_version: 1.0.4
+  package_version: 1.0.6
   repository: https://github.com/jedisct1/rust-siphash
   license: MIT
   licenses:
@@ -2228,7 +2200,7 @@ third_party_libraries:
   - license: BSD-3-Clause
     text: "Copyright (c) 2016-2017 Isis Agora Lovecruft, Henry de Valence. All rights reserved.\nCopyright (c) 2016-2024 Isis Agora Lovecruft. All rights reserved.\n\nRedistribution and use in source and binary forms, with or without\nmodification, are permitted provided that the following conditions are\nmet:\n\n1. Redistributions of source code must retain the above copyright\nnotice, this list of conditions and the following disclaimer.\n\n2. Redistributions in binary form must reproduce the above copyright\nnotice, this list of conditions and the following disclaimer in the\ndocumentation and/or other materials provided with the distribution.\n\n3. Neither the name of the copyright holder nor the names of its\ncontributors may be used to endorse or promote products derived from\nthis software without specific prior written permission.\n\nTHIS SOFTWARE IS PROVIDED BY THE COPYRIGHT HOLDERS AND CONTRIBUTORS \"AS\nIS\" AND ANY EXPRESS OR IMPLIED WARRANTIES, INCLUDING, BUT NOT LIMITED\nTO, THE IMPLIED WARRANTIES OF MERCHANTABILITY AND FITNESS FOR A\nPARTICULAR PURPOSE ARE DISCLAIMED. IN NO EVENT SHALL THE COPYRIGHT\nHOLDER OR CONTRIBUTORS BE LIABLE FOR ANY DIRECT, INDIRECT, INCIDENTAL,\nSPECIAL, EXEMPLARY, OR CONSEQUENTIAL DAMAGES (INCLUDING, BUT NOT LIMITED\nTO, PROCUREMENT OF SUBSTITUTE GOODS OR SERVICES; LOSS OF USE, DATA, OR\nPROFITS; OR BUSINESS INTERRUPTION) HOWEVER CAUSED AND ON ANY THEORY OF\nLIABILITY, WHETHER IN CONTRACT, STRICT LIABILITY, OR TORT (INCLUDING\nNEGLIGENCE OR OTHERWISE) ARISING IN ANY WAY OUT OF THE USE OF THIS\nSOFTWARE, EVEN IF ADVISED OF THE POSSIBILITY OF SUCH DAMAGE. \n"
 - package_name: syn
-  package_version: 3.0.10
+  package_version: 3.0.17
   repository: https://github.com/dtolnay/syn
   license: MIT
   licenses:
@@ -2258,7 +2230,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: thiserror
-  package_version: 2.0.21
+  package_version: 2.0.33
   repository: https://github.com/dtolnay/thiserror
   license: MIT
   licenses:
@@ -2288,7 +2260,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: thiserror-impl
-  package_version: 2.0.21
+  package_version: 2.0.33
   repository: https://github.com/dtolnay/thiserror
   license: MIT
   licenses:
@@ -2807,8 +2779,64 @@ third_party_libraries:
           LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM,
           OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
           SOFTWARE
+- package_name: windows-link
+  package_version: 0.101.0
+  repository: https://github.com/microsoft/windows-rs
+  license: MIT
+  licenses:
+  - license: MIT
+    text: |2
+          MIT License
+
+          Copyright (c) Microsoft Corporation.
+
+          Permission is hereby granted, free of charge, to any person obtaining a copy
+          of this software and associated documentation files (the "Software"), to deal
+          in the Software without restriction, including without limitation the rights
+          to use, copy, modify, merge, publish, distribute, sublicense, and/or sell
+          copies of the Software, and to permit persons to whom the Software is
+          furnished to do so, subject to the following conditions:
+
+          The above copyright notice and this permission notice shall be included in all
+          copies or substantial portions of the Software.
+
+          THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR
+          IMPLIED, INCLUDING BUT NOT LIMITED TO THE WARRANTIES OF MERCHANTABILITY,
+          FITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT. IN NO EVENT SHALL THE
+          AUTHORS OR COPYRIGHT HOLDERS BE LIABLE FOR ANY CLAIM, DAMAGES OR OTHER
+          LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM,
+          OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
+          SOFTWARE
 - package_name: windows-sys
   package_version: 0.61.2
+  repository: https://github.com/microsoft/windows-rs
+  license: MIT
+  licenses:
+  - license: MIT
+    text: |2
+          MIT License
+
+          Copyright (c) Microsoft Corporation.
+
+          Permission is hereby granted, free of charge, to any person obtaining a copy
+          of this software and associated documentation files (the "Software"), to deal
+          in the Software without restriction, including without limitation the rights
+          to use, copy, modify, merge, publish, distribute, sublicense, and/or sell
+          copies of the Software, and to permit persons to whom the Software is
+          furnished to do so, subject to the following conditions:
+
+          The above copyright notice and this permission notice shall be included in all
+          copies or substantial portions of the Software.
+
+          THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR
+          IMPLIED, INCLUDING BUT NOT LIMITED TO THE WARRANTIES OF MERCHANTABILITY,
+          FITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT. IN NO EVENT SHALL THE
+          AUTHORS OR COPYRIGHT HOLDERS BE LIABLE FOR ANY CLAIM, DAMAGES OR OTHER
+          LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM,
+          OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
+          SOFTWARE
+- package_name: windows-sys
+  package_version: 0.101.0
   repository: https://github.com/microsoft/windows-rs
   license: MIT
   licenses:
