@@ -240,7 +240,7 @@ impl Disseminator {
     ///
     /// A silent neighbour would delay a leave by up to ten seconds, in which the leaving agent gives no votes. So
     /// after [`AWAITED_RETRIES`], the confirmation of the next member behind it is enough, unless that member is
-    /// leaving too. If more than one member is silent, this agent's own site may be cut off, so it keeps waiting.
+    /// leaving too. If both neighbours are silent, this agent's own site may be cut off, so it keeps waiting.
     pub(super) fn report_confirmed_broadcasts(&mut self, ids: &[BroadcastId], members: &Members) {
         for id in ids {
             let Some(item) = self.store.get_mut(*id).filter(|item| item.notify_id.is_some()) else {
