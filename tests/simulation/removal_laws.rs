@@ -3,6 +3,7 @@
 //! 1. A minute after the last fault, no agent lists a stopped member that it has removed. That excludes a timeout on an
 //!    agent that was alone, or that has missed the member's last join or leave. Such an agent does not know whether
 //!    the member has run since, and the third law has priority (`serf help known limitations`).
+//!    A host that joins a new cluster after a blackout forgets its removals (the same section).
 //! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts store them.
 //! 3. A rotation without `-expect` locks out no member that has not been removed. There are four exceptions:
 //!    * All running members have lost their stored lists while it was off (`serf help rotate the encryption key`).
@@ -100,6 +101,47 @@ fn absent_host_neither_keeps_nor_revives_a_pruned_member() {
             assert_eq!(fleet.world.tally.get("checked prunes"), 5, "{absence:?}");
         }
     }
+}
+
+/// Host 1 loses the prune to a full disk while its operator is frozen, so the returning host 0 learns of it late.
+#[test]
+fn prune_that_only_its_operator_stores_is_late() {
+    let mut fleet = Fleet::new(0, Files::New);
+    (3..HOSTS).for_each(|host| fleet.retire(host, Stop::Crash));
+    fleet.run_for(DETECTION_TIME);
+    fleet.take_away(0, Absence::Asleep, S(20));
+    fleet.run_for(S(5));
+    fleet.prune_a_retired_host(2);
+    fleet.run_for(S(1));
+    fleet.take_away(2, Absence::Frozen, S(35));
+    fleet.next_files[1] = Files::Minimum;
+    fleet.take_away(1, Absence::Off(Stop::Leave), S(1));
+    fleet.run_for(S(30));
+    assert_eq!(fleet.statuses_of(5)[0], Some(Status::Failed));
+    fleet.settle_and_judge();
+    assert_eq!(fleet.world.tally.get("checked prunes"), 0);
+}
+
+/// Hosts 1 and 2 have no snapshots, and found a new cluster after a blackout. Host 3 joins it, and drops its stored
+/// list. Nobody then remembers the prune when host 0 wakes up with the old list.
+#[test]
+fn host_that_joins_a_new_cluster_forgets_its_prunes() {
+    let mut fleet = Fleet::new(0, Files::New);
+    (4..HOSTS).for_each(|host| fleet.retire(host, Stop::Crash));
+    fleet.run_for(DETECTION_TIME);
+    fleet.take_away(0, Absence::Asleep, S(60));
+    fleet.run_for(S(5));
+    fleet.prune_a_retired_host(3);
+    fleet.run_for(S(5));
+    assert_eq!(fleet.statuses_of(5), [None; 3]);
+    fleet.next_files[1..3].fill(Files::None);
+    for (host, absence) in [(1, 15), (2, 17), (3, 18)] {
+        fleet.take_away(host, Absence::Off(Stop::Leave), S(absence));
+    }
+    fleet.run_for(S(30));
+    assert_eq!(fleet.statuses_of(4), [None; 3], "host 3 has kept its list");
+    fleet.settle_and_judge();
+    assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 4]);
 }
 
 #[test]

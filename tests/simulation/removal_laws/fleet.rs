@@ -180,7 +180,8 @@ impl Fleet {
         let Some(host) = retired.rev().find(is_gone) else { return };
         let ltime = members.lamport_time();
         self.world.trace(|| format!("m{operator} prunes m{host} at the Lamport time {ltime}"));
-        self.judge.note_prune(Prune { operator, subject: host, at: self.world.now }, ltime, &self.present());
+        let prune = Prune { operator, subject: host, at: self.world.now, witnesses: self.present() };
+        self.judge.note_prune(prune, ltime);
         self.world
             .with_node(self.pids[operator], |node, now, out| node.force_leave(&name(host), true, now, out));
     }

@@ -12,6 +12,8 @@ pub(super) struct Prune {
     pub operator: usize,
     pub subject: usize,
     pub at: Moment,
+    /// Hosts that were present, including the operator.
+    pub witnesses: Vec<usize>,
 }
 
 #[derive(Default)]
@@ -44,7 +46,7 @@ enum View {
     Other,
     /// At this time, the list had the retired host with its last join or leave, and another active member.
     Informed(Moment),
-    Removed,
+    Removed(Moment),
 }
 
 /// Returns whether an agent of `host` has reported an event about `subject` since the given time.
@@ -111,12 +113,12 @@ impl Judge {
                 self.was_forgotten_in_cut[host][subject] &= listed_by.is_none();
                 let view = &mut self.views[host][subject];
                 *view = match (*view, members.row(name(subject))) {
-                    (View::Removed, _) => View::Removed,
+                    (View::Removed(at), _) => View::Removed(at),
                     _ if members.num_active() == 1 => View::Other,
                     (View::Informed(at), None)
                         if at + S(1) > world.now && has_reported(world, host, Reap, subject, at) =>
                     {
-                        View::Removed
+                        View::Removed(at)
                     }
                     (_, Some(row)) if last.is_some_and(|last| row.status_ltime >= last) => {
                         View::Informed(world.now)
@@ -134,26 +136,34 @@ impl Judge {
         self.last_intents[host] = Some(last_intent.max(self.highest_intents[host]));
     }
 
-    pub(super) fn note_prune(&mut self, prune: Prune, ltime: LamportTime, present: &[usize]) {
+    pub(super) fn note_prune(&mut self, prune: Prune, ltime: LamportTime) {
         self.was_pruned[prune.subject] = true;
-        // A prune with an earlier Lamport time refers to an earlier life. A prune that only its operator knows reaches
-        // a returning host only when that host happens to sync with the operator (`serf help known limitations`).
-        if self.last_intents[prune.subject].is_some_and(|last| ltime >= last) && present.len() > 1 {
+        // A prune with an earlier Lamport time refers to an earlier life.
+        if self.last_intents[prune.subject].is_some_and(|last| ltime >= last) {
             self.prunes.push(prune);
         }
+    }
+
+    /// Returns whether the operator and another present host still store a prune. Otherwise it reaches a returning
+    /// host only when that host happens to sync with the right one (`serf help known limitations`).
+    fn is_stored_twice(&self, prune: &Prune, present: &[usize]) -> bool {
+        let stores = |host: &usize| present.contains(host) && self.lost_list_at[*host] < prune.at;
+        stores(&prune.operator)
+            && prune.witnesses.iter().filter(|host| stores(host)).count() > 1
+            && !self.may_have_new_cluster(prune.at)
     }
 
     /// Checks the first two laws.
     pub(super) fn check_removals(&self, world: &mut World, pids: &[Pid], present: &[usize]) {
         for subject in 0..HOSTS {
-            let is_remembered = |prune: &Prune| {
-                let has_operator =
-                    present.contains(&prune.operator) && self.lost_list_at[prune.operator] < prune.at;
-                prune.subject == subject && has_operator
-            };
-            let was_pruned = self.prunes.iter().any(is_remembered);
+            let was_pruned = self
+                .prunes
+                .iter()
+                .any(|prune| prune.subject == subject && self.is_stored_twice(prune, present));
             for &host in present {
-                let has_removed = self.views[host][subject] == View::Removed;
+                // A host that joins a new cluster forgets its removals (`serf help known limitations`).
+                let has_removed =
+                    matches!(self.views[host][subject], View::Removed(at) if !self.may_have_new_cluster(at));
                 let row = world.node(pids[host]).members().row(name(subject));
                 assert!(
                     row.is_none() || !has_removed,
