@@ -103,7 +103,8 @@ fn absent_host_neither_keeps_nor_revives_a_pruned_member() {
     }
 }
 
-/// Host 1 loses the prune to a full disk while its operator is frozen, so the returning host 0 learns of it late.
+/// Host 2 prunes a member and freezes. Host 1 restarts with a snapshot that lacks the prune, because its disk was full.
+/// The returning host 0 therefore still lists the member.
 #[test]
 fn prune_that_only_its_operator_stores_is_late() {
     let mut fleet = Fleet::new(0, Files::New);

@@ -44,7 +44,7 @@ pub(super) enum AgentUpdate {
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) info: MemberInfo,
-    /// How long the member has had its status, and when that age was measured. HashiCorp's agents do not report the
+    /// Age of the member's status, with the time at which it was measured. HashiCorp's agents do not report the
     /// age. With such an agent, the field is `None` until `serf top` sees the status change.
     status_age_at: Option<(Duration, Moment)>,
     /// Estimated round-trip times, from oldest to newest.

@@ -34,8 +34,8 @@ const MAX_IDS: usize = 120;
 const MAX_LISTED_IDS: usize = 4 * MAX_IDS;
 /// Maximum number of times that a broadcast is resent on request.
 const MAX_RESENDS: u8 = 24;
-/// Number of retries after which a caller stops waiting for a silent neighbour, if another member has the broadcast.
-/// They take 0.8 seconds.
+/// Number of retries after which a caller stops waiting for a silent neighbour, if the next member behind it has the
+/// broadcast. These retries take 0.8 seconds.
 const AWAITED_RETRIES: u8 = 5;
 /// Minimum time between two requests for the same broadcast.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(20);

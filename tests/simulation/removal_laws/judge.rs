@@ -46,6 +46,7 @@ enum View {
     Other,
     /// At this time, the list had the retired host with its last join or leave, and another active member.
     Informed(Moment),
+    /// The host removed the member at this time.
     Removed(Moment),
 }
 
@@ -145,7 +146,8 @@ impl Judge {
     }
 
     /// Returns whether the operator and another present host still store a prune. Otherwise it reaches a returning
-    /// host only when that host happens to sync with the right one (`serf help known limitations`).
+    /// host only when that host happens to sync with one that stores it
+    /// (`serf help known limitations`).
     fn is_stored_twice(&self, prune: &Prune, present: &[usize]) -> bool {
         let stores = |host: &usize| present.contains(host) && self.lost_list_at[*host] < prune.at;
         stores(&prune.operator)

@@ -88,7 +88,7 @@ impl Trial {
                 self.running.push(failed);
                 self.failed = None;
             }
-            // Without `voters`, nothing says that a new host is a replacement.
+            // Without `voters`, the agents cannot recognise a new host as a replacement.
             (Step::Replace, None) if self.voters.is_some() => {
                 contest.switch_off(at);
                 contest.run_for(SETTLING_TIME);
