@@ -14,7 +14,7 @@ pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
 
-pub use gossip::{Datagram, Gossip};
+pub use gossip::{Datagram, Gossip, Piggyback};
 pub use query_params::{QueryParams, QueryProgress};
 #[cfg(any(test, feature = "internals"))]
 pub use queue::BroadcastQueue;

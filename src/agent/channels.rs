@@ -24,8 +24,8 @@
 use super::hooks::Requester;
 use crate::channel::{Mailbox, ParkedReceiver, Receiver, Sender, bounded, bounded_with_byte_limit};
 use crate::membership::{SeedOrigin, StreamRequest};
-use crate::messaging::NotifyId;
 use crate::messaging::keys::KeyChange;
+use crate::messaging::{NotifyId, Piggyback};
 use crate::model::{Footprint, QueryKey};
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::stream_protocol::{JoinError, JoinOrigin, JoinTarget, StreamId};
@@ -190,9 +190,9 @@ pub(crate) struct ChannelEnds {
     pub(crate) events: ParkedReceiver<ToEvents>,
     pub(crate) lifecycle: Receiver<ToLifecycle>,
     /// Sender for broadcasts to piggyback, used by `serf-gossip`.
-    pub(crate) piggyback_sender: Sender<Vec<EncodedMessage>>,
+    pub(crate) piggyback_sender: Sender<Piggyback>,
     /// Receiver for broadcasts to piggyback, used by `serf-probe`.
-    pub(crate) piggyback_receiver: Receiver<Vec<EncodedMessage>>,
+    pub(crate) piggyback_receiver: Receiver<Piggyback>,
 }
 
 /// Wakers of the three threads that wait in a mio poll.

@@ -9,6 +9,7 @@ use crate::membership::{Members, Row, Target};
 use crate::model::{Moment, NodeName};
 use crate::wire::EncodedMessage;
 use crate::wire::datagram::Packer;
+use crate::wire::message::{MembershipMessage, Message};
 use fastrand::Rng;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -35,6 +36,25 @@ const MAX_PIGGYBACKED: usize = 32;
 pub struct Datagram {
     pub to: Target,
     pub bytes: Vec<u8>,
+}
+
+/// Broadcasts that wait for the next ping or ack. An agent that is alone sends neither until a new member joins.
+#[derive(Debug)]
+pub struct Piggyback(Vec<EncodedMessage>);
+
+impl Piggyback {
+    /// Returns the broadcasts, except for the alive messages of members that have departed or moved during the wait. A
+    /// new member has not witnessed the departure, so it would report a join and then a failure.
+    pub fn into_current(self, members: &Members) -> Vec<EncodedMessage> {
+        let Piggyback(mut broadcasts) = self;
+        broadcasts.retain(|broadcast| match broadcast.message() {
+            Message::Membership(MembershipMessage::Alive(alive)) => {
+                members.row_at(&alive.node, alive.addr).is_some_and(Row::is_active)
+            }
+            _ => true,
+        });
+        broadcasts
+    }
 }
 
 /// The broadcast queue and its timers.
@@ -199,7 +219,7 @@ impl Gossip {
 
     /// Selects broadcasts to add to the next ping or ack, and counts a transmission for each. Returns `None` if the
     /// queue is empty.
-    pub fn select_piggyback_broadcasts(&mut self, members: &Members) -> Option<Vec<EncodedMessage>> {
+    pub fn select_piggyback_broadcasts(&mut self, members: &Members) -> Option<Piggyback> {
         if self.queue.is_empty() {
             return None;
         }
@@ -207,13 +227,13 @@ impl Gossip {
         let limit = retransmit_limit(members);
         // Never piggyback a query that can expire. If this process is paused, the ping could go out long after the
         // query's timeout. Passing `Moment::NEVER` as the send time makes the queue skip these queries.
-        Some(self.queue.select_broadcasts(
+        Some(Piggyback(self.queue.select_broadcasts(
             PIGGYBACK_ROOM,
             MAX_PIGGYBACKED,
             dialect,
             u32::MAX,
             limit,
             Moment::NEVER,
-        ))
+        )))
     }
 }

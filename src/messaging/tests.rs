@@ -14,6 +14,10 @@ fn push(g: &mut Gossip, b: &TestMember, message: Message) {
     g.push(EncodedMessage::new(message), None, &b.members, b.now);
 }
 
+fn take_piggyback(g: &mut Gossip, b: &TestMember) -> Vec<EncodedMessage> {
+    g.select_piggyback_broadcasts(&b.members).unwrap().into_current(&b.members)
+}
+
 /// Runs until no timer is left. Checks the size of each datagram, and returns the datagrams with their times.
 fn run(g: &mut Gossip, b: &mut TestMember) -> Vec<(Moment, Datagram)> {
     let mut sent = Vec::new();
@@ -58,7 +62,7 @@ fn query_is_not_gossiped_after_its_timeout_unless_it_changes_keys() {
             payload: Vec::new(),
         };
         push(&mut g, &b, query.into());
-        assert_eq!(g.select_piggyback_broadcasts(&b.members).unwrap().is_empty(), name == "deploy");
+        assert_eq!(take_piggyback(&mut g, &b).is_empty(), name == "deploy");
         b.now += pause;
         assert_eq!(!run(&mut g, &mut b).is_empty(), is_sent, "{name} after {pause:?}");
     }
@@ -188,9 +192,47 @@ fn piggybacked_broadcasts_count_as_transmissions() {
     let mut g = Gossip::default();
     push(&mut g, &b, Message::from(dead("x", 1, "me")));
     for _ in 0..12 {
-        assert_eq!(g.select_piggyback_broadcasts(&b.members).map(|messages| messages.len()), Some(1));
+        assert_eq!(take_piggyback(&mut g, &b).len(), 1);
     }
     assert_eq!(run(&mut g, &mut b), []);
+}
+
+#[test]
+fn alive_message_is_piggybacked_only_while_its_member_is_active_at_that_address() {
+    type Change = fn(&mut TestMember);
+    let changes: [(&str, Change, usize); 6] = [
+        ("nothing", |_| {}, 1),
+        ("suspicion", |b| b.suspect("x", 1, "y"), 1),
+        ("failure", |b| b.dead("x", 1, "y"), 0),
+        ("leave", |b| b.dead("x", 1, "x"), 0),
+        (
+            "prune",
+            |b| {
+                b.dead("x", 1, "x");
+                b.prune("x", 9);
+            },
+            0,
+        ),
+        (
+            "move",
+            |b| {
+                b.dead("x", 1, "x");
+                b.advance_table(S(60));
+                b.alive_at("x", 2, addr("elsewhere"));
+                b.advance_table(S(60));
+                assert_eq!(b.status("x"), "alive");
+            },
+            0,
+        ),
+    ];
+    for (what, change, num_sent) in changes {
+        let mut b = TestMember::with(&["x", "y"]);
+        let mut g = Gossip::default();
+        push(&mut g, &b, alive("x", 1).into());
+        let piggyback = g.select_piggyback_broadcasts(&b.members).unwrap();
+        change(&mut b);
+        assert_eq!(piggyback.into_current(&b.members).len(), num_sent, "{what}");
+    }
 }
 
 /// Generates membership messages of various sizes about a few members.

@@ -1,6 +1,7 @@
 //! Joins of many members at the same time, the first push/pull of a new member, the merge of two clusters, and the
 //! return of members after a long pause.
 
+use crate::node::Node;
 use crate::recovery_checks::{RECOVERY_TIME, check_recovery, wait_until};
 use crate::setup::{by_effort, cluster, lan, logged_events, percentiles, start_unjoined};
 use crate::world::World;
@@ -8,6 +9,7 @@ use serf::membership::Config;
 use serf::model::{LamportTime, MemberEventKind, NodeName, Tags};
 use std::time::Duration;
 
+const MS: fn(u64) -> Duration = Duration::from_millis;
 const S: fn(u64) -> Duration = Duration::from_secs;
 
 /// Fifty processes join through the same member within 100 ms. Tree broadcast informs each of them about the members
@@ -56,6 +58,27 @@ fn new_member_receives_all_members_independent_of_cluster_size() {
             world.run_for(Duration::from_millis(200));
             assert_eq!(world.node(newcomer).members().num_active(), n + 1, "{n} members, seed {seed}");
         }
+    }
+}
+
+/// The last other member changes its tags and leaves, as after a drain. The remaining member then sends no pings, so
+/// the broadcasts that it has selected for the next one wait until a new member joins.
+#[test]
+fn new_member_reports_no_join_of_a_member_that_has_left_before() {
+    for (seed, gap) in (0..).zip((0..3000).step_by(100).map(MS)) {
+        let mut world = cluster(2, seed, lan());
+        let tags = Tags::from_pairs(["web=drained"]).expect("a short tag");
+        world.with_node(1, |node, now, out| node.set_tags(tags, now, out));
+        world.run_for(gap);
+        world.with_node(1, Node::leave);
+        world.run_for(S(60));
+        let name = NodeName::new("newcomer").expect("a short name");
+        let newcomer = world.start(&name, world.fresh_address(), Tags::default());
+        world.join(newcomer, world.processes[0].addr);
+        world.run_for(S(30));
+        let joins = logged_events(&world, MemberEventKind::Join);
+        let departed = &world.processes[1].name;
+        assert!(joins.iter().all(|(.., member)| member != departed), "gap {gap:?}: {joins:?}");
     }
 }
 

@@ -12,7 +12,7 @@ use serf::messaging::dissemination::ReceivedPacket;
 use serf::messaging::events::user_events::UserEvents;
 use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
-use serf::messaging::{Gossip, QueryParams};
+use serf::messaging::{Gossip, Piggyback, QueryParams};
 use serf::model::{
     ClockReading, ClusterAttachment, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey,
     Status, Tags, TagsError,
@@ -30,7 +30,7 @@ use serf::node::{EventProtocol, GracefulLeave, Rejoin, StreamProtocol, Table};
 use serf::wire::delta::DeltaMessage;
 use serf::wire::message::EventHistory;
 use serf::wire::stream::StreamMessage;
-use serf::wire::{EncodedMessage, MessageSelection, for_each_encoded_message};
+use serf::wire::{MessageSelection, for_each_encoded_message};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ pub(crate) struct Node {
     rejoin: Option<(JoinId, Rejoin)>,
     snapshot_buffer: SnapshotBuffer,
     /// Broadcasts to piggyback on the next probe datagram.
-    piggyback: Option<Vec<EncodedMessage>>,
+    piggyback: Option<Piggyback>,
     broadcast_timeout: Duration,
     rngs: Rngs,
 }

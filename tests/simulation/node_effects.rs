@@ -173,7 +173,8 @@ impl Node {
 
     fn transmit(&mut self, transmit: &Transmit, out: &mut Outbox) {
         let piggyback = if transmit.allow_piggyback { self.piggyback.take() } else { None };
-        match pack_datagram(transmit, &piggyback.unwrap_or_default(), self.table.members.config()) {
+        let broadcasts = piggyback.map(|piggyback| piggyback.into_current(&self.table.members));
+        match pack_datagram(transmit, &broadcasts.unwrap_or_default(), self.table.members.config()) {
             Ok(bytes) => {
                 out.datagrams.push(OutgoingDatagram {
                     to: transmit.to.addr,

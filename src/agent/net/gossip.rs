@@ -3,10 +3,9 @@
 use crate::agent::channels::QueuedBroadcasts;
 use crate::agent::shared_state::SharedState;
 use crate::channel::{ParkedReceiver, Sender};
-use crate::messaging::{BroadcastKind, Gossip};
+use crate::messaging::{BroadcastKind, Gossip, Piggyback};
 use crate::system::thread::{Actor, StopFlag};
 use crate::telemetry::metrics;
-use crate::wire::EncodedMessage;
 use fastrand::Rng;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +19,7 @@ pub(crate) struct GossipActor {
     /// Broadcasts from other threads.
     pub messages: ParkedReceiver<QueuedBroadcasts>,
     /// Channel for broadcasts that `serf-probe` piggybacks on its probe messages.
-    pub piggyback: Sender<Vec<EncodedMessage>>,
+    pub piggyback: Sender<Piggyback>,
     pub rng: Rng,
 }
 

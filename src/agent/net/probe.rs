@@ -9,6 +9,7 @@ use crate::agent::channels::{ToLifecycle, ToProbe};
 use crate::agent::hooks::Watchdog;
 use crate::agent::shared_state::SharedState;
 use crate::channel::Receiver;
+use crate::messaging::Piggyback;
 use crate::messaging::dissemination::ReceivedPacket;
 use crate::model::Moment;
 use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
@@ -16,7 +17,7 @@ use crate::node::inputs::DatagramInput;
 use crate::node::output::DatagramOutput;
 use crate::system::thread::{Actor, StopFlag, wait_for_events};
 use crate::telemetry::counters;
-use crate::wire::{EncodedMessage, MessageSelection};
+use crate::wire::MessageSelection;
 use fastrand::Rng;
 use mio::net::UdpSocket;
 use mio::{Events, Interest, Poll, Token};
@@ -56,7 +57,7 @@ pub(crate) struct ProbeActor {
     /// Messages from other threads.
     pub messages: Receiver<ToProbe>,
     /// Broadcasts from `serf-gossip` to piggyback on probe messages.
-    pub piggyback: Receiver<Vec<EncodedMessage>>,
+    pub piggyback: Receiver<Piggyback>,
     pub on_election_results: Box<dyn Fn() + Send>,
     pub rng: Rng,
     /// Received datagrams that have not been processed yet.
@@ -256,8 +257,10 @@ impl ProbeActor {
         }
         finished_broadcasts.into_iter().for_each(|id| shared.channels.report_broadcast_finished(id));
         shared.send_outgoing_with(outgoing, |transmit| {
-            let broadcasts = if transmit.allow_piggyback {
-                self.piggyback.try_recv().unwrap_or_default()
+            let broadcasts = if transmit.allow_piggyback
+                && let Ok(piggyback) = self.piggyback.try_recv()
+            {
+                piggyback.into_current(&shared.table.read().members)
             } else {
                 Vec::new()
             };
