@@ -97,6 +97,35 @@ fn hundred_members_can_join_through_one_member_at_once() {
     assert_eq!(logged_events(&world, MemberEventKind::Failed), []);
 }
 
+/// The reply to a join waits while the joining member is frozen, so its cluster clock lags until the next ack. An event
+/// that it sends at once seems older than a host that was reinstalled meanwhile (`serf help events are missed`).
+#[test]
+fn event_right_after_a_frozen_join_misses_only_the_members_that_have_joined_meanwhile() {
+    let mut world = cluster(3, 0, lan());
+    let name = NodeName::new("sender").expect("a short name");
+    let sender = world.start(&name, world.fresh_address(), Tags::default());
+    world.join(sender, world.processes[0].addr);
+    world.pause(sender, S(9));
+    world.run_for(MS(100));
+    world.crash(2);
+    world.run_for(MS(5400));
+    // With this event, the Lamport clock of the sender lags too.
+    world.send_user_event(0, "past", &[], false);
+    world.run_for(MS(100));
+    let name = world.processes[2].name.clone();
+    let reinstalled = world.start(&name, world.processes[2].addr, Tags::default());
+    world.join(reinstalled, world.processes[0].addr);
+    world.run_for(MS(3410));
+    world.send_user_event(sender, "early", &[], false);
+    world.run_for(S(5));
+    world.send_user_event(sender, "settled", &[], false);
+    world.run_for(S(1));
+    world.wait_for_all_events(RECOVERY_TIME);
+    let receivers = |name| world.pick(|process| process.listener.num_delivered(name) == 1);
+    assert_eq!(receivers("early"), [0, 1, sender]);
+    assert_eq!(receivers("settled"), [0, 1, sender, reinstalled]);
+}
+
 /// The Lamport clocks of the clusters are far apart, and the second cluster has events that the first has not received.
 /// After the merge, members deliver them at most once, which the simulation checks for each delivery. The member that
 /// joins ignores all of them, because they are from before its join.

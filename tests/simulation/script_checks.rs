@@ -76,6 +76,11 @@ impl ProcessRecord {
         ProcessRecord { started, ..ProcessRecord::default() }
     }
 
+    /// Returns whether the process had been a member for so long that a delayed reply to its join no longer mattered.
+    fn is_settled_at(&self, time: Moment) -> bool {
+        self.member_from.is_some_and(|from| from + MAX_STREAM_DELAY <= time)
+    }
+
     /// Returns whether the first member that the process has met did not know this query.
     fn is_unknown_to_first_peer(&self, query: QueryKey) -> bool {
         self.first_query_clock.is_some_and(|clock| clock <= query.ltime)
@@ -184,13 +189,14 @@ impl World {
         if event.coalesce || self.record.event_receivers.contains_key(&key) {
             return;
         }
-        let is_member = self.processes[pid].record.member_from.is_some();
+        let sender = &self.processes[pid].record;
+        // A sender that was frozen during its join can date its first events back to that time
+        // (`serf help events are missed`).
+        let sent_from = if sender.is_settled_at(self.now) { self.now } else { sender.started };
         let table = self.node(pid).members();
         let receivers = self.pick(|process| {
-            let is_settled =
-                process.record.member_from.is_some_and(|from| from + MAX_STREAM_DELAY <= self.now);
-            is_member
-                && is_settled
+            sender.member_from.is_some()
+                && process.record.is_settled_at(sent_from)
                 && !process.listener.may_have_had(event)
                 && table.row(&process.name).is_some()
         });
