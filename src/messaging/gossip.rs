@@ -6,7 +6,7 @@
 
 use super::queue::{BroadcastQueue, NotifyId};
 use crate::membership::{Members, Row, Target};
-use crate::model::{Moment, NodeName};
+use crate::model::{Moment, NodeName, canonical_addr};
 use crate::wire::EncodedMessage;
 use crate::wire::datagram::Packer;
 use crate::wire::message::{MembershipMessage, Message};
@@ -38,7 +38,8 @@ pub struct Datagram {
     pub bytes: Vec<u8>,
 }
 
-/// Broadcasts that wait for the next ping or ack. An agent that is alone sends neither until a new member joins.
+/// Broadcasts that wait for the next ping or ack. An agent that is alone sends no pings or acks, so the broadcasts can
+/// wait indefinitely.
 #[derive(Debug)]
 pub struct Piggyback(Vec<EncodedMessage>);
 
@@ -49,7 +50,7 @@ impl Piggyback {
         let Piggyback(mut broadcasts) = self;
         broadcasts.retain(|broadcast| match broadcast.message() {
             Message::Membership(MembershipMessage::Alive(alive)) => {
-                members.row_at(&alive.node, alive.addr).is_some_and(Row::is_active)
+                members.row_at(&alive.node, canonical_addr(alive.addr)).is_some_and(Row::is_active)
             }
             _ => true,
         });

@@ -225,13 +225,17 @@ fn alive_message_is_piggybacked_only_while_its_member_is_active_at_that_address(
             0,
         ),
     ];
+    // A HashiCorp agent without `-bind` announces its IPv4 address in the form of IPv6.
+    let mapped = format!("[::ffff:{}]:{}", addr("x").ip(), addr("x").port()).parse().unwrap();
     for (what, change, num_sent) in changes {
-        let mut b = TestMember::with(&["x", "y"]);
-        let mut g = Gossip::default();
-        push(&mut g, &b, alive("x", 1).into());
-        let piggyback = g.select_piggyback_broadcasts(&b.members).unwrap();
-        change(&mut b);
-        assert_eq!(piggyback.into_current(&b.members).len(), num_sent, "{what}");
+        for addr in [addr("x"), mapped] {
+            let mut b = TestMember::with(&["x", "y"]);
+            let mut g = Gossip::default();
+            push(&mut g, &b, Alive { addr, ..alive("x", 1) }.into());
+            let piggyback = g.select_piggyback_broadcasts(&b.members).unwrap();
+            change(&mut b);
+            assert_eq!(piggyback.into_current(&b.members).len(), num_sent, "{what}, {addr}");
+        }
     }
 }
 
