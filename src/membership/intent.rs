@@ -47,7 +47,7 @@ impl Members {
         }
         self.change_row(&msg.node, |row| {
             row.status_ltime = msg.ltime;
-            if stays && row.is_active() {
+            if stays {
                 row.leaving = false;
             }
         });
@@ -107,17 +107,14 @@ impl Members {
         }
         self.change_row_and_emit(&msg.node, effects, |row| {
             row.status_ltime = msg.ltime;
+            row.leaving = true;
             match row.state {
-                State::Alive | State::Suspect(_) => {
-                    row.leaving = true;
-                    None
-                }
                 State::Failed => {
                     row.state = State::Left;
                     row.state_since = now;
                     Some(MemberEventKind::Leave)
                 }
-                State::Left => None,
+                State::Alive | State::Suspect(_) | State::Left => None,
             }
         });
         true

@@ -221,7 +221,7 @@ impl Members {
         let leave = LeaveIntent { ltime, node: node.clone(), prune: false };
         let join = JoinIntent { ltime, node };
         if row.node == self.me {
-            // `force-leave` changes a failed member to `Left` without setting `leaving`, so check both fields.
+            // Earlier releases do not set `leaving` after a `force-leave` of a failed member, so check both fields.
             if row.leaving || row.state == PeerState::Left {
                 self.apply_leave_intent(&leave, now, effects);
             } else {
@@ -242,6 +242,7 @@ impl Members {
                         mine.status_ltime = mine.status_ltime.max(row.status_ltime);
                         if forced {
                             mine.state = State::Left;
+                            mine.leaving = true;
                             mine.state_since = now;
                         }
                         (forced && !mine.is_assumed()).then_some(MemberEventKind::Leave)

@@ -164,6 +164,33 @@ fn push_pull_merges_clock_and_intents_without_broadcasts() {
     assert_eq!(b.members.row("b").unwrap().status_ltime, LamportTime(21));
 }
 
+/// HashiCorp's dialect presents a row as a leave intent only if the flag is set.
+#[test]
+fn row_of_a_member_that_has_left_is_flagged_as_leaving_until_a_join_intent() {
+    type Departure = fn(&mut TestMember);
+    let departures: [(&str, Departure); 4] = [
+        ("alive", |b| {
+            b.leave("a", 9);
+            b.dead("a", 5, "a");
+        }),
+        ("alive", |b| b.dead("a", 5, "a")),
+        ("failed", |b| b.leave("a", 9)),
+        ("failed", |b| {
+            b.merge(vec![PeerRow { status_ltime: LamportTime(9), ..peer_row("a", 5, PeerState::Left) }])
+        }),
+    ];
+    let sent = |b: &TestMember| b.members.row("a").map(Row::to_peer_row).map(|row| (row.state, row.leaving));
+    for (case, (before, depart)) in departures.into_iter().enumerate() {
+        let mut b = with_state_of_a(before);
+        depart(&mut b);
+        assert_eq!(sent(&b), Some((PeerState::Left, true)), "case {case}");
+        b.join("a", 10);
+        assert_eq!(sent(&b), Some((PeerState::Left, false)), "case {case}");
+        b.leave("a", 11);
+        assert_eq!(sent(&b), Some((PeerState::Left, true)), "case {case}");
+    }
+}
+
 #[test]
 fn missed_force_leave_arrives_by_push_pull_and_causes_one_event() {
     let mut b = with_state_of_a("failed");

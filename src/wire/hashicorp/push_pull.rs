@@ -9,6 +9,9 @@
 //! The dialect cannot express that a member is still in the process of leaving. This agent therefore adds leaving
 //! members to the list too, with the time T - 1, so that HashiCorp agents infer the real leave intent at T. For members
 //! that have already left, this agent sends T unchanged, as HashiCorp agents do.
+//!
+//! A member that returns at another address stays `left` for a moment, although its latest intent is a join. It is not
+//! added to the list. The inferred leave would be newer than the join, and the member would be `leaving` for good.
 
 use super::memberlist::read_alive;
 use super::serf::{read_user_event, write_stamp};
@@ -115,7 +118,7 @@ fn write_serf_state(m: &PushPull) -> Vec<u8> {
         w.field("LTime").write_uint(events.first().map_or(0, |event| event.ltime.0));
     }
     w.field("LTime").write_uint(m.ltime.0);
-    let rows_of_left_members = m.rows.iter().filter(|row| is_leaving(row) || row.state == PeerState::Left);
+    let rows_of_left_members = m.rows.iter().filter(|row| row.leaving && row.state != PeerState::Dead);
     let extra_intents = m.intents.iter().filter(|intent| intent.left);
     let left: Vec<&NodeName> =
         rows_of_left_members.map(|row| &row.node).chain(extra_intents.map(|intent| &intent.node)).collect();
@@ -220,11 +223,9 @@ fn read_serf_state(r: &mut Reader, names: usize, m: &mut PushPull) -> Result<(),
         let node = row.node.as_bytes();
         let left = left.remove(node);
         row.status_ltime = times.remove(node).unwrap_or_default();
+        row.leaving = left;
         match row.state {
-            PeerState::Alive | PeerState::Suspect if left => {
-                row.leaving = true;
-                row.status_ltime = row.status_ltime.next();
-            }
+            PeerState::Alive | PeerState::Suspect if left => row.status_ltime = row.status_ltime.next(),
             // Before 2020, memberlist had no separate state for members that have left.
             PeerState::Dead if left => row.state = PeerState::Left,
             _ => {}

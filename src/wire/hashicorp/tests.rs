@@ -184,7 +184,7 @@ fn row() -> impl Strategy<Value = PeerRow> {
             meta,
             incarnation: Incarnation(incarnation),
             state,
-            leaving: leaving && matches!(state, PeerState::Alive | PeerState::Suspect),
+            leaving: leaving && state != PeerState::Dead,
             status_ltime: LamportTime(ltime),
             versions: Versions::OURS,
         },

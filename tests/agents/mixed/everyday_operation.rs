@@ -141,3 +141,28 @@ fn killed_agent_can_return_with_either_implementation() {
         }
     });
 }
+
+/// A Rust agent gives the name to the new address only after a delay, and lists the member as left until then. If its
+/// push/pull presented the new join intent as a leave, a HashiCorp agent would list the member as leaving for good.
+#[test]
+fn member_that_has_left_can_return_at_another_address() {
+    let Some(hashicorp) = hashicorp_serf() else { return };
+    run_in_parallel(&["h2", "o2"], |&name| {
+        let mut mixed = MixedCluster::start(&hashicorp, &["o1", "h1", name], &[]);
+        mixed.leave(name);
+        wait_until(soon(), "the member is listed as left", || {
+            check_statuses(&mixed.running_agents(), &[(name, "left")])
+        });
+        mixed.start_and_join(name, |spec| spec);
+        wait_until(soon(), "the member has joined", || {
+            check_statuses(&[mixed.agent("h1")], &[(name, "alive")])
+        });
+        let rust_addr = mixed.agent("o1").gossip().to_string();
+        wait_until(soon(), "the name has moved", || {
+            // Each join causes a push/pull.
+            mixed.agent("h1").ctl(&["join", &rust_addr]).expect_success();
+            check_statuses(&[mixed.agent("o1")], &[(name, "alive")])
+        });
+        mixed.wait_for_agreement();
+    });
+}
