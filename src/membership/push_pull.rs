@@ -221,7 +221,7 @@ impl Members {
         let leave = LeaveIntent { ltime, node: node.clone(), prune: false };
         let join = JoinIntent { ltime, node };
         if row.node == self.me {
-            // Earlier releases do not set `leaving` after a `force-leave` of a failed member, so check both fields.
+            // A row can be `Left` without the flag, for example if its sender has missed the leave intent.
             if row.leaving || row.state == PeerState::Left {
                 self.apply_leave_intent(&leave, now, effects);
             } else {
@@ -242,8 +242,10 @@ impl Members {
                         mine.status_ltime = mine.status_ltime.max(row.status_ltime);
                         if forced {
                             mine.state = State::Left;
-                            mine.leaving = true;
                             mine.state_since = now;
+                        }
+                        if !mine.is_active() {
+                            mine.leaving = row.leaving;
                         }
                         (forced && !mine.is_assumed()).then_some(MemberEventKind::Leave)
                     });

@@ -62,8 +62,8 @@ pub struct Row {
     pub state_since: Moment,
     /// Time at which the member was first seen at its current address. Later failures and returns do not change it.
     pub known_since: Moment,
-    /// Whether the member has announced its leave, or an operator has requested it. A later join intent clears the
-    /// flag, even if the member is still listed as left.
+    /// Whether the member has announced its leave, or an operator has requested it. If the member has left, the flag
+    /// tells whether `status_ltime` is the time of a leave intent.
     pub leaving: bool,
     /// Lamport time of the last join or leave intent about the member.
     pub status_ltime: LamportTime,

@@ -437,10 +437,10 @@ impl Members {
             if !row.is_active() {
                 return None;
             }
-            row.leaving |= msg.node == msg.from;
-            row.state = if row.leaving { State::Left } else { State::Failed };
+            let left = row.leaving || msg.node == msg.from;
+            row.state = if left { State::Left } else { State::Failed };
             row.state_since = now;
-            Some(if row.leaving { MemberEventKind::Leave } else { MemberEventKind::Failed })
+            Some(if left { MemberEventKind::Leave } else { MemberEventKind::Failed })
         });
         if event.is_some() {
             counters::MESSAGES_DEAD.inc();

@@ -166,28 +166,38 @@ fn push_pull_merges_clock_and_intents_without_broadcasts() {
 
 /// HashiCorp's dialect presents a row as a leave intent only if the flag is set.
 #[test]
-fn row_of_a_member_that_has_left_is_flagged_as_leaving_until_a_join_intent() {
-    type Departure = fn(&mut TestMember);
-    let departures: [(&str, Departure); 4] = [
-        ("alive", |b| {
-            b.leave("a", 9);
-            b.dead("a", 5, "a");
-        }),
-        ("alive", |b| b.dead("a", 5, "a")),
-        ("failed", |b| b.leave("a", 9)),
-        ("failed", |b| {
-            b.merge(vec![PeerRow { status_ltime: LamportTime(9), ..peer_row("a", 5, PeerState::Left) }])
-        }),
+fn row_of_a_member_that_has_left_is_flagged_only_if_its_latest_intent_is_a_leave() {
+    fn left_row(ltime: u64, leaving: bool) -> Vec<PeerRow> {
+        vec![PeerRow { status_ltime: LamportTime(ltime), leaving, ..peer_row("a", 5, PeerState::Left) }]
+    }
+    type Input = fn(&mut TestMember);
+    // Each case begins with a join intent at the time 8.
+    let cases: [(&str, &str, Input, bool); 9] = [
+        ("leaving", "dead message", |b| b.dead("a", 5, "a"), true),
+        ("alive", "dead message", |b| b.dead("a", 5, "a"), false),
+        ("alive", "newer leave in a sync", |b| b.merge(left_row(20, true)), true),
+        ("alive", "older leave in a sync", |b| b.merge(left_row(2, true)), false),
+        ("failed", "force-leave", |b| b.leave("a", 20), true),
+        ("failed", "force-leave in a sync", |b| b.merge(left_row(20, true)), true),
+        ("failed", "return in a sync", |b| b.merge(left_row(20, false)), false),
+        ("left", "join intent", |b| b.join("a", 20), false),
+        ("left", "return in a sync", |b| b.merge(left_row(20, false)), false),
     ];
     let sent = |b: &TestMember| b.members.row("a").map(Row::to_peer_row).map(|row| (row.state, row.leaving));
-    for (case, (before, depart)) in departures.into_iter().enumerate() {
-        let mut b = with_state_of_a(before);
-        depart(&mut b);
-        assert_eq!(sent(&b), Some((PeerState::Left, true)), "case {case}");
-        b.join("a", 10);
-        assert_eq!(sent(&b), Some((PeerState::Left, false)), "case {case}");
-        b.leave("a", 11);
-        assert_eq!(sent(&b), Some((PeerState::Left, true)), "case {case}");
+    for (before, what, input, is_flagged) in cases {
+        let mut b = with_state_of_a(if before == "failed" { "failed" } else { "alive" });
+        b.join("a", 8);
+        if matches!(before, "leaving" | "left") {
+            b.leave("a", 9);
+        }
+        if before == "left" {
+            b.dead("a", 5, "a");
+        }
+        assert_eq!(b.status("a"), before);
+        input(&mut b);
+        assert_eq!(sent(&b), Some((PeerState::Left, is_flagged)), "{before}, {what}");
+        b.merge(left_row(30, true));
+        assert_eq!(sent(&b), Some((PeerState::Left, true)), "{before}, {what}, and another leave");
     }
 }
 

@@ -10,8 +10,9 @@
 //! members to the list too, with the time T - 1, so that HashiCorp agents infer the real leave intent at T. For members
 //! that have already left, this agent sends T unchanged, as HashiCorp agents do.
 //!
-//! A member that returns at another address stays `left` for a moment, although its latest intent is a join. It is not
-//! added to the list. The inferred leave would be newer than the join, and the member would be `leaving` for good.
+//! A member can be `left` although its latest intent is a join, for example while its name moves to another address.
+//! Such a member is not added to the list. The inferred leave would be newer than the join, so HashiCorp agents would
+//! list the running member as `leaving` for good.
 
 use super::memberlist::read_alive;
 use super::serf::{read_user_event, write_stamp};
