@@ -270,6 +270,33 @@ fn host_learns_of_a_failure_at_the_end_of_a_long_cut() {
     }
 }
 
+/// Host 2 is alone when it reaps the sleeping host 0, so it keeps no record, and tells nobody when host 0 returns. Host 1
+/// is off meanwhile, and keeps its own record. A rotation there would overlook host 0 (`serf help known limitations`).
+#[test]
+fn host_keeps_a_reap_if_only_a_lone_host_has_seen_the_member_again() {
+    for was_alone in [false, true] {
+        let mut fleet = Fleet::new(0, Files::New);
+        (4..HOSTS).for_each(|host| fleet.retire(host, Stop::Leave));
+        fleet.run_for(S(10));
+        fleet.take_away(0, Absence::Asleep, TIMEOUT + S(40));
+        fleet.run_for(TIMEOUT - S(20));
+        if was_alone {
+            fleet.take_away(2, Absence::CutOff, S(40));
+        }
+        fleet.run_for(S(35));
+        fleet.take_away(1, Absence::Off(Stop::Terminate), S(70));
+        fleet.retire(3, Stop::Crash);
+        fleet.run_for(S(50));
+        assert_eq!(fleet.statuses_of(0), [Some(Status::Alive); 2]);
+        fleet.retire(0, Stop::Crash);
+        fleet.run_for(S(25));
+        fleet.prune_a_retired_host(2);
+        fleet.run_for(S(60));
+        let on_host_1 = (!was_alone).then_some(Status::Failed);
+        assert_eq!(fleet.statuses_of(0), [on_host_1, Some(Status::Failed)]);
+    }
+}
+
 /// Host 1 has lost its list to a full disk, and never meets host 0. After a timeout, it trusts its new list, although
 /// host 0 fell asleep less than a timeout ago. Host 2 was off for too long to help. A rotation would overlook host 0
 /// (`serf help known limitations`), but without one, the hosts find each other again.

@@ -6,7 +6,7 @@ use super::fleet::{HOSTS, TIMEOUT, name};
 use crate::process::Pid;
 use crate::world::World;
 use serf::model::MemberEventKind::{Join, Reap};
-use serf::model::{LamportTime, MemberEventKind, Moment, Status};
+use serf::model::{LamportTime, MemberEventKind, Moment, NodeName, Status};
 
 pub(super) struct Prune {
     pub operator: usize,
@@ -24,6 +24,8 @@ pub(super) struct Judge {
     highest_intents: [LamportTime; HOSTS],
     /// For each host, whether it has removed each other host in a cut, and has not listed it since.
     was_forgotten_in_cut: [[bool; HOSTS]; HOSTS],
+    /// Whether an agent that was alone has removed each host. That agent tells nobody if the host returns.
+    was_removed_by_lone_agent: [bool; HOSTS],
     prunes: Vec<Prune>,
     /// Time at which each host has last started without its stored list.
     lost_list_at: [Moment; HOSTS],
@@ -65,12 +67,12 @@ fn was_just_revived(world: &World, subject: usize, left_at: Moment) -> bool {
     (0..HOSTS).any(|host| has_reported(world, host, Join, subject, since))
 }
 
-/// Returns whether the last report of any other host about `subject` is its removal. A host can be present for a while
-/// without finding the others again (`serf help known limitations`).
-fn has_stayed_removed(world: &World, subject: usize) -> bool {
+/// Returns whether the last report of the selected hosts about `subject` is its removal. A host can be present for a
+/// while without finding them again (`serf help known limitations`).
+fn has_stayed_removed(world: &World, subject: usize, is_selected: impl Fn(&NodeName) -> bool) -> bool {
     let mut reports = world.log.iter().flatten();
     let last = reports
-        .rfind(|(_, pid, _, member)| *member == name(subject) && world.processes[*pid].name != *member);
+        .rfind(|(_, pid, _, member)| *member == name(subject) && is_selected(&world.processes[*pid].name));
     last.is_some_and(|(_, _, kind, _)| *kind == Reap)
 }
 
@@ -98,6 +100,7 @@ impl Judge {
     pub(super) fn note_end_of_cut(&mut self, world: &World, host: usize, since: Moment) {
         for (subject, was_forgotten) in self.was_forgotten_in_cut[host].iter_mut().enumerate() {
             *was_forgotten |= has_reported(world, host, Reap, subject, since);
+            self.was_removed_by_lone_agent[subject] |= *was_forgotten;
         }
     }
 
@@ -110,6 +113,7 @@ impl Judge {
                 let previous = std::mem::replace(&mut self.listed_by[host][subject], listed_by);
                 if previous == Some(pids[host]) && listed_by.is_none() {
                     self.dropped_at[subject] = world.now;
+                    self.was_removed_by_lone_agent[subject] |= members.num_active() == 1;
                 }
                 self.was_forgotten_in_cut[host][subject] &= listed_by.is_none();
                 let view = &mut self.views[host][subject];
@@ -223,7 +227,9 @@ impl Judge {
                     || world.now >= since + TIMEOUT
                     || self.has_had_blackout && self.dropped_at[absent] >= since
                     || self.was_forgotten_in_cut[host][absent]
-                    || has_stayed_removed(world, absent)
+                    || has_stayed_removed(world, absent, |witness| *witness != name(absent))
+                    || self.was_removed_by_lone_agent[absent]
+                        && has_stayed_removed(world, absent, |witness| *witness == name(host))
                     || (0..HOSTS).any(|witness| has_reported(world, witness, Reap, absent, since));
                 // A host that is off can be missing from the list (`serf help rotate the encryption key`).
                 let is_unknown = listed.iter().all(|other| self.lost_list_at[*other] >= since)
