@@ -26,7 +26,7 @@ pub struct PeerRow {
     /// Latest known incarnation.
     pub incarnation: Incarnation,
     pub state: PeerState,
-    /// Whether the member has announced its leave, and no join since.
+    /// Whether the latest intent about the member is a leave.
     pub leaving: bool,
     /// Lamport time of the latest join or leave intent about the member.
     pub status_ltime: LamportTime,
