@@ -297,6 +297,28 @@ fn host_keeps_a_reap_if_only_a_lone_host_has_seen_the_member_again() {
     }
 }
 
+/// Host 1 has reaped host 0, and sleeps while host 0 returns and leaves. A rotation on host 1 would overlook host 0
+/// until another host compares its list with that of host 1 (`serf help known limitations`).
+#[test]
+fn host_that_has_slept_through_a_return_learns_of_it_from_a_later_sync() {
+    let is_outdated_after_sleep = |seed| {
+        let mut fleet = Fleet::new(seed, Files::New);
+        fleet.run_for(S(10));
+        fleet.take_away(0, Absence::Off(Stop::Crash), TIMEOUT + S(30));
+        fleet.run_for(TIMEOUT + S(20));
+        fleet.take_away(1, Absence::Asleep, S(60));
+        fleet.run_for(S(30));
+        fleet.retire(0, Stop::Leave);
+        fleet.run_for(S(31));
+        let is_outdated = fleet.statuses_of(0)[0].is_none();
+        fleet.run_for(S(60));
+        assert_eq!(fleet.statuses_of(0), [Some(Status::Left); HOSTS - 1], "seed {seed}");
+        is_outdated
+    };
+    // In some runs, a stream that has waited for host 1 updates its list at once.
+    assert_ne!((0..6).filter(|seed| is_outdated_after_sleep(*seed)).count(), 0);
+}
+
 /// Host 1 has lost its list to a full disk, and never meets host 0. After a timeout, it trusts its new list, although
 /// host 0 fell asleep less than a timeout ago. Host 2 was off for too long to help. A rotation would overlook host 0
 /// (`serf help known limitations`), but without one, the hosts find each other again.

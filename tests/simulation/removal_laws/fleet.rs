@@ -193,7 +193,10 @@ impl Fleet {
         match absence {
             Absence::Off(stop) => return self.stop_agent(host, stop),
             Absence::Frozen => self.world.pause(pid, length),
-            Absence::Asleep => self.world.suspend(pid, length),
+            Absence::Asleep => {
+                self.judge.note_sleep(host, self.world.now + length);
+                self.world.suspend(pid, length);
+            }
             Absence::CutOff => self.cut_off_at[host] = Some(self.world.now),
         }
         self.cut_off(&[host], length);

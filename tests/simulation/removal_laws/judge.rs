@@ -26,6 +26,8 @@ pub(super) struct Judge {
     was_forgotten_in_cut: [[bool; HOSTS]; HOSTS],
     /// Whether an agent that was alone has removed each host. That agent tells nobody if the host returns.
     was_removed_by_lone_agent: [bool; HOSTS],
+    /// End of the last period in which the clock of each host was stopped.
+    asleep_until: [Moment; HOSTS],
     prunes: Vec<Prune>,
     /// Time at which each host has last started without its stored list.
     lost_list_at: [Moment; HOSTS],
@@ -80,6 +82,10 @@ impl Judge {
     pub(super) fn note_lost_list(&mut self, host: usize, now: Moment) {
         self.lost_list_at[host] = now;
         self.views[host] = Default::default();
+    }
+
+    pub(super) fn note_sleep(&mut self, host: usize, until: Moment) {
+        self.asleep_until[host] = until;
     }
 
     pub(super) fn note_absences(&mut self, present: &[usize]) {
@@ -220,6 +226,10 @@ impl Judge {
             world.tally.count("permitted rotations");
             for absent in (0..HOSTS).filter(|other| !present.contains(other) && !listed.contains(other)) {
                 let since = self.last_present_at[absent];
+                // A host whose clock was stopped cannot tell that it has missed a return
+                // (`serf help known limitations`).
+                let may_have_missed_return =
+                    self.was_removed_by_lone_agent[absent] || self.asleep_until[host] >= since;
                 // A timeout can expire early, because a witness dates the failure by its own last contact. After a
                 // blackout, a host that was only frozen adds the lost time to all ages. After a long cut, the two sides
                 // have forgotten each other (`serf help known limitations`).
@@ -228,7 +238,7 @@ impl Judge {
                     || self.has_had_blackout && self.dropped_at[absent] >= since
                     || self.was_forgotten_in_cut[host][absent]
                     || has_stayed_removed(world, absent, |witness| *witness != name(absent))
-                    || self.was_removed_by_lone_agent[absent]
+                    || may_have_missed_return
                         && has_stayed_removed(world, absent, |witness| *witness == name(host))
                     || (0..HOSTS).any(|witness| has_reported(world, witness, Reap, absent, since));
                 // A host that is off can be missing from the list (`serf help rotate the encryption key`).
