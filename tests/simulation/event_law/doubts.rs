@@ -1,7 +1,10 @@
 //! Situations in which a member cannot date a new event, and has to run it nevertheless.
 
 use super::everyday::Everyday;
-use super::fleet::{Site, Stop};
+use super::exception::Exception;
+use super::fleet::{Coalescing, Fleet, Site, Stop};
+use super::verdict::Verdict;
+use crate::chronicle::Entry;
 use std::time::Duration;
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
@@ -96,5 +99,46 @@ fn event_that_crosses_a_slow_link_just_after_a_join_runs() {
         cluster.send(sender);
         cluster.owe_all_events(new);
         assert_eq!(cluster.settle(), Ok(()), "seed {seed}");
+    }
+}
+
+/// The others still list host 2, so they send it the event. The stall makes its next process date its join back to
+/// before that event (`serf help events are missed`).
+#[test]
+fn reinstalled_host_repeats_an_event_only_if_it_restarts_before_a_slow_first_sync() {
+    for (stall, num_repeats) in [(MS(1), 0), (S(4), 1)] {
+        let mut fleet = Fleet::new(0);
+        for seeds in [vec![], vec![0], vec![0]] {
+            let host = fleet.add_host(Site::Home, seeds);
+            fleet.start(host);
+        }
+        fleet.world.run_for(S(10));
+        fleet.stop(2, Stop::Terminate);
+        fleet.erase(2);
+        fleet.hosts[2].seeds.clear();
+        fleet.start(2);
+        fleet.send(0, Coalescing::OwnName);
+        fleet.world.run_for(MS(20));
+        fleet.stop(2, Stop::Terminate);
+        fleet.world.run_for(S(3));
+        fleet.start(2);
+        // Another host reconnects. Its state is in transit when host 2 stalls.
+        let pid = fleet.pid(2).expect("the agent runs");
+        let has_sent_state = |fleet: &Fleet| {
+            matches!(
+                fleet.world.chronicle.as_deref(),
+                Some([.., (_, _, Entry::Lists { other, .. }), (_, _, Entry::StateSent(_))]) if *other == pid
+            )
+        };
+        let deadline = fleet.world.now + S(60);
+        while !has_sent_state(&fleet) {
+            assert!(fleet.world.now < deadline, "no host has reconnected");
+            fleet.world.run_for(Duration::from_micros(100));
+        }
+        fleet.world.pause(pid, stall);
+        let verdict = Verdict::after_syncs(&mut fleet);
+        verdict.assert_lawful();
+        let (repeats, _) = Exception::RestartBeforeSync.account().unmet;
+        assert_eq!(verdict.tally.get(repeats), num_repeats, "stall of {stall:?}");
     }
 }

@@ -54,6 +54,9 @@ pub(crate) enum Exception {
     /// cluster already listed a host of the other. This happens if a host is reinstalled before it counts as failed.
     /// Row: *reinstalled*.
     ListedBeforeSync,
+    /// The member may run an event again, because it has run the event without a date, and has then restarted before
+    /// its first sync. A delay of that sync makes the event seem newer than the restart. Row: *reinstalled*.
+    RestartBeforeSync,
 }
 
 /// Counters of an exception, with their maximum shares of all obligations in percent.
@@ -87,6 +90,7 @@ const ACCOUNTS: &[Account] = &[
     account!(StrangerFirst, 1.2, 0.25),
     account!(MissedMerge, 0.6, 0.03),
     account!(ListedBeforeSync, 0.55, 0.14),
+    account!(RestartBeforeSync, 0.0, 0.0),
 ];
 
 impl Exception {

@@ -40,6 +40,8 @@ pub(crate) struct SentEvent {
     pub sent: Moment,
     pub sender: Pid,
     pub has_run_without_stamp: bool,
+    /// Members to which [`Exception::RestartBeforeSync`] applies.
+    pub may_run_again: Vec<MemberId>,
     /// Duties of the members. Those that are missing have to skip the event.
     duties: BTreeMap<MemberId, Duty>,
     stay: StayId,
@@ -253,6 +255,11 @@ impl Observer {
         if stay.contact == Contact::Never {
             stay.readings = Readings::founded_by(pid);
             stay.joined = stay.readings.clone();
+            let undated = self.runs[&stay.member].iter().filter(|run| run.stamp.is_none());
+            for run in undated {
+                let same = self.events.iter_mut().filter(|event| event.payload == run.payload);
+                same.for_each(|event| event.may_run_again.push(stay.member));
+            }
         } else {
             stay.estimates = stay.readings.clocks().collect();
         }
@@ -326,6 +333,7 @@ impl Observer {
             sent: self.now,
             sender: pid,
             has_run_without_stamp: false,
+            may_run_again: Vec::new(),
             duties,
             stay: id,
             senders_contact: sender.contact,

@@ -129,12 +129,13 @@ impl Verdict {
         available: Option<&Available>,
     ) -> Option<Breach> {
         let num_runs = runs.iter().filter(|run| run.payload == event.payload).count();
-        if num_runs > 1 {
-            return Some(Breach::Twice);
-        }
         let has_run = num_runs == 1;
         let stored = available.and_then(|events| events.get(&event.payload));
         let (breach, exception) = match (event.duty(member), stored) {
+            _ if num_runs == 2 && self.has_stamps && event.may_run_again.contains(&member) => {
+                (Some(Breach::Twice), Some(Exception::RestartBeforeSync))
+            }
+            _ if num_runs > 1 => return Some(Breach::Twice),
             (Duty::Run(_), None) if !has_run && available.is_some() => {
                 (Some(Breach::Lost), Some(Exception::Unstored))
             }
