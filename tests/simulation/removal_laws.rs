@@ -270,8 +270,9 @@ fn host_learns_of_a_failure_at_the_end_of_a_long_cut() {
     }
 }
 
-/// Host 2 is alone when it reaps the sleeping host 0, so it keeps no record, and tells nobody when host 0 returns. Host 1
-/// is off meanwhile, and keeps its own record. A rotation there would overlook host 0 (`serf help known limitations`).
+/// Host 2 is alone when it reaps the sleeping host 0, so it keeps no record, and does not report the return of
+/// host 0. Host 1 is off meanwhile, and keeps its own record. A rotation there would overlook host 0
+/// (`serf help known limitations`).
 #[test]
 fn host_keeps_a_reap_if_only_a_lone_host_has_seen_the_member_again() {
     for was_alone in [false, true] {

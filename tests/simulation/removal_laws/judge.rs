@@ -24,7 +24,7 @@ pub(super) struct Judge {
     highest_intents: [LamportTime; HOSTS],
     /// For each host, whether it has removed each other host in a cut, and has not listed it since.
     was_forgotten_in_cut: [[bool; HOSTS]; HOSTS],
-    /// Whether an agent that was alone has removed each host. That agent tells nobody if the host returns.
+    /// Whether an agent that was alone has removed each host. That agent does not report a later return.
     was_removed_by_lone_agent: [bool; HOSTS],
     /// End of the last period in which the clock of each host was stopped.
     asleep_until: [Moment; HOSTS],
@@ -226,7 +226,7 @@ impl Judge {
             world.tally.count("permitted rotations");
             for absent in (0..HOSTS).filter(|other| !present.contains(other) && !listed.contains(other)) {
                 let since = self.last_present_at[absent];
-                // A host whose clock was stopped cannot tell that it has missed a return
+                // A host misses the return of a member if only a lone agent sees it, or if its own clock is stopped
                 // (`serf help known limitations`).
                 let may_have_missed_return =
                     self.was_removed_by_lone_agent[absent] || self.asleep_until[host] >= since;
