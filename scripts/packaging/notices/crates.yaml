@@ -1223,7 +1223,7 @@ third_party_libraries:
       IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER
       DEALINGS IN THE SOFTWARE.
 - package_name: log
-  package_version: 0.4.35
+  package_version: 0.4.36
   repository: https://github.com/rust-lang/log
   license: MIT
   licenses:
