@@ -333,6 +333,26 @@ fn standby_whose_scripts_stand_still_gives_up_the_votes_that_it_wins() {
     }
 }
 
+/// Host 0 requests votes in vain, because host 2 has restarted and may not vote yet. Host 1 needs the vote of host 0.
+#[test]
+fn candidate_that_stalls_before_it_wins_releases_its_votes_at_once() {
+    for scripts in [Scripts::None, Scripts::Both] {
+        for seed in 0..8 {
+            let mut contest = Run::new(seed, Voters::Count(4), scripts, true).contest;
+            contest.switch_off(3);
+            contest.switch_off(0);
+            contest.run_for(S(10));
+            contest.boot(0, true);
+            contest.run_for(S(2));
+            contest.world.set_shortage(0, Some(Shortage::Stall));
+            contest.kill(2);
+            contest.boot(2, true);
+            contest.run_for(HOLD + S(1) + MS(500));
+            assert_eq!(contest.leaders(), [1], "{scripts:?}, seed {seed}: {}", contest.describe());
+        }
+    }
+}
+
 #[test]
 fn only_a_pair_that_arp_protects_outlasts_a_stall_of_one_and_a_half_seconds() {
     let situations: [(&str, bool, Fault); 5] = [
