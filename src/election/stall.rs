@@ -45,14 +45,14 @@ pub(super) fn handle_stall(election: &mut Election, unanswered_since: Moment, ct
     candidacy.readiness = Readiness::Excluded(Reason::Stalled);
     match candidacy.if_stalled {
         IfStalled::GiveUpVotes if has_term => {}
-        // A former leader becomes a standby without releasing its votes (see `owes_release`). A candidate has no term
-        // to clean up, so it withdraws like any other excluded candidate, which releases its votes at once.
+        // A former leader becomes a standby without releasing its votes (see `owes_release`).
         IfStalled::GiveUpVotes
             if matches!(election.stage, ContestStage::Leader | ContestStage::Resigning(_)) =>
         {
             candidacy.role = Role::Failed;
             election.stage = ContestStage::Standby;
         }
+        // A candidate has no term to clean up. It withdraws in the usual way, which releases its votes at once.
         IfStalled::GiveUpVotes | IfStalled::KeepVotes => candidacy.role = Role::Failed,
     }
 }
