@@ -278,11 +278,13 @@ impl Rollout {
                 self.report_result(vec![name.clone()], outcome, ctx);
             }
             Objection::Stop(why) => {
+                // Only the first objection brings the next poll forward. The target objects to each further query too,
+                // so polling again at once would be an endless loop.
                 if self.error.is_none() {
                     ctx.out.progress.push(RunProgress::Stopping(why.clone()));
                     self.error = Some(why);
+                    self.next_poll = ctx.now;
                 }
-                self.next_poll = ctx.now;
             }
         }
         self.turns.values_mut().for_each(Turn::withdraw);

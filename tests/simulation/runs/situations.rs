@@ -110,6 +110,31 @@ fn finished_target_that_turns_unhealthy_ends_the_rollout_and_the_drain_of_the_ne
     assert!(trial.runs[index].truth[1].script.is_none() && !trial.services[1].is_drained);
 }
 
+/// The rollout has to stop, but waits for the running script. Meanwhile, each response of host 0 repeats the reason.
+#[test]
+fn target_that_returns_unhealthy_causes_no_flood_of_queries() {
+    let mut trial = cluster(S(18));
+    trial.max_downtime = S(1 << 20);
+    let index = trial.start_run(CALLER, with_check(&trial, S(0)));
+    while trial.runs[index].truth[1].script.is_none() {
+        trial.step();
+    }
+    let count_datagrams = |trial: &mut Trial| {
+        let before = trial.world.tally.get("datagrams sent");
+        trial.run_for(S(5));
+        trial.world.tally.get("datagrams sent") - before
+    };
+    let usual = count_datagrams(&mut trial);
+    trial.world.hosts[0].is_service_down = true;
+    trial.apply(0, Effect::Signal(Signal::Kill));
+    trial.run_for(S(5));
+    trial.world.start_agent(0);
+    let after_return = count_datagrams(&mut trial);
+    assert!(after_return < 3 * usual, "{after_return} instead of {usual}");
+    assert!(error(&mut trial, index).contains("'m0'"));
+    assert_eq!(trial.runs[index].results(), [Ok, Ok, Skipped]);
+}
+
 #[test]
 fn unhealthy_targets_go_first_and_not_together_with_healthy_ones() {
     let mut trial = cluster(S(1));
