@@ -134,7 +134,7 @@ impl Rollout {
             next_renewal: Moment::ZERO,
         };
         for name in std::mem::take(&mut rollout.params.finished) {
-            // These targets succeeded before this agent restarted. The exact time is unknown, so use `Moment::ZERO`.
+            // The target succeeded before this agent restarted. The exact time is unknown, so use `Moment::ZERO`.
             let stage =
                 TargetStage::Finished { end: TurnEnd::Success, at: Moment::ZERO, returns_by: Moment::ZERO };
             rollout.group.set_stage(&name, stage);
@@ -361,7 +361,7 @@ impl Rollout {
         match self.mode {
             // In a last round of status queries, the targets confirm that their reservations have ended.
             Mode::Batches { .. } => self.group.begin_round(Moment::NEVER),
-            // These modes reserve nothing, so no further query is needed.
+            // A run without batches and a dry run reserve no handler, so no further query is needed.
             Mode::AllAtOnce | Mode::DryRun { .. } => self.group = Targets::default(),
         }
         self.phase = RolloutPhase::Closing(ctx.now + CLOSING_TIME);

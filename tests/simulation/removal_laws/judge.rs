@@ -155,8 +155,8 @@ impl Judge {
         }
     }
 
-    /// Returns whether the operator and another present host still store a prune. Otherwise it reaches a returning
-    /// host only when that host happens to sync with one that stores it
+    /// Returns whether the operator and another present host still store a prune. Otherwise, a returning host
+    /// learns of the prune only if it happens to sync with a host that stores the prune
     /// (`serf help known limitations`).
     fn is_stored_twice(&self, prune: &Prune, present: &[usize]) -> bool {
         let stores = |host: &usize| present.contains(host) && self.lost_list_at[*host] < prune.at;
