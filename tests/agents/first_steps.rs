@@ -3,18 +3,24 @@
 
 use crate::harness::netns::Hosts;
 use crate::harness::peers::tool;
-use crate::harness::{CommandOutput, RunningCommand, Scratch, run, run_command, serf, soon, wait_until};
+use crate::harness::{
+    CommandOutput, RunningCommand, Scratch, command, run, run_command, serf, soon, wait_until,
+};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
+
+/// Maximum run time of a shell script. It starts many programs in a row, and on a busy machine, each of them waits for
+/// a processor.
+const SCRIPT_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Runs a bash script on a virtual host, where all ports are free, with `serf` in the search path.
 fn run_script(hosts: &Hosts, folder: &Path, text: &str) -> CommandOutput {
     let path = format!("{}:{}", serf().parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut command = hosts.command("bash", 1);
     command.args(["-c", text]).env("PATH", path).current_dir(folder);
-    run_command(command, Duration::from_secs(120))
+    run_command(command, SCRIPT_DEADLINE)
 }
 
 #[test]
@@ -233,10 +239,9 @@ fn installation_from_source_contains_all_files() {
     let scratch = Scratch::new("install");
     let root = scratch.path().display();
     let programs = serf().parent().unwrap().display().to_string();
-    let install = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/install");
-    let root_flag = format!("--root={root}");
-    let flags = [&root_flag, "--services=systemd", "--from", &programs];
-    run(&install, flags).expect_success();
+    let mut install = command(&Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/install"));
+    install.args([&format!("--root={root}"), "--services=systemd", "--from", &programs]);
+    run_command(install, SCRIPT_DEADLINE).expect_success();
     let files = [
         "usr/local/bin/serf",
         "usr/local/bin/serf-ctl",
@@ -267,7 +272,7 @@ fn scripts_refuse_other_systems_at_once() {
             "chmod +x {uname}; PATH={path}:$PATH '{}/scripts/{script}' absent",
             env!("CARGO_MANIFEST_DIR")
         );
-        let printed = crate::harness::run(Path::new("/bin/sh"), ["-c", &line]).expect_failure();
+        let printed = run(Path::new("/bin/sh"), ["-c", &line]).expect_failure();
         assert!(printed.contains("needs Linux"), "{printed}");
     }
 }
