@@ -143,7 +143,7 @@ pub struct Scripts {
 
 impl Scripts {
     /// Creates the state with no scripts configured. `handler_timeout` is the maximum run time of event handlers. If it
-    /// is `None`, a query handler may run until the query's deadline, and other handlers have no limit.
+    /// is `None`, they have no limit.
     pub fn new(handler_timeout: Option<Duration>, host: HostFacts) -> Scripts {
         Scripts {
             handlers: HandlerQueues::new(handler_timeout),

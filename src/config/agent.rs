@@ -179,8 +179,7 @@ agent_config! {
         checks: Vec<Check> = read_checks(raw, &tags)?;
         /// Elections in which this member takes part.
         leader: Vec<ElectionConfig> = read_elections(raw, &tags, &checks)?;
-        /// Maximum run time of a script. If it is not set, scripts for queries may run until the deadline of the query,
-        /// and other scripts have no limit.
+        /// Maximum run time of an event handler. If it is not set, handlers have no limit.
         handler_timeout: Option<Duration>;
         /// Maximum encoded size of an outgoing query, in bytes.
         query_size_limit: usize;

@@ -126,8 +126,8 @@ const WAKER: Token = Token(SIGCHLD_TOKEN.0 + 1);
 const ALL_HANDLERS: usize = 0;
 
 pub(crate) struct ExecutorSettings {
-    /// Maximum run time of an event handler, after which its process group is terminated. With `None` or zero, query
-    /// handlers may run until the deadline of the query, and other handlers have no limit.
+    /// Maximum run time of an event handler, after which its process group is terminated. With `None` or zero,
+    /// handlers have no limit.
     pub(crate) timeout: Option<Duration>,
     /// Maximum size of a query response, in bytes. The agent keeps this much of a script's output, or
     /// [`output::MAX_OUTPUT`] bytes if that is more.

@@ -84,11 +84,6 @@ impl Launch {
     pub(super) fn new(id: ScriptId, command: Text, deadline: Moment) -> Launch {
         Launch { id, command, deadline, event: None, job: None, held_until: None }
     }
-
-    /// Returns whether the time limit of the script is the deadline of its query.
-    pub(crate) fn ends_with_query(&self) -> bool {
-        matches!(self.event.as_deref(), Some(Event::Query(query)) if query.deadline == self.deadline)
-    }
 }
 
 /// Request to run an HTTP or TCP health check once. Its result and any interruption are handled as for a check script.

@@ -13,8 +13,6 @@ pub(super) const SLOW_LAUNCH: &str = "its launch takes too long; the disk may be
 /// Effect of a slow launch on the time limit of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TimeLimit {
-    /// The time limit is the deadline of a query, so a slow launch leaves less time for the script.
-    Shared,
     /// The time limit applies twice: once to creating the process, and once to running the script.
     Separate,
     /// The time limit applies only to running the script. Creating the process may take any time, because giving up
@@ -25,7 +23,6 @@ enum TimeLimit {
 impl TimeLimit {
     fn for_launch(launch: &Launch) -> TimeLimit {
         match launch.id {
-            ScriptId::Handler(_) if launch.ends_with_query() => TimeLimit::Shared,
             ScriptId::Job(..) | ScriptId::Check(_) | ScriptId::Election(_, ElectionScript::Start) => {
                 TimeLimit::Separate
             }
@@ -40,7 +37,6 @@ struct PendingLaunch<T> {
     command: Text,
     handle: T,
     began: Moment,
-    time_limit: TimeLimit,
     /// Time at which the launch times out.
     deadline: Moment,
     is_abandoned: bool,
@@ -59,10 +55,8 @@ pub enum LaunchOutcome<P> {
     /// The process runs. Call `Scripts::confirm_launch`.
     Started {
         process: P,
-        /// Time that the launch has taken.
+        /// Time that the launch has taken. Add it to [`Launch::deadline`].
         took: Duration,
-        /// Time to add to [`Launch::deadline`].
-        extension: Duration,
     },
     /// The launch has failed or timed out. Call `Scripts::fail_start`.
     Failed(StartError),
@@ -98,7 +92,6 @@ impl<T> Launches<T> {
             command: launch.command.clone(),
             handle: begin()?,
             began: now,
-            time_limit,
             deadline: if time_limit == TimeLimit::OnlyForScript { Moment::NEVER } else { launch.deadline },
             is_abandoned: false,
         });
@@ -153,11 +146,7 @@ impl<T> PendingLaunch<T> {
     fn judge<P>(&mut self, result: Option<Result<P, StartError>>, now: Moment) -> Option<LaunchOutcome<P>> {
         match result {
             _ if self.is_abandoned => result?.ok().map(LaunchOutcome::Unwanted),
-            Some(Ok(process)) => {
-                let took = now.since(self.began);
-                let extension = if self.time_limit == TimeLimit::Shared { Duration::ZERO } else { took };
-                Some(LaunchOutcome::Started { process, took, extension })
-            }
+            Some(Ok(process)) => Some(LaunchOutcome::Started { process, took: now.since(self.began) }),
             Some(Err(error)) => Some(LaunchOutcome::Failed(error)),
             None if now >= self.deadline => {
                 self.is_abandoned = true;

@@ -15,7 +15,7 @@ const PLACES: [&str; 10] =
 const WATCHES: &[&str] = &["members", "status"];
 
 /// Places whose time limit spares a program under `timeout`.
-const SPARING: &[&str] = &["query", "stop"];
+const SPARING: &[&str] = &["stop"];
 
 #[derive(Clone, Copy)]
 struct Habit {
@@ -116,7 +116,7 @@ fn common_habits_work_in_each_place() {
 
 /// The path keeps BusyBox from using its own `timeout`, which creates no group.
 #[test]
-fn program_under_timeout_outlasts_a_query_and_a_stop_with_each_shell() {
+fn program_under_timeout_outlasts_a_stop_with_each_shell() {
     let habits = [
         times_out(
             "echo $$ > shell; /usr/bin/timeout 600 app",
@@ -141,8 +141,9 @@ fn leader_repeats_its_start_after_a_stop_that_has_ended_late() {
 }
 
 #[test]
-fn handler_timeout_ends_a_program_under_timeout_also_in_a_query() {
-    check_table("dash", &["limited-query"], &[times_out("timeout 600 slow", "has_ended pid")]);
+fn handler_and_its_programs_outlast_the_timeout_of_a_query() {
+    let expected = "wait_until test -s pid; is_logged 'Total Responses: 0'; app_survives";
+    check_table("dash", &["plain-query"], &["app", "timeout 600 app; true"].map(|it| ends(it, expected)));
 }
 
 #[test]

@@ -165,7 +165,7 @@ fn hanging_handler_does_not_block_the_response_of_another() {
 fn query_without_responses_causes_no_warning() {
     let net = Network::claim();
     let names = ["n1", "n2", "n3"];
-    let handlers = ["query:late=sleep 300", "query:silent=true"];
+    let handlers = ["query:late=sleep 1", "query:silent=true"];
     let agents = net.cluster_with(names, |spec| with_handlers(spec, &handlers));
     wait_until(soon(), "the three agents agree", || {
         check_exact_members(&agents.each_ref(), &names.map(|name| (name, "alive")))
@@ -183,16 +183,9 @@ fn query_without_responses_causes_no_warning() {
             "the query ends as soon as all members have responded: {output}"
         );
     }
-    // The agent has to log that it terminated the handlers at the deadline, but no failed responses.
-    wait_until(soon(), "the handlers are terminated", || {
-        // On a busy machine, the query can end before a member has started its handler.
-        agents[0].ctl(&["query", "-no-ack", "-timeout=300ms", "late"]).expect_success();
-        match agents.iter().find(|agent| agent.log_count("still running after") == 0) {
-            None => Ok(()),
-            Some(agent) => Err(format!("the handler of {} is still running", agent.name())),
-        }
-    });
-    agents[0].ctl(&["query", "-timeout=30s", "silent"]).expect_success();
+    // The handlers finish the first query after its timeout, and only then begin the second.
+    agents[0].ctl(&["query", "-no-ack", "-timeout=300ms", "late"]).expect_success();
+    agents[0].ctl(&["query", "-timeout=30s", "late"]).expect_success();
     for agent in &agents {
         let warnings = agent.log_count("Failed to respond to a query");
         assert_eq!(warnings, 0, "{}:\n{}", agent.name(), agent.log());

@@ -122,13 +122,9 @@ impl World {
         let has_news = !reports.is_empty();
         for LaunchReport { id, outcome, .. } in reports {
             match outcome {
-                LaunchOutcome::Started { process, extension, .. } => {
-                    daemon.scripts.confirm_launch(&id, extension);
-                    self.run_launched(
-                        at,
-                        Launch { deadline: process.deadline + extension, ..process },
-                        daemon,
-                    );
+                LaunchOutcome::Started { process, took } => {
+                    daemon.scripts.confirm_launch(&id, took);
+                    self.run_launched(at, Launch { deadline: process.deadline + took, ..process }, daemon);
                 }
                 LaunchOutcome::Failed(error) => daemon.scripts.fail_start(&id, error, now),
                 LaunchOutcome::Unwanted(_) => self.tally.count("abandoned launches"),

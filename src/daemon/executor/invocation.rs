@@ -45,7 +45,6 @@ impl Invocation {
         let event = launch.event.as_deref();
         let keeper = context.job_files.and_then(|files| files.keeper_command(launch, context.now));
         let kind = match &launch.id {
-            ScriptId::Handler(_) if launch.ends_with_query() => Kind::Query,
             ScriptId::Handler(_) => Kind::Handler(event_type(event)),
             ScriptId::Job(..) if keeper.is_some() => Kind::Keeper,
             ScriptId::Job(..) => Kind::Job,

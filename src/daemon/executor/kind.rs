@@ -16,9 +16,6 @@ const MAX_KEEPER_OUTPUT: usize = 2 * MAX_JOB_OUTPUT;
 pub(super) enum Kind {
     /// Event handler, with the type of its event.
     Handler(&'static str),
-    /// Handler of an ordinary query (not `serf run`). Its time limit is the query's deadline instead of
-    /// `handler_timeout`.
-    Query,
     /// `serf run` script that the agent runs as its own child, because it cannot use a keeper process.
     Job,
     /// Keeper: a helper process that runs a `serf run` script on behalf of the agent, and prints the outcome.
@@ -52,8 +49,8 @@ pub(super) struct Rules {
     /// Whether programs that the script runs under the `timeout` command are also killed when the script exceeds its
     /// own time limit.
     ///
-    /// Query handlers and `stop` scripts get only a few seconds by default, and are never retried. If such a script
-    /// runs `timeout 60 ...`, the program is therefore left running for its full 60 seconds.
+    /// A `stop` script gets only a few seconds by default. If it runs `timeout 60 ...`, the program is therefore left
+    /// running for its full 60 seconds.
     pub(super) at_time_limit: TimeoutGroups,
     pub(super) if_hanging: IfHanging,
     pub(super) at_exit: AtExit,
@@ -152,7 +149,6 @@ impl Kind {
                 if_hanging: IfHanging::Wait,
                 at_exit: AtExit::DetachIfUnlimited,
             },
-            Kind::Query => Rules { at_time_limit: TimeoutGroups::Spared, ..Kind::Handler("query").rules() },
             Kind::Job => Rules {
                 output_limit: OutputLimit::Bytes(MAX_JOB_OUTPUT),
                 late_output: LateOutput::Discarded,

@@ -36,10 +36,10 @@ impl ExecutorActor {
         self.addresses.finish_disconnections();
         for LaunchReport { id, command, outcome } in self.running.poll_launches(now) {
             match outcome {
-                LaunchOutcome::Started { mut process, took, extension } => {
+                LaunchOutcome::Started { mut process, took } => {
                     self.warn_if_slow(&command, took, now);
-                    process.postpone(extension);
-                    self.scripts.confirm_launch(&id, extension);
+                    process.postpone(took);
+                    self.scripts.confirm_launch(&id, took);
                     self.running.add(id, process);
                 }
                 LaunchOutcome::Failed(error) => self.fail_launch(&id, &command, error, now),

@@ -326,15 +326,24 @@ fn script_that_ignores_sigterm_is_killed_with_its_children() {
     // Child processes inherit ignored signals.
     let script =
         "query=trap '' TERM; sleep 300 & echo $! > $DIR/child; echo $$ > $DIR/shell; wait; sleep 300";
-    let bench = Bench::start(&[script]);
-    // Without a configured timeout, the script is ended at the deadline of the query.
-    bench.send(query("x", bench.clock.now() + Duration::from_millis(500)));
+    let bench = Bench::start_with(&[script], Some(Duration::from_millis(500)));
+    bench.ask("x");
     let child = bench.pid("child");
     let shell = bench.pid("shell");
     assert_eq!(bench.next_response(), None);
     wait("both are gone", || !runs(child) && !runs(shell));
     bench.send(query("x", Moment::ZERO));
     assert_eq!(bench.next_response(), None);
+}
+
+#[test]
+fn handler_outlasts_the_deadline_of_its_query() {
+    let bench = Bench::start(&["query=until [ -e $DIR/go ]; do sleep 0.01; done; echo finished"]);
+    let deadline = bench.clock.now() + Duration::from_secs(2);
+    bench.send(query("x", deadline));
+    wait("the query is long over", || bench.clock.now() > deadline + Duration::from_millis(500));
+    fs::write(bench.file("go"), "").unwrap();
+    assert_eq!(bench.next_response(), payload("finished\n"));
 }
 
 #[test]

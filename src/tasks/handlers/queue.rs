@@ -199,7 +199,7 @@ impl Queue {
         now: Moment,
         actions: &mut Vec<Action>,
     ) {
-        let deadline = timeout.map_or(queued.deadline(), |timeout| now + timeout);
+        let deadline = timeout.map_or(Moment::NEVER, |timeout| now + timeout);
         let launch = Launch::new(ScriptId::Handler(self.id), self.script.script.clone(), deadline);
         actions.push(Action::Start(Launch { event: Some(Arc::clone(&queued.event)), ..launch }));
         if queued.is_member_event() {

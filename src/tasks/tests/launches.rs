@@ -17,7 +17,7 @@ fn begin(launches: &mut Launches<Handle>, id: &ScriptId, now: Moment) -> Result<
 
 fn poll(launches: &mut Launches<Handle>, second: u64) -> String {
     let describe = |report: LaunchReport<()>| match report.outcome {
-        LaunchOutcome::Started { extension, .. } => format!("started, {extension:?} more"),
+        LaunchOutcome::Started { took, .. } => format!("started, {took:?} more"),
         LaunchOutcome::Failed(error) => format!("{:?}", error.kind),
         LaunchOutcome::Unwanted(()) => "unwanted".into(),
     };
