@@ -19,6 +19,8 @@
 //! twice per second. The query reserves the handler for a few seconds, and the response (`Answer`) shows whether the
 //! target is healthy and votes in its elections.
 //!
+//! A member whose event handlers are still busy with a drain uses the same query for its notices to the drained target.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `rollout` | the caller's phases: when the next batch starts, and when the run stops |

@@ -9,7 +9,7 @@
 //! | `event_names`, `drop_log` | the log names the user events that are dropped, kept or restored |
 //! | `responses` | the output of the first handler that succeeds is the response to a query |
 //! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check |
-//! | `drains` | a job can take its host out of the tag of a check |
+//! | `drains` | a job can take its host out of the tag of a check, and waits for the handlers of other members |
 //! | `storage` | a drain is stored before it takes effect, and a write that has failed is repeated |
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
 //! | `endpoint` | instead of running a script, a check can test an [`Endpoint`] by HTTP or TCP |
@@ -225,8 +225,8 @@ impl Scripts {
 
     /// Queues the user events that were still waiting for a handler when the previous agent process exited. Call this
     /// after [`Scripts::configure`], and before the first new event.
-    pub fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
-        self.handlers.restore_user_events(events);
+    pub fn restore_user_events(&mut self, events: Vec<WaitingEvent>, now: Moment) {
+        self.handlers.restore_user_events(events, now);
     }
 
     /// Returns whether the script of an [`Action::Start`] may use `serf as-root`.
@@ -263,6 +263,7 @@ impl Scripts {
                     check.run_more_often(now);
                 }
             }
+            ScriptInput::Job(JobEvent::DrainNotice(sender)) => self.jobs.record_drain_notice(&sender, now),
             ScriptInput::Job(JobEvent::Logged(id)) => self.jobs.archive_logged_job(id, &mut self.actions),
             ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
@@ -345,7 +346,7 @@ impl Scripts {
     pub fn finish_execution(&mut self, id: &ScriptId, end: ExecutionEnd, now: Moment) {
         match id {
             ScriptId::Handler(queue) => {
-                self.handlers.finish_execution(*queue, end.outcome, &mut self.actions)
+                self.handlers.finish_execution(*queue, end.outcome, now, &mut self.actions)
             }
             ScriptId::Job(job, part) => {
                 if self.jobs.belongs_to_rollout(*job) {

@@ -362,7 +362,7 @@ impl ExecutorActor {
             if !self.sender.shared.has_member_started.load(Ordering::Acquire) {
                 return;
             }
-            self.scripts.restore_user_events(std::mem::take(&mut store.stored));
+            self.scripts.restore_user_events(std::mem::take(&mut store.stored), self.clock.now());
         }
         let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Acquire);
         if refused > 0 {

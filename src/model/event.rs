@@ -95,14 +95,19 @@ impl MemberEvent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEvents {
     pub kind: MemberEventKind,
+    /// The members, sorted by name.
     pub members: Vec<Member>,
 }
 
 impl MemberEvents {
-    /// Returns whether this is an update in which a rollout has taken any of the members out of service (see
+    pub fn contains(&self, name: &NodeName) -> bool {
+        self.members.binary_search_by(|member| member.name.cmp(name)).is_ok()
+    }
+
+    /// Returns the members that a rollout has taken out of service, if this is an update (see
     /// [`MemberEvent::is_drain`]).
-    pub fn has_drain(&self) -> bool {
-        self.kind == MemberEventKind::Update && self.members.iter().any(is_drained)
+    pub fn drained_members(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| self.kind == MemberEventKind::Update && is_drained(member))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::event::QueryEvent;
 use super::moment::Moment;
+use super::name::NodeName;
 use super::role::VoterState;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
@@ -128,6 +129,8 @@ pub enum JobEvent {
     Withdraw(JobId),
     /// Runs a health check more frequently for the next few seconds, because a rollout depends on its result.
     WatchCheck(Text),
+    /// Reports that the event handlers of this member have not finished with a drain of the local host.
+    DrainNotice(NodeName),
     /// Reports that the result of a job is final and in the log.
     Logged(JobId),
 }
@@ -146,12 +149,16 @@ pub enum JobUpdate {
     Stopping,
     /// Runs that currently keep this host out of service (drained).
     Drains(Vec<JobId>),
+    /// Members with whose drains the event handlers have not finished. Each of them gets a notice.
+    UnhandledDrains(Vec<NodeName>),
     /// Whether the last attempt to write the history has failed.
     HistoryUnwritten(bool),
     Recovered(RecoveredJob),
     /// The job has left the queue, and is taking its host out of service before the handlers start. The second field is
     /// the latest time at which the job will end.
     Draining(JobId, Moment),
+    /// The member whose handlers have not finished with the job's drain, or `None` if the job no longer depends on any.
+    BusyMember(JobId, Option<Text>),
     /// The handlers of the job have started, or the job has begun to wait for a health check with an extended deadline.
     /// The second field is the latest time at which the job will end.
     Started(JobId, Moment),

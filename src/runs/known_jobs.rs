@@ -65,6 +65,8 @@ struct KnownJob {
     /// Time until which the job keeps other rollouts of its handler from starting.
     claims_until: Moment,
     stage: JobStage,
+    /// See [`JobUpdate::BusyMember`].
+    busy_member: Option<Text>,
 }
 
 impl KnownJob {
@@ -119,11 +121,20 @@ impl KnownJob {
             JobOrigin::ThisProcess => None,
             JobOrigin::EarlierProcess { .. } => process,
         };
+        let busy_member = self.busy_member.clone();
         let state = match &self.stage {
-            JobStage::Ended { outcome, delivery } => {
-                JobState::Ended { outcome: outcome.clone(), delivery: *delivery, time_left, successor }
-            }
-            stage => JobState::Running { has_started: Some(matches!(stage, JobStage::Started)), time_left },
+            JobStage::Ended { outcome, delivery } => JobState::Ended {
+                outcome: outcome.clone(),
+                delivery: *delivery,
+                time_left,
+                successor,
+                busy_member,
+            },
+            stage => JobState::Running {
+                has_started: Some(matches!(stage, JobStage::Started)),
+                time_left,
+                busy_member,
+            },
         };
         let payload = state.encode();
         let mut stream_deadline = None;
@@ -131,7 +142,7 @@ impl KnownJob {
         if let JobStage::Ended { outcome, delivery } = &mut self.stage
             && payload.len() > MAX_DATAGRAM_STATE
         {
-            substitute = Some(encode_end_of_output(outcome, time_left, successor));
+            substitute = Some(encode_end_of_output(outcome, time_left, successor, self.busy_member.as_ref()));
             outcome.output = Vec::new();
             *delivery = OutputDelivery::Follows;
             stream_deadline = Some(self.deadline.max(now) + OUTPUT_GRACE);
@@ -142,12 +153,19 @@ impl KnownJob {
 
 /// Encodes a fallback response for the case that the output cannot be sent over TCP. The response contains as much of
 /// the tail of the output as fits into a datagram.
-fn encode_end_of_output(outcome: &JobOutcome, time_left: Duration, successor: Option<u64>) -> Vec<u8> {
+fn encode_end_of_output(
+    outcome: &JobOutcome,
+    time_left: Duration,
+    successor: Option<u64>,
+    busy_member: Option<&Text>,
+) -> Vec<u8> {
     let encode = |length: usize| {
         let output =
             outcome.output.get(outcome.output.len().saturating_sub(length)..).unwrap_or_default().to_vec();
         let outcome = JobOutcome { output, is_truncated: true, message: outcome.message.clone(), ..*outcome };
-        JobState::Ended { outcome, delivery: OutputDelivery::Blocked, time_left, successor }.encode()
+        let busy_member = busy_member.cloned();
+        JobState::Ended { outcome, delivery: OutputDelivery::Blocked, time_left, successor, busy_member }
+            .encode()
     };
     let excess = encode(MAX_DATAGRAM_STATE).len().saturating_sub(MAX_DATAGRAM_STATE);
     encode(outcome.output.len().min(MAX_DATAGRAM_STATE).saturating_sub(excess))
@@ -221,6 +239,12 @@ impl Jobs {
         let is_ending = is_leaving || self.is_stopping;
         let state = match RunMessage::decode(&query.payload) {
             None => None,
+            Some(RunMessage::DrainNotice) => {
+                if self.jobs.iter().any(|job| matches!(job.stage, JobStage::Waiting)) {
+                    out.events.push(JobEvent::DrainNotice(query.source.node.clone()));
+                }
+                None
+            }
             // A member that is leaving or stopping does not respond, so that the caller does not count it as healthy or
             // as rebooted.
             Some(RunMessage::TicketRequest) if is_ending => None,
@@ -383,6 +407,7 @@ impl Jobs {
             deadline,
             claims_until: if options.is_rollout { Moment::NEVER } else { Moment::ZERO },
             stage: JobStage::Waiting,
+            busy_member: None,
         };
         let user = user.map(|user| format!(" for the user '{user:.64}'")).unwrap_or_default();
         log::info!(target: "agent", "{} ({}) begins{user}, with the text {:?}", job.label(), query.source.addr, decode_utf8_lossy(&payload));
@@ -455,7 +480,12 @@ impl Jobs {
             JobUpdate::Checks(checks) => self.own.update_checks(checks),
             JobUpdate::VoterStates(voter_states) => self.own.update_voter_states(voter_states, now),
             JobUpdate::Stopping => self.is_stopping = true,
-            JobUpdate::Drains(_) | JobUpdate::HistoryUnwritten(_) => {}
+            JobUpdate::Drains(_) | JobUpdate::UnhandledDrains(_) | JobUpdate::HistoryUnwritten(_) => {}
+            JobUpdate::BusyMember(id, member) => {
+                if let Some(job) = self.jobs.iter_mut().find(|job| job.id == id) {
+                    job.busy_member = member;
+                }
+            }
             JobUpdate::Recovered(job) => {
                 out.notes.push(JobNote::Recovered(job.record.id));
                 self.jobs.push_back(KnownJob::recovered(job));

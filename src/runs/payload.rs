@@ -15,6 +15,7 @@ const ENDED: u8 = 67;
 const RESTARTED: u8 = 68;
 const EXPIRED: u8 = 69;
 const ANSWER: u8 = 70;
+const DRAIN_NOTICE: u8 = 71;
 
 // Bits of the field `Flags` in a request. Release 1.1.0 neither sends nor reads this field.
 const HAS_FLAGS: u8 = 1;
@@ -26,6 +27,9 @@ const HAS_DEFAULT_TIMEOUT: u8 = 16;
 /// Maximum size of the message text in a job's outcome, in bytes. The limit ensures that a response without the job's
 /// output fits into a datagram.
 const MAX_MESSAGE_BYTES: usize = 320;
+
+/// Maximum size of the name of a busy member in the state of a job, in bytes. It counts towards [`MAX_MESSAGE_BYTES`].
+const MAX_BUSY_NAME_BYTES: usize = 128;
 
 /// Error for a type byte, a purpose or a result that this release does not define.
 pub(super) const UNKNOWN_VALUE: DecodeError = DecodeError::UnexpectedType("known value");
@@ -54,6 +58,8 @@ pub enum RunMessage {
     TicketRequest,
     Job(JobRequest),
     Question(Question),
+    /// Tells a drained member that the sender's event handlers have not finished with the drain. It gets no response.
+    DrainNotice,
 }
 
 /// Work that a job does.
@@ -165,6 +171,8 @@ pub enum JobState {
         has_started: Option<bool>,
         /// Time until the job's deadline. The target extends the deadline if the job had to wait before it could start.
         time_left: Duration,
+        /// Member whose handlers have not finished with the drain. The script waits for them, unless it has started.
+        busy_member: Option<Text>,
     },
     Ended {
         outcome: JobOutcome,
@@ -172,6 +180,8 @@ pub enum JobState {
         time_left: Duration,
         /// Id of the responding agent process. Set only if the job was started by an earlier process, before a restart.
         successor: Option<u64>,
+        /// Member whose handlers had not finished with the drain when the script started.
+        busy_member: Option<Text>,
     },
     /// The agent has restarted since it issued the ticket, and has no record of the job.
     Restarted,
@@ -361,6 +371,7 @@ impl RunMessage {
                 ],
             ),
             RunMessage::Job(request) => request.encode(),
+            RunMessage::DrainNotice => encode(DRAIN_NOTICE, &[]),
         }
     }
 
@@ -368,6 +379,9 @@ impl RunMessage {
     pub fn decode(bytes: &[u8]) -> Option<RunMessage> {
         if bytes.is_empty() {
             return Some(RunMessage::TicketRequest);
+        }
+        if bytes.first() == Some(&DRAIN_NOTICE) {
+            return Some(RunMessage::DrainNotice);
         }
         let message = read_payload(REQUEST, bytes, |r| {
             let name = r.field("Name").read_bytes()?.into();
@@ -461,6 +475,7 @@ impl JobState {
             delivery: OutputDelivery::Included,
             time_left: Duration::ZERO,
             successor: None,
+            busy_member: None,
         }
     }
 
@@ -475,24 +490,35 @@ impl JobState {
                     ("Boot", number(host.and_then(|host| host.boot))),
                 ],
             ),
-            JobState::Running { has_started, time_left } => {
-                encode(RUNNING, &[("Started", number(*has_started)), ("Left", duration(*time_left))])
-            }
-            JobState::Ended { outcome, delivery, time_left, successor } => encode(
-                ENDED,
+            JobState::Running { has_started, time_left, busy_member } => encode(
+                RUNNING,
                 &[
-                    ("Result", Value::Bytes(outcome.result.as_str().as_bytes())),
-                    ("Status", number(outcome.exit_status)),
-                    ("Signal", number(outcome.signal)),
-                    ("Message", Value::Bytes(truncate_bytes(outcome.message.as_bytes(), MAX_MESSAGE_BYTES))),
-                    ("Output", Value::Bytes(&outcome.output)),
-                    ("Cut", Value::Switch(outcome.is_truncated)),
-                    ("Follows", Value::Switch(*delivery == OutputDelivery::Follows)),
-                    ("Blocked", Value::Switch(*delivery == OutputDelivery::Blocked)),
+                    ("Started", number(*has_started)),
                     ("Left", duration(*time_left)),
-                    ("Process", number(*successor)),
+                    ("Busy", Value::Bytes(shorten_name(busy_member))),
                 ],
             ),
+            JobState::Ended { outcome, delivery, time_left, successor, busy_member } => {
+                let busy_member = shorten_name(busy_member);
+                let message =
+                    truncate_bytes(outcome.message.as_bytes(), MAX_MESSAGE_BYTES - busy_member.len());
+                encode(
+                    ENDED,
+                    &[
+                        ("Result", Value::Bytes(outcome.result.as_str().as_bytes())),
+                        ("Status", number(outcome.exit_status)),
+                        ("Signal", number(outcome.signal)),
+                        ("Message", Value::Bytes(message)),
+                        ("Output", Value::Bytes(&outcome.output)),
+                        ("Cut", Value::Switch(outcome.is_truncated)),
+                        ("Follows", Value::Switch(*delivery == OutputDelivery::Follows)),
+                        ("Blocked", Value::Switch(*delivery == OutputDelivery::Blocked)),
+                        ("Left", duration(*time_left)),
+                        ("Process", number(*successor)),
+                        ("Busy", Value::Bytes(busy_member)),
+                    ],
+                )
+            }
             JobState::Restarted => encode(RESTARTED, &[]),
             JobState::Expired => encode(EXPIRED, &[]),
             JobState::Answer(answer) => answer.encode(),
@@ -504,6 +530,7 @@ impl JobState {
         let kind = *bytes.first()?;
         let state = read_payload(kind, bytes, |r| {
             let time_left = read_duration(r, "Left")?;
+            let busy_member = read_name(r, "Busy")?.map(|name| shorten_name(&Some(name)).into());
             Ok(match kind {
                 READY => {
                     let boot = read_optional(r, "Boot")?;
@@ -513,12 +540,15 @@ impl JobState {
                         host: read_flag(r, "Keeps")?.map(|keeps_jobs| HostFacts { boot, keeps_jobs }),
                     }
                 }
-                RUNNING => JobState::Running { has_started: read_flag(r, "Started")?, time_left },
+                RUNNING => {
+                    JobState::Running { has_started: read_flag(r, "Started")?, time_left, busy_member }
+                }
                 ENDED => JobState::Ended {
                     outcome: read_outcome(r)?,
                     delivery: read_delivery(r)?,
                     time_left,
                     successor: read_optional(r, "Process")?,
+                    busy_member,
                 },
                 RESTARTED => JobState::Restarted,
                 EXPIRED => JobState::Expired,
@@ -549,6 +579,10 @@ fn read_outcome(r: &Record) -> Result<JobOutcome, DecodeError> {
         output: truncate_bytes(r.field("Output").read_bytes()?, MAX_JOB_OUTPUT).to_vec(),
         is_truncated: r.field("Cut").read_bool()?,
     })
+}
+
+fn shorten_name(name: &Option<Text>) -> &[u8] {
+    truncate_bytes(name.as_ref().map_or(&[], Text::as_bytes), MAX_BUSY_NAME_BYTES)
 }
 
 fn truncate_bytes(bytes: &[u8], count: usize) -> &[u8] {

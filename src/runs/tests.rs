@@ -122,7 +122,7 @@ fn ready(process: u64, boot: u64) -> JobState {
 }
 
 fn running(has_started: bool) -> JobState {
-    JobState::Running { has_started: Some(has_started), time_left: S(60) }
+    JobState::Running { has_started: Some(has_started), time_left: S(60), busy_member: None }
 }
 
 fn killed_by(signal: u8) -> JobState {
@@ -161,7 +161,13 @@ fn restart_before_the_end_of_the_script_counts_only_if_the_host_stays_up() {
     caller.respond(
         "a",
         Subject::Script,
-        JobState::Ended { outcome, delivery: OutputDelivery::Included, time_left, successor: Some(2) },
+        JobState::Ended {
+            outcome,
+            delivery: OutputDelivery::Included,
+            time_left,
+            successor: Some(2),
+            busy_member: None,
+        },
     );
     caller.wait(S(9));
     caller.respond("a", Subject::Reboot, ready(2, 1));
@@ -401,6 +407,7 @@ fn resumed_turn_asks_for_the_outcome_without_a_valid_ticket() {
         delivery: OutputDelivery::Included,
         time_left: Duration::ZERO,
         successor,
+        busy_member: None,
     };
     for (reboot, state, expected) in [
         (false, ended_in(Some(2)), "me: ok"),

@@ -160,6 +160,10 @@ pub(super) struct Turn {
     /// Extra time that the target has added to the default timeout, because its health check must pass several times in
     /// a row (setting `successes`).
     check_extension: Option<Duration>,
+    /// Member for whose handlers the target waits before it starts the script.
+    awaited_member: Option<Text>,
+    /// Member whose handlers had not finished with the drain when the script started.
+    overtaken_member: Option<Text>,
     /// Notes about earlier steps, for example that the script's output was lost. They are added to the final result.
     notes: Vec<Text>,
 }
@@ -183,6 +187,8 @@ impl Turn {
             is_second_attempt: false,
             seen_up: now,
             check_extension: None,
+            awaited_member: None,
+            overtaken_member: None,
             notes: Vec::new(),
         }
     }
@@ -325,6 +331,9 @@ impl Turn {
             _ if !ctx.row.is_some_and(Row::is_active) => Some(Wait::Restart),
             Step::CheckTicket | Step::Check(_) => Some(Wait::Check),
             Step::Votes { .. } => ctx.target?.wait.clone(),
+            Step::Script(_) if self.has_started != Some(true) => {
+                self.awaited_member.clone().map(Wait::Handlers)
+            }
             Step::Plain(_) | Step::ScriptTicket | Step::Script(_) | Step::Resumed => None,
         }
     }
@@ -390,7 +399,12 @@ impl Turn {
                     self.step = Step::Script(self.accept_ticket(process, issued, host, ctx.now));
                 }
             }
-            JobState::Running { has_started, time_left } => {
+            JobState::Running { has_started, time_left, busy_member } => {
+                if has_started == Some(true) {
+                    self.overtaken_member = busy_member;
+                } else {
+                    self.awaited_member = busy_member;
+                }
                 self.has_started = self.has_started.max(has_started);
                 self.running_at = ctx.now;
                 self.extend_deadline(time_left, ctx);
@@ -404,7 +418,8 @@ impl Turn {
             {
                 self.step = Step::NextAgent { refusal: outcome };
             }
-            JobState::Ended { mut outcome, delivery, time_left, successor } => {
+            JobState::Ended { mut outcome, delivery, time_left, successor, busy_member } => {
+                self.overtaken_member = self.overtaken_member.take().or(busy_member);
                 self.extend_deadline(time_left, ctx);
                 self.output_due = (delivery != OutputDelivery::Included)
                     .then(|| self.deadline.clamp(ctx.now, ctx.now + MAX_OUTPUT_DELAY) + OUTPUT_GRACE);
@@ -468,7 +483,7 @@ impl Turn {
             {
                 self.step = Step::Check(self.accept_ticket(process, issued, host, ctx.now));
             }
-            JobState::Running { has_started: Some(true), time_left }
+            JobState::Running { has_started: Some(true), time_left, .. }
                 if ctx.params.has_default_timeout && self.check_extension.is_none() =>
             {
                 let extension = (ctx.now + time_left).since(self.deadline).min(MAX_TIMEOUT);
@@ -578,7 +593,12 @@ impl Turn {
         if self.output_due.is_some() {
             return None;
         }
-        let notes = self.notes.iter().chain([&outcome.message]).map(Text::as_bytes);
+        let busy_note = self.overtaken_member.as_ref().map(|member| {
+            Text::from(format!(
+                "the handlers of '{member}' took too long with the drain; run 'serf status' there"
+            ))
+        });
+        let notes = busy_note.iter().chain(&self.notes).chain([&outcome.message]).map(Text::as_bytes);
         let notes: Vec<&[u8]> = notes.filter(|note| !note.is_empty()).collect();
         Some(JobOutcome { message: notes.join(&b"; "[..]).into(), ..outcome.clone() })
     }

@@ -13,6 +13,8 @@ pub(super) enum Wait {
     /// The target's agent has to restart, or to come back after it has stopped.
     Restart,
     Check,
+    /// The event handlers of this member have to finish with the drain of the target.
+    Handlers(Text),
     /// The target has to vote in this election.
     Vote(Text),
     /// Another member has to be ready to replace the target as the leader of this election.
@@ -28,6 +30,9 @@ impl Wait {
                     "waiting for check '{}' to pass on '{name}'",
                     params.check.clone().unwrap_or_default()
                 )
+            }
+            Wait::Handlers(member) => {
+                format!("waiting for the handlers of '{member}' to finish with the drain of '{name}'")
             }
             Wait::Vote(election) => format!("waiting for '{name}' to vote in election '{election}'"),
             Wait::Successor(election) => {

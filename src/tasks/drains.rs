@@ -2,7 +2,10 @@
 //! check to `drained`. The drain ends when its job has succeeded and the check passes. If the job fails, the host stays
 //! drained until a later job succeeds or an operator ends the drain.
 
-use crate::model::{JobId, Moment, Text};
+mod delay;
+
+use crate::model::{JobId, Moment, NodeName, Text};
+pub(super) use delay::{DrainDelay, MAX_EXTRA_DELAY};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,6 +54,8 @@ pub(super) struct DrainRequest {
     pub(super) check: Text,
     /// Time between the announcement of the drain and the start of the script.
     pub(super) time: Duration,
+    /// Time that the job can spare for members whose handlers are slow with the drain.
+    pub(super) spare_time: Duration,
 }
 
 /// Progress of the drain of a job whose script has not started.
@@ -70,8 +75,8 @@ pub(super) enum DrainProgress {
 #[derive(Debug)]
 struct Preparation {
     request: DrainRequest,
-    /// Time at which the script may start. `None` until the drain has been published.
-    until: Option<Moment>,
+    /// Delay before the script. `None` until the drain has been published.
+    delay: Option<DrainDelay>,
     /// Drain of an earlier job, which applies again if this job is withdrawn.
     previous: Option<Drain>,
 }
@@ -119,7 +124,7 @@ impl Drains {
     /// has been written to disk. If the write fails, the job is refused, and the host stays in service throughout.
     pub(super) fn is_in_effect(&self, check: &Text) -> bool {
         let is_new =
-            |it: &Preparation| it.request.check == *check && it.until.is_none() && it.previous.is_none();
+            |it: &Preparation| it.request.check == *check && it.delay.is_none() && it.previous.is_none();
         self.current.contains_key(check) && !self.preparations.iter().any(is_new)
     }
 
@@ -144,7 +149,7 @@ impl Drains {
         if !self.current.contains_key(&preparation.request.check) {
             return DrainProgress::CheckRemoved;
         }
-        preparation.until.map_or(DrainProgress::Unpublished, DrainProgress::Until)
+        preparation.delay.as_ref().map_or(DrainProgress::Unpublished, |it| DrainProgress::Until(it.end()))
     }
 
     /// Returns the time at which `job` succeeded, if the job has drained `check` and has succeeded in the current
@@ -163,16 +168,32 @@ impl Drains {
             check_time: None,
         };
         let previous = self.current.insert(request.check.clone(), drain);
-        self.preparations.push(Preparation { request, until: None, previous });
+        self.preparations.push(Preparation { request, delay: None, previous });
     }
 
     /// Starts the drain delay, which precedes the script, for each new drain in `published`. These are the drains that
     /// the agent has stored and announced.
     pub(super) fn confirm_published(&mut self, published: &DrainMap, now: Moment) {
-        for Preparation { request, until, .. } in &mut self.preparations {
-            if until.is_none() && published.values().any(|drain| drain.job == request.job) {
-                *until = Some(now + request.time);
+        for Preparation { request, delay, .. } in &mut self.preparations {
+            if delay.is_none() && published.values().any(|drain| drain.job == request.job) {
+                *delay = Some(DrainDelay::begin(request.time, request.spare_time, now));
             }
+        }
+    }
+
+    /// Returns the delay of a job whose drain is published, and whose script has not started.
+    pub(super) fn delay(&self, job: JobId) -> Option<&DrainDelay> {
+        self.preparations.iter().find(|it| it.request.job == job)?.delay.as_ref()
+    }
+
+    pub(super) fn delay_mut(&mut self, job: JobId) -> Option<&mut DrainDelay> {
+        self.preparations.iter_mut().find(|it| it.request.job == job)?.delay.as_mut()
+    }
+
+    /// Records that the handlers of `sender` are still busy with a drain of this host.
+    pub(super) fn record_notice(&mut self, sender: &NodeName, now: Moment) {
+        for delay in self.preparations.iter_mut().filter_map(|it| it.delay.as_mut()) {
+            delay.record_notice(sender, now);
         }
     }
 
@@ -324,7 +345,7 @@ mod tests {
 
     /// Returns a request to drain the check `web` for five seconds, for a job of the handler `deploy`.
     fn request(job: JobId) -> DrainRequest {
-        DrainRequest { job, handler: "deploy".into(), check: web(), time: S(5) }
+        DrainRequest { job, handler: "deploy".into(), check: web(), time: S(5), spare_time: S(60) }
     }
 
     /// Returns the drains after the job `FIRST` has drained `web`, and has started its script.

@@ -1,7 +1,9 @@
 //! Runs the event handlers. Each handler has its own queue (module `queue`). The module `turns` decides when a handler
 //! has to wait for another handler.
 
+mod drain_notices;
 mod queue;
+mod stopwatch;
 mod turns;
 
 use super::drop_log::{DropLog, DropReason};
@@ -13,6 +15,7 @@ use super::responses::Responses;
 use crate::messaging::event_filter::any_matches;
 use crate::model::{Event, EventProgress, JobOutcome, JobResult, Moment, Protection, Text, WaitingEvent};
 use crate::telemetry::{RateLimit, counters};
+use drain_notices::DrainNotices;
 use log::Level;
 #[cfg(any(test, feature = "internals"))]
 pub use queue::MAX_QUEUED_BYTES;
@@ -37,6 +40,7 @@ pub(super) struct HandlerQueues {
     /// Queues in the order of the configuration, followed by those of removed handlers whose scripts still run.
     queues: Vec<Queue>,
     pub(super) turns: Turns,
+    drain_notices: DrainNotices,
     responses: Responses,
     unreported: UnreportedEvents,
     /// Reports that were not yet passed to the snapshot when the agent began to stop. They are saved here because
@@ -64,6 +68,7 @@ impl HandlerQueues {
         HandlerQueues {
             queues: Vec::new(),
             turns: Turns::default(),
+            drain_notices: DrainNotices::default(),
             responses: Responses::default(),
             unreported: UnreportedEvents::default(),
             early_reports: Vec::new(),
@@ -132,7 +137,7 @@ impl HandlerQueues {
 
     /// Queues the user events that the previous process left in the snapshot. Each event is queued only for the
     /// handlers that had not started for it.
-    pub(super) fn restore_user_events(&mut self, events: Vec<WaitingEvent>) {
+    pub(super) fn restore_user_events(&mut self, events: Vec<WaitingEvent>, now: Moment) {
         let mut restored = EventNames::default();
         let mut orphaned = EventNames::default();
         for WaitingEvent { event, handlers, protection } in events {
@@ -141,13 +146,12 @@ impl HandlerQueues {
                 self.last_unprotected = self.last_unprotected.max(position);
             }
             let event = Arc::new(Event::User(event));
-            let queued = QueuedEvent { position, event: Arc::clone(&event), drained_at: None };
             for key in handlers {
                 if let Some(queue) =
                     self.queues.iter_mut().find(|queue| queue.key == key && !queue.is_removed)
                 {
                     self.dropped +=
-                        queue.push(queued.clone(), &mut self.unreported, &mut self.drop_log).len();
+                        queue.push(position, &event, now, &mut self.unreported, &mut self.drop_log).len();
                     restored.add(position, &event);
                 } else {
                     self.dropped += 1;
@@ -183,7 +187,8 @@ impl HandlerQueues {
     pub(super) fn take_progress(&mut self, now: Moment) -> Vec<EventProgress> {
         let mut reports = std::mem::take(&mut self.early_reports);
         let handlers_at = |position| {
-            self.queues.iter().filter(|queue| queue.contains(position)).map(|queue| queue.key).collect()
+            let waiting = self.queues.iter().filter(|queue| queue.unstarted_event(position).is_some());
+            waiting.map(|queue| queue.key).collect()
         };
         let protection = |position| protection_at(position, self.last_unprotected);
         while now >= self.next_report_time()
@@ -224,6 +229,7 @@ impl HandlerQueues {
     pub(super) fn enqueue_event(&mut self, event: &Arc<Event>, now: Moment, actions: &mut Vec<Action>) {
         let position = self.next_position();
         self.unreported.record_queued(position, event);
+        self.drain_notices.record_event(position, event, now);
         let is_valid = self.check_name(event, now);
         let matches =
             |queue: &Queue| is_valid && !queue.is_removed && any_matches(&queue.script.filters, event);
@@ -236,9 +242,8 @@ impl HandlerQueues {
                 self.queues.iter().filter(|queue| matches(queue)).map(|queue| queue.id).collect();
             self.responses.begin_collecting(position, query, &queues, now, actions);
         }
-        let queued = QueuedEvent::new(position, event, now);
         for queue in self.queues.iter_mut().filter(|queue| matches(queue)) {
-            let dropped = queue.push(queued.clone(), &mut self.unreported, &mut self.drop_log);
+            let dropped = queue.push(position, event, now, &mut self.unreported, &mut self.drop_log);
             self.dropped += dropped.len();
             dropped.iter().for_each(|position| self.responses.record(*position, queue.id, None, actions));
             if !dropped.is_empty()
@@ -303,28 +308,39 @@ impl HandlerQueues {
         now: Moment,
         actions: &mut Vec<Action>,
     ) {
+        // Departures get the first chance. An update that started before them would hold them up again.
         for index in 0..self.queues.len() {
-            let first_job = first_job(&self.queues[index].script);
-            if let Activity::AwaitingRetry(retry_at) = self.queues[index].activity {
-                // The first event can block the queue indefinitely, so also remove the expired queries behind it.
-                while let Some(query) = self.queues[index].remove_late_query(now) {
-                    self.drop_late_query(index, &query, now, actions);
-                }
-                if now >= retry_at {
-                    self.queues[index].activity = Activity::Idle;
-                }
+            if self.queues[index].next_member_events().is_some_and(|events| events.kind.is_departure()) {
+                self.start_if_due(index, first_job(&self.queues[index].script), now, actions);
             }
-            while let Some(queued) = self.take_due_event(index, first_job, now) {
-                if queued.deadline() <= now {
-                    self.drop_late_query(index, &queued, now, actions);
-                } else {
-                    self.queues[index].launch(queued, self.timeout, now, actions);
-                }
-            }
-            self.queues[index].update_busy_time(first_job, now);
+        }
+        for index in 0..self.queues.len() {
+            self.start_if_due(index, first_job(&self.queues[index].script), now, actions);
         }
         self.turns.plan_release(&self.queues, now);
+        self.drain_notices.tick(&self.queues, now, actions);
         self.responses.tick(now, actions);
+    }
+
+    /// Starts the handler at `index`, if it may run its next event now.
+    fn start_if_due(&mut self, index: usize, first_job: u64, now: Moment, actions: &mut Vec<Action>) {
+        if let Activity::AwaitingRetry(retry_at) = self.queues[index].activity {
+            // The first event can block the queue indefinitely, so also remove the expired queries behind it.
+            while let Some(query) = self.queues[index].remove_late_query(now) {
+                self.drop_late_query(index, &query, now, actions);
+            }
+            if now >= retry_at {
+                self.queues[index].activity = Activity::Idle;
+            }
+        }
+        while let Some(queued) = self.take_due_event(index, first_job, now) {
+            if queued.deadline() <= now {
+                self.drop_late_query(index, &queued, now, actions);
+            } else {
+                self.queues[index].launch(queued, self.timeout, now, actions);
+            }
+        }
+        self.queues[index].update_occupation(first_job, now);
     }
 
     /// Removes and returns the next event for the handler at `index`, if the handler may start now.
@@ -367,12 +383,14 @@ impl HandlerQueues {
         if !self.early_reports.is_empty() {
             return Moment::ZERO;
         }
-        let earliest =
-            self.responses.next_deadline().min(self.drop_log.next_deadline()).min(self.next_report_time());
-        self.queues
-            .iter()
-            .map(Queue::next_deadline)
-            .fold(earliest.min(self.turns.next_release()), Moment::min)
+        let deadlines = [
+            self.responses.next_deadline(),
+            self.drop_log.next_deadline(),
+            self.next_report_time(),
+            self.turns.next_release(),
+            self.drain_notices.next_deadline(),
+        ];
+        self.queues.iter().map(Queue::next_deadline).chain(deadlines).fold(Moment::NEVER, Moment::min)
     }
 
     /// Records that the process of a handler has started. Its event is then reported to the snapshot as dequeued.
@@ -396,7 +414,7 @@ impl HandlerQueues {
         actions: &mut Vec<Action>,
     ) {
         let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id) else { return };
-        let Activity::Launching { queued, .. } = queue.end_activity() else { return };
+        let Activity::Launching { queued, .. } = queue.end_activity(now) else { return };
         let position = queued.position;
         if queue.last_failed != Some(position) {
             queue.last_failed = Some(position);
@@ -426,9 +444,15 @@ impl HandlerQueues {
 
     /// Records that a handler has ended. If the event is a query and the handler has succeeded, its output is the
     /// response, unless the output is empty.
-    pub(super) fn finish_execution(&mut self, id: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
+    pub(super) fn finish_execution(
+        &mut self,
+        id: usize,
+        outcome: JobOutcome,
+        now: Moment,
+        actions: &mut Vec<Action>,
+    ) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
-            && let Activity::Running { queued, .. } = queue.end_activity()
+            && let Activity::Running { queued, .. } = queue.end_activity(now)
         {
             let response =
                 Some(outcome.output).filter(|output| outcome.result == JobResult::Ok && !output.is_empty());

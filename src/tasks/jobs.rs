@@ -3,14 +3,14 @@
 //! passed.
 
 use super::checks::{Check, CheckSchedule, RecentResult};
-use super::drains::{DrainMap, DrainProgress, DrainRequest, Drains, ReplacedDrains};
+use super::drains::{DrainDelay, DrainMap, DrainProgress, DrainRequest, Drains, ReplacedDrains};
 use super::event_script::EventScript;
 use super::execution::{Action, EndedJob, ExecutionEnd, IfUnstored, JobStorage, Launch, ScriptId};
 use super::handlers::HandlerQueues;
 use super::storage::DrainWrite;
 use crate::model::{
     Event, HostFacts, Job, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, MAX_JOB_OUTPUT, Moment,
-    RebootEvidence, RebootVerdict, RecoveredJob, Text, judge_reboot,
+    NodeName, RebootEvidence, RebootVerdict, RecoveredJob, Text, judge_reboot,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +35,8 @@ enum NextStep {
     Wait,
     /// The job sets the tag of this check to `drained`.
     Drain(Text),
+    /// The job waits longer, because the handlers of a member are still busy with the drain.
+    ExtendDrain,
     /// The job starts the handlers with these commands.
     Start(Vec<Text>),
     GiveUp(JobOutcome),
@@ -165,9 +167,16 @@ impl ScriptJobs {
         }
     }
 
+    pub(super) fn record_drain_notice(&mut self, sender: &NodeName, now: Moment) {
+        self.drains.record_notice(sender, now);
+    }
+
     /// Ends a waiting job with `outcome`, and undoes its drain.
     fn end_waiting_job(&mut self, at: usize, outcome: JobOutcome, actions: &mut Vec<Action>) {
         let job = self.waiting.remove(at);
+        if self.drains.delay(job.id).is_some_and(DrainDelay::has_notice) {
+            actions.push(Action::Report(JobUpdate::BusyMember(job.id, None)));
+        }
         self.drains.withdraw(job.id);
         actions.push(Action::Report(JobUpdate::Ended(job.id, outcome)));
     }
@@ -215,6 +224,7 @@ impl ScriptJobs {
             match self.next_step(waiting, handlers, now) {
                 NextStep::Wait => at += 1,
                 NextStep::Drain(check) => self.begin_drain(at, check, now, actions),
+                NextStep::ExtendDrain => self.extend_drain(at, actions),
                 NextStep::Start(commands) => self.start(at, commands, now, actions),
                 NextStep::GiveUp(outcome) => self.end_waiting_job(at, outcome, actions),
             }
@@ -243,6 +253,11 @@ impl ScriptJobs {
             (DrainProgress::Until(until), _) if now > until + MAX_START_DELAY => {
                 give_up(JobResult::Timeout, "the agent was paused during the drain")
             }
+            (DrainProgress::Until(_), _)
+                if is_due && self.drains.delay(waiting.id).is_some_and(DrainDelay::is_extensible) =>
+            {
+                NextStep::ExtendDrain
+            }
             (DrainProgress::Until(_), _) if is_due && is_free => NextStep::Start(commands),
             (DrainProgress::Unpublished, _) if is_due => {
                 give_up(JobResult::Timeout, "the drain could not be stored in time")
@@ -270,13 +285,37 @@ impl ScriptJobs {
     fn begin_drain(&mut self, at: usize, check: Text, now: Moment, actions: &mut Vec<Action>) {
         let Some(WaitingJob { id, job, .. }) = self.waiting.get_mut(at) else { return };
         let handler = job.query.name.clone();
-        self.drains.begin(DrainRequest { job: *id, handler, check, time: job.options.drain });
+        // The caller allows one timeout for all waits before the script, apart from the time of the drain.
+        let spare_time = job.query.deadline.since(now);
+        self.drains.begin(DrainRequest { job: *id, handler, check, time: job.options.drain, spare_time });
         job.query.deadline = now + job.time;
         actions.push(Action::Report(JobUpdate::Draining(*id, now + job.options.drain + job.time)));
     }
 
+    fn extend_drain(&mut self, at: usize, actions: &mut Vec<Action>) {
+        let WaitingJob { id, job, .. } = &self.waiting[at];
+        let Some(delay) = self.drains.delay_mut(*id) else { return };
+        actions.push(Action::Report(JobUpdate::BusyMember(*id, delay.busy_member().map(Text::from))));
+        delay.extend();
+        actions.push(Action::Report(JobUpdate::Draining(*id, delay.end() + job.time)));
+    }
+
+    /// Reports whether a script starts although the handlers of a member have not finished with its drain.
+    fn report_end_of_delay(&self, id: JobId, handler: &Text, actions: &mut Vec<Action>) {
+        let Some(delay) = self.drains.delay(id).filter(|delay| delay.has_notice()) else { return };
+        if let Some(member) = delay.busy_member() {
+            log::warn!(
+                target: "agent",
+                "The run of '{handler:.128}' no longer waits for the handlers of '{member}', which take too long with \
+                 the drain. This host may still get requests"
+            );
+        }
+        actions.push(Action::Report(JobUpdate::BusyMember(id, delay.busy_member().map(Text::from))));
+    }
+
     fn start(&mut self, at: usize, commands: Vec<Text>, now: Moment, actions: &mut Vec<Action>) {
         let WaitingJob { id, job: Job { query, time, caller, options }, .. } = self.waiting.remove(at);
+        self.report_end_of_delay(id, &query.name, actions);
         let replaced =
             self.drains.record_script_start(id, &query.name, options.check.as_ref(), &self.unfinished_jobs());
         let name = query.name.clone();

@@ -77,15 +77,30 @@ fn own_leave_reaches_its_handler_beside_a_run() {
 }
 
 #[test]
-fn drain_passes_a_hanging_script_with_a_warning() {
+fn rollout_waits_for_the_handlers_of_other_members_and_names_one_that_hangs() {
     let network = Network::claim();
-    let files = Scratch::new("turns");
-    let spec = with_hanging_handler(network.agent("a", 1), &files);
-    let mut agent = with_recorder(spec, "member-update", &files).start();
-    agent.ctl(&["tags", "-set", "web=drained"]).expect_success();
-    wait_until(soon(), "the second handler runs", || check_recorded(&files, "member-update a\n"));
-    agent.wait_logged(1, "exec sleep 600', because a rollout has drained a member");
-    agent.stop(Signal::Terminate);
+    let files = Scratch::new("drain");
+    let folder = files.path().display();
+    let pool = format!("member-update=cd {folder}; grep -q drained || exit 0; sleep $(cat delay); : > out");
+    let balancer = network.agent("lb", 1).flag(format!("-event-handler={pool}")).start();
+    let config = format!(
+        r#"{{"checks": {{"web": {{"script": "true"}}}}, "event_handlers": ["query:deploy=cd {folder}; rm out"]}}"#
+    );
+    let config = format!("-config-file={}", files.file("web.json", &config));
+    let web = network.agent("web", 2).flag(config).join(balancer.gossip()).start();
+    wait_until(soon(), "the balancer lists the server", || check_statuses(&[&balancer], &[("web", "alive")]));
+    let deploy = |timeout| balancer.ctl(&["run", "-node=web", "-check=web", "-drain=2s", timeout, "deploy"]);
+
+    files.file("delay", "4");
+    let output = deploy("-timeout=30s").expect_success();
+    assert!(output.starts_with("web: ok\n"), "{output}");
+    assert_eq!(balancer.logged("waiting for the handlers of 'lb' to finish with the drain of 'web'"), Ok(()));
+
+    files.file("delay", "20");
+    files.file("out", "");
+    let output = deploy("-timeout=5s").expect_success();
+    assert!(output.starts_with("web: ok (the handlers of 'lb' took too long with the drain"), "{output}");
+    assert_eq!(web.logged("no longer waits for the handlers of 'lb'"), Ok(()));
 }
 
 #[test]

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 impl<C: Choices> Liar<'_, C> {
     pub(super) fn job_query(&mut self) -> Query {
-        let message = match self.choices.below(4) {
+        let message = match self.choices.below(5) {
             0 => RunMessage::TicketRequest,
             1 => RunMessage::Question(self.question()),
+            2 => RunMessage::DrainNotice,
             _ => RunMessage::Job(self.job_request()),
         };
         let query = Query { name: RUN_QUERY.into(), payload: message.encode(), ..self.query() };
@@ -71,6 +72,7 @@ impl<C: Choices> Liar<'_, C> {
             2 => JobState::Running {
                 has_started: self.coin().then(|| self.coin()),
                 time_left: self.duration(),
+                busy_member: self.coin().then(|| self.text()),
             },
             3 => JobState::Restarted,
             4 => JobState::Expired,
@@ -83,6 +85,7 @@ impl<C: Choices> Liar<'_, C> {
                     OutputDelivery::Blocked,
                 ]),
                 time_left: self.duration(),
+                busy_member: self.coin().then(|| self.text()),
                 successor: self.coin().then(|| self.process()),
             },
         }

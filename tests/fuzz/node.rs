@@ -339,7 +339,10 @@ impl Environment {
             let id = match event {
                 JobEvent::Run(job) => JobId(job.query.key.id),
                 JobEvent::AwaitCheck { id, .. } => *id,
-                JobEvent::Withdraw(_) | JobEvent::WatchCheck(_) | JobEvent::Logged(_) => continue,
+                JobEvent::Withdraw(_)
+                | JobEvent::WatchCheck(_)
+                | JobEvent::DrainNotice(_)
+                | JobEvent::Logged(_) => continue,
             };
             remember(&mut self.jobs, id);
             // Withdrawals and repeated requests need the id of a known job.

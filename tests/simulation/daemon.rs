@@ -180,7 +180,8 @@ impl World {
                 Some(EventScript { filters: vec![EventFilter::User(None)], script: "deploy".into() });
             host.handler_takes = takes;
         });
-        self.hosts[at].daemon.as_mut().expect("the agent runs").scripts.restore_user_events(waiting);
+        let now = self.processes[pid].clock.local(self.now);
+        self.hosts[at].daemon.as_mut().expect("the agent runs").scripts.restore_user_events(waiting, now);
         self.advance_scripts(at);
     }
 

@@ -97,6 +97,7 @@ impl Coverage {
             false,
             true => cover! { self, RunMessage::decode(&query.payload),
                 Some(RunMessage::TicketRequest) | None,
+                Some(RunMessage::DrainNotice),
                 Some(RunMessage::Job(request)) => self.record_job_request(&request),
                 Some(RunMessage::Question(question)) => {
                     cover!(self, question.purpose, Purpose::Look, Purpose::Claim, Purpose::Watch, Purpose::Release);

@@ -210,7 +210,7 @@ fn strip_stamps(message: &mut StreamMessage) {
 /// Removes the fields that release 1.1.0 does not have.
 fn strip_request(message: RunMessage) -> RunMessage {
     let request = match message {
-        RunMessage::TicketRequest => return message,
+        RunMessage::TicketRequest | RunMessage::DrainNotice => return message,
         RunMessage::Question(_) => JobRequest::default(),
         RunMessage::Job(request) => request,
     };
@@ -222,9 +222,9 @@ fn strip_state(state: JobState) -> JobState {
     let time_left = Duration::ZERO;
     match state {
         JobState::Ready { process, now, .. } => JobState::Ready { process, now, host: None },
-        JobState::Running { .. } => JobState::Running { has_started: None, time_left },
+        JobState::Running { .. } => JobState::Running { has_started: None, time_left, busy_member: None },
         JobState::Ended { outcome, delivery, .. } => {
-            JobState::Ended { outcome, delivery, time_left, successor: None }
+            JobState::Ended { outcome, delivery, time_left, successor: None, busy_member: None }
         }
         state => state,
     }

@@ -89,12 +89,14 @@ impl ExecutorSender {
     /// Sends a control message to `serf-handlers`. Such messages must not be lost, so they are queued even if the
     /// channel is full. They cannot pile up, because the number of `serf run` jobs is limited.
     ///
-    /// The exception is `WatchCheck`. It is sent repeatedly, so it can be dropped if the channel is full.
+    /// `WatchCheck` and `DrainNotice` are sent repeatedly, so they can be dropped if the channel is full.
     pub(crate) fn send_input(&self, input: ScriptInput) {
         match input {
             // Without job files, the thread has nothing to do for this event, so do not wake it.
             ScriptInput::Job(JobEvent::Logged(_)) if !self.shared.has_job_files.load(Ordering::Relaxed) => {}
-            ScriptInput::Job(JobEvent::WatchCheck(_)) => drop(self.events.send(input)),
+            ScriptInput::Job(JobEvent::WatchCheck(_) | JobEvent::DrainNotice(_)) => {
+                drop(self.events.send(input))
+            }
             input => self.events.force_send(input),
         }
     }

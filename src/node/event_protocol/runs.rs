@@ -3,8 +3,9 @@
 
 use super::{EventContext, EventProtocol, EventReply};
 use crate::membership::{LargeResponse, StreamRequest, Substitute, Target, Transmit};
-use crate::model::{JobId, JobUpdate, QueryKey, problem};
+use crate::model::{JobId, JobUpdate, NodeName, QueryKey, problem};
 use crate::node::inputs::RequestId;
+use crate::runs::payload::RunMessage;
 use crate::runs::{
     JobOutput, JobResponse, RUN_QUERY, Rollout, RolloutOutput, RunContext, RunParams, RunProgress,
 };
@@ -16,6 +17,9 @@ use std::time::Duration;
 /// has only the end of the job's output. The delay allows for a firewall that rejects connections briefly while it
 /// reloads its rules.
 const SUBSTITUTE_DELAY: Duration = Duration::from_secs(3);
+
+/// Timeout of the query that carries a drain notice, in milliseconds. Nobody waits for a response to it.
+const DRAIN_NOTICE_TIMEOUT_MS: u64 = 1000;
 
 /// Maximum number of concurrent `serf run` commands that this agent executes.
 const MAX_RUNS: usize = 64;
@@ -96,12 +100,37 @@ impl EventProtocol {
             if query.name != RUN_QUERY {
                 self.queries.witness_clock(query.ltime.next(), ctx.now);
             }
-            if to == *ctx.members.local_name() {
-                self.handle_job_request(&query, ctx);
-            } else if let Some(row) = ctx.members.row(&to) {
-                ctx.output.outgoing.transmits.push(Transmit::new(row.target(), vec![Message::from(query)]));
-            }
+            self.send_to_target(&to, query, ctx);
         }
+    }
+
+    fn send_to_target(&mut self, to: &NodeName, query: Query, ctx: &mut EventContext) {
+        if to == ctx.members.local_name() {
+            self.handle_job_request(&query, ctx);
+        } else if let Some(row) = ctx.members.row(to) {
+            ctx.output.outgoing.transmits.push(Transmit::new(row.target(), vec![Message::from(query)]));
+        }
+    }
+
+    /// Tells a drained member that the event handlers have not finished with its drain. HashiCorp's agent gets no
+    /// notice, because it would advance its query clock and log an unknown query.
+    fn send_drain_notice(&mut self, to: &NodeName, ctx: &mut EventContext) {
+        if !ctx.members.row(to).is_some_and(|row| row.is_active() && row.versions.supports_jobs()) {
+            return;
+        }
+        let query = Query {
+            ltime: self.queries.lamport_time(),
+            id: ctx.rng.u32(..),
+            source: ctx.members.local_source(),
+            filters: vec![QueryFilter::Nodes(vec![to.clone()])],
+            ack: false,
+            no_broadcast: true,
+            relay_factor: 0,
+            timeout_ms: DRAIN_NOTICE_TIMEOUT_MS,
+            name: RUN_QUERY.into(),
+            payload: RunMessage::DrainNotice.encode(),
+        };
+        self.send_to_target(to, query, ctx);
     }
 
     /// Handles the query `_serf_run`. The query bypasses the usual checks for outdated and duplicate queries, because
@@ -127,6 +156,9 @@ impl EventProtocol {
     }
 
     pub(super) fn handle_job_update(&mut self, update: JobUpdate, ctx: &mut EventContext) {
+        if let JobUpdate::UnhandledDrains(members) = &update {
+            members.iter().for_each(|member| self.send_drain_notice(member, ctx));
+        }
         self.runs.history.handle_update(&update);
         let mut output = JobOutput::default();
         self.runs.jobs.handle_update(update, ctx.now, &mut output);

@@ -32,8 +32,9 @@ fn requests_keep_their_released_bytes() {
         drains: false,
         wants_facts: false,
     };
-    let samples: [(RunMessage, &[u8]); 11] = [
+    let samples: [(RunMessage, &[u8]); 12] = [
         (RunMessage::TicketRequest, b""),
+        (RunMessage::DrainNotice, b"\x47\x80"),
         (
             RunMessage::Job(rollout),
             b"\x40\x89\xa7Process\x07\xa6Issued\x08\xa8Deadline\x09\xa5Check\xa3web\xa4Name\xa6deploy\
@@ -100,8 +101,11 @@ fn responses_keep_their_released_bytes() {
             JobState::Ready { process: 7, now: at_nanos(8), host: Some(host) },
             b"\x41\x84\xa7Process\x07\xa3Now\x08\xa5Keeps\x01\xa4Boot\x03",
         ),
-        (JobState::Running { has_started: None, time_left: Duration::ZERO }, b"\x42\x80"),
-        (JobState::Running { has_started: Some(false), time_left }, b"\x42\x82\xa7Started\x00\xa4Left\x06"),
+        (JobState::Running { has_started: None, time_left: Duration::ZERO, busy_member: None }, b"\x42\x80"),
+        (
+            JobState::Running { has_started: Some(false), time_left, busy_member: None },
+            b"\x42\x82\xa7Started\x00\xa4Left\x06",
+        ),
         (JobState::ended(success), b"\x43\x82\xa6Result\xa2ok\xa6Status\x00"),
         (
             JobState::Ended {
@@ -109,6 +113,7 @@ fn responses_keep_their_released_bytes() {
                 delivery: OutputDelivery::Follows,
                 time_left,
                 successor: Some(7),
+                busy_member: None,
             },
             b"\x43\x88\xa6Result\xa6failed\xa6Signal\x0f\xa7Message\xa3why\xa6Output\xa3out\xa3Cut\xc3\
               \xa7Follows\xc3\xa4Left\x06\xa7Process\x07",
@@ -137,10 +142,10 @@ proptest! {
         let voter_states = vec![VoterState { election: "vip".into(), role: Role::Standby, voters: Some(3) }];
         let target = TargetFacts { process: 7, uptime: time_left, keeps_jobs: false, check_lapses: 2, voter_states };
         for state in [
-            JobState::Ended { outcome, delivery: OutputDelivery::Follows, time_left, successor: Some(5) },
+            JobState::Ended { outcome, delivery: OutputDelivery::Follows, time_left, successor: Some(5), busy_member: check.clone() },
             JobState::Ready { process: 1, now: sent, host: None },
             JobState::Ready { process: 1, now: sent, host: Some(HostFacts { boot: Some(0), keeps_jobs: false }) },
-            JobState::Running { has_started: Some(false), time_left },
+            JobState::Running { has_started: Some(false), time_left, busy_member: check.clone() },
             JobState::Answer(Answer { sent, has_handler: true, check: Some(facts), rival: check.clone(), is_released: true, facts: Some(target) }),
         ] {
             let mut bytes = state.encode();

@@ -6,7 +6,13 @@ use crate::model::Versions;
 /// Returns the state of a successful script whose output is too large for a datagram.
 fn ended_without_output() -> JobState {
     let outcome = JobOutcome::default();
-    JobState::Ended { outcome, delivery: OutputDelivery::Follows, time_left: S(60), successor: None }
+    JobState::Ended {
+        outcome,
+        delivery: OutputDelivery::Follows,
+        time_left: S(60),
+        successor: None,
+        busy_member: None,
+    }
 }
 
 impl Caller {
@@ -30,7 +36,8 @@ fn timeout_names_what_the_caller_has_last_seen() {
         let mut caller = start();
         caller.wait(S(61));
         if responds {
-            let state = JobState::Running { has_started: Some(false), time_left: Duration::ZERO };
+            let state =
+                JobState::Running { has_started: Some(false), time_left: Duration::ZERO, busy_member: None };
             caller.respond("a", Subject::Script, state);
         }
         caller.wait(S(5));
@@ -119,5 +126,36 @@ fn member_without_jobs_succeeds_only_with_a_response() {
         }
         let reports = caller.take_reports();
         assert!(reports.starts_with(expected), "{reports}");
+    }
+}
+
+#[test]
+fn result_names_the_member_whose_handlers_the_script_has_overtaken() {
+    let busy = |has_started| JobState::Running {
+        has_started: Some(has_started),
+        time_left: S(60),
+        busy_member: Some("lb".into()),
+    };
+    let ended = |busy_member: Option<&str>| JobState::Ended {
+        outcome: JobOutcome::default(),
+        delivery: OutputDelivery::Included,
+        time_left: S(60),
+        successor: None,
+        busy_member: busy_member.map(Into::into),
+    };
+    let note = "the handlers of 'lb' took too long with the drain; run 'serf status' there";
+    for (states, expected) in [
+        (vec![busy(false), ended(None)], "a: ok".to_string()),
+        (vec![running(true), busy(false), ended(None)], "a: ok".to_string()),
+        (vec![ended(Some("lb"))], format!("a: ok ({note})")),
+        (
+            vec![busy(true), JobState::Restarted],
+            format!("a: ok ({note}; the host has rebooted before the script ended)"),
+        ),
+    ] {
+        let mut caller = Caller::rebooting();
+        states.iter().for_each(|state| caller.respond("a", Subject::Script, state.clone()));
+        caller.respond("a", Subject::Reboot, ready(2, 2));
+        assert_eq!(caller.take_reports(), expected, "{states:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! The queue of one event handler, and the state of its script.
 
-use crate::model::{Event, Footprint, HandlerKey, Moment};
+use super::stopwatch::Stopwatch;
+use crate::model::{Event, Footprint, HandlerKey, MemberEvents, Moment};
 use crate::tasks::drop_log::{DropLog, DropReason};
 use crate::tasks::event_script::EventScript;
 use crate::tasks::execution::{Action, Launch, ScriptId};
@@ -16,8 +17,8 @@ pub const MAX_QUEUED_EVENTS: usize = 1024;
 /// queue is empty.
 pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
 
-/// Maximum delay before a new user event is written to the snapshot as pending. Handlers usually start within a
-/// millisecond, so the delay avoids recording each event as pending and then immediately as started.
+/// Maximum delay before a new user event is written to the snapshot as pending. The handlers of an event
+/// usually start within milliseconds, so the delay avoids recording each event as pending and then as started.
 const MAX_REPORT_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
@@ -25,14 +26,14 @@ pub(super) struct QueuedEvent {
     /// Sequence number that orders all events and jobs by their arrival.
     pub(super) position: u64,
     pub(super) event: Arc<Event>,
-    /// Arrival time of the event, if it reports that a rollout has drained a member (taken it out of service).
-    pub(super) drained_at: Option<Moment>,
+    pub(super) arrived: Moment,
+    /// Reading of [`Queue::detour`] when the event arrived.
+    pub(super) detour_at_arrival: Duration,
 }
 
 impl QueuedEvent {
-    pub(super) fn new(position: u64, event: &Arc<Event>, now: Moment) -> QueuedEvent {
-        let has_drain = matches!(&**event, Event::Members(events) if events.has_drain());
-        QueuedEvent { position, event: Arc::clone(event), drained_at: has_drain.then_some(now) }
+    pub(super) fn member_events(&self) -> Option<&MemberEvents> {
+        if let Event::Members(events) = &*self.event { Some(events) } else { None }
     }
 
     pub(super) fn is_member_event(&self) -> bool {
@@ -83,10 +84,13 @@ pub(super) struct Queue {
     /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
     bytes: usize,
     pub(super) activity: Activity,
-    /// Time since which the handler has been busy. Other handlers stop waiting for it after a timeout that counts from
-    /// this time. Each member event restarts the timer, while back-to-back user events, queries and jobs share one
-    /// timer. `None` if the handler is idle, is blocked by another handler, or cannot be launched.
-    pub(super) busy_since: Option<Moment>,
+    /// Whether a job of `serf run` has to end before the handler can start its next event.
+    pub(super) is_held_by_job: bool,
+    /// Total time in which the handler has been occupied with user events, queries and jobs, including the waits for
+    /// their turns. The stopwatch stands still while the script cannot be launched.
+    pub(super) detour: Stopwatch,
+    /// Run time of the latest script that has ended for a member event.
+    pub(super) last_run_time: Duration,
     /// Sequence number of the latest event for which the script could not start. It is kept so that the failure is
     /// counted only once, however often the launch is retried.
     pub(super) last_failed: Option<u64>,
@@ -103,7 +107,9 @@ impl Queue {
             waiting: VecDeque::new(),
             bytes: 0,
             activity: Activity::Idle,
-            busy_since: None,
+            is_held_by_job: false,
+            detour: Stopwatch::default(),
+            last_run_time: Duration::ZERO,
             last_failed: None,
             is_removed: false,
         }
@@ -119,10 +125,14 @@ impl Queue {
     /// to get a response before its deadline.
     pub(super) fn push(
         &mut self,
-        queued: QueuedEvent,
+        position: u64,
+        event: &Arc<Event>,
+        now: Moment,
         unreported: &mut UnreportedEvents,
         drop_log: &mut DropLog,
     ) -> Vec<u64> {
+        let detour_at_arrival = self.detour.reading(now);
+        let queued = QueuedEvent { position, event: Arc::clone(event), arrived: now, detour_at_arrival };
         let size = queued.event.memory_size();
         let mut dropped = Vec::new();
         while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
@@ -175,10 +185,28 @@ impl Queue {
         launching.into_iter().chain(&self.waiting)
     }
 
-    /// Returns whether the event with this sequence number is queued, or its script is still being launched.
-    pub(super) fn contains(&self, position: u64) -> bool {
-        matches!(&self.activity, Activity::Launching { queued, .. } if queued.position == position)
-            || self.waiting.binary_search_by_key(&position, |queued| queued.position).is_ok()
+    /// Returns the first event in the queue, if it is a member event.
+    pub(super) fn next_member_events(&self) -> Option<&MemberEvents> {
+        self.waiting.front()?.member_events()
+    }
+
+    /// Returns the index in the queue of the event with this sequence number.
+    pub(super) fn index_of(&self, position: u64) -> Option<usize> {
+        self.waiting.binary_search_by_key(&position, |queued| queued.position).ok()
+    }
+
+    /// Returns the event with this sequence number, if it is queued or its script is still being launched.
+    pub(super) fn unstarted_event(&self, position: u64) -> Option<&QueuedEvent> {
+        match &self.activity {
+            Activity::Launching { queued, .. } if queued.position == position => Some(queued),
+            _ => self.waiting.get(self.index_of(position)?),
+        }
+    }
+
+    /// Returns whether the event with this sequence number is queued, or its script has not ended.
+    pub(super) fn has_unfinished(&self, position: u64) -> bool {
+        self.current_event().is_some_and(|(queued, _)| queued.position == position)
+            || self.index_of(position).is_some()
     }
 
     pub(super) fn has_event_before(&self, limit: u64) -> bool {
@@ -189,6 +217,16 @@ impl Queue {
 
     pub(super) fn is_running(&self) -> bool {
         !matches!(self.activity, Activity::Idle | Activity::AwaitingRetry(_))
+    }
+
+    /// Returns the event whose script is being launched or runs, and the time at which the launch began.
+    pub(super) fn current_event(&self) -> Option<(&QueuedEvent, Moment)> {
+        match &self.activity {
+            Activity::Launching { queued, since } | Activity::Running { queued, since } => {
+                Some((queued, *since))
+            }
+            Activity::Idle | Activity::Interrupted | Activity::AwaitingRetry(_) => None,
+        }
     }
 
     /// Begins the launch of the script for an event. `timeout` is the setting `handler_timeout`.
@@ -202,9 +240,6 @@ impl Queue {
         let deadline = timeout.map_or(Moment::NEVER, |timeout| now + timeout);
         let launch = Launch::new(ScriptId::Handler(self.id), self.script.script.clone(), deadline);
         actions.push(Action::Start(Launch { event: Some(Arc::clone(&queued.event)), ..launch }));
-        if queued.is_member_event() {
-            self.busy_since = Some(now);
-        }
         self.activity = Activity::Launching { queued, since: now };
     }
 
@@ -218,28 +253,35 @@ impl Queue {
     }
 
     /// Makes the handler idle, and returns its previous activity.
-    pub(super) fn end_activity(&mut self) -> Activity {
-        if matches!(&self.activity, Activity::Running { queued, .. } if queued.is_member_event()) {
-            self.busy_since = None;
+    pub(super) fn end_activity(&mut self, now: Moment) -> Activity {
+        if let Activity::Running { queued, since } = &self.activity
+            && queued.is_member_event()
+        {
+            self.last_run_time = now.since(*since);
         }
         std::mem::replace(&mut self.activity, Activity::Idle)
     }
 
-    /// Updates [`Queue::busy_since`] after the handler has had the chance to start. `first_job` is the position of its
-    /// first job, or `u64::MAX` if it has none.
-    pub(super) fn update_busy_time(&mut self, first_job: u64, now: Moment) {
-        let is_busy = self.is_running() || first_job < u64::MAX && !self.has_event_before(first_job);
-        self.busy_since = is_busy.then(|| self.busy_since.unwrap_or(now));
+    /// Updates [`Queue::is_held_by_job`] and [`Queue::detour`] after the handler has had the chance to start.
+    /// `first_job` is the position of its first job, or `u64::MAX` if it has none.
+    pub(super) fn update_occupation(&mut self, first_job: u64, now: Moment) {
+        self.is_held_by_job = first_job < u64::MAX && !self.has_event_before(first_job);
+        let is_on_detour = match &self.activity {
+            Activity::Launching { queued, .. } | Activity::Running { queued, .. } => {
+                !queued.is_member_event()
+            }
+            Activity::Idle => {
+                self.is_held_by_job || self.waiting.front().is_some_and(|next| !next.is_member_event())
+            }
+            Activity::Interrupted | Activity::AwaitingRetry(_) => false,
+        };
+        self.detour.set_running(is_on_detour, now);
     }
 
-    /// Returns the earliest time at which the event at `position` should be written to the snapshot as pending. If the
-    /// script for this event is just being launched, the write is delayed, because it will probably be unnecessary. In
-    /// all other cases, returns `Moment::ZERO` (no delay).
+    /// Returns the earliest time at which the event at `position` should be written to the snapshot as pending. That is
+    /// `Moment::ZERO` if the event no longer waits for this handler.
     pub(super) fn report_time(&self, position: u64) -> Moment {
-        match &self.activity {
-            Activity::Launching { queued, since } if queued.position == position => *since + MAX_REPORT_DELAY,
-            _ => Moment::ZERO,
-        }
+        self.unstarted_event(position).map_or(Moment::ZERO, |queued| queued.arrived + MAX_REPORT_DELAY)
     }
 
     /// Returns the time of the next retry after a failed launch, or the deadline of a queued query if that comes first.

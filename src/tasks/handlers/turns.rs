@@ -6,26 +6,27 @@
 //! HashiCorp's agent runs all scripts one after the other, and its users rely on that. If the script for joins could
 //! overtake the script for departures, a late removal would take a running host out of a load balancer's pool.
 //!
+//! Three limits keep a backlog in one handler from delaying an alert, or from overflowing another queue:
+//!
+//! * An event waits at most [`MAX_HOLD`] in total while another handler is occupied with user events, queries and jobs.
+//! * A departure waits at most [`MAX_HOLD`] for updates about other members. It does not overlap with their scripts, so
+//!   it takes the last turn that is expected to begin in time.
+//! * A handler with [`MAX_BACKLOG`] queued events holds up no user event.
+//!
 //! Waits cannot form a cycle: a handler waits only for a running script, for an earlier event, or for the same event in
 //! a handler that is listed before it.
 
 use super::queue::{Activity, Queue, QueuedEvent};
-use crate::model::Moment;
+use crate::model::{MemberEventKind, MemberEvents, Moment};
 use std::fmt;
 use std::time::Duration;
 
-/// Maximum time for which a handler may block other handlers. If the handler runs several user events, queries or jobs
-/// back to back, they share this limit. A long backlog in one handler thus cannot delay an alert about a failed member.
+/// Maximum time for which one script, or one kind of backlog, may hold up other handlers.
 const MAX_HOLD: Duration = Duration::from_secs(30);
 
-/// Limit that replaces `MAX_HOLD` when a rollout is about to stop a member, and the event that announces this is still
-/// queued. Handlers have to see that event soon. The limit is long enough for quick scripts, such as those that edit a
-/// load balancer's pool, to run in order.
-const MAX_HOLD_BEFORE_DRAIN: Duration = Duration::from_millis(500);
-
-/// Maximum total time that a drain event waits for other handlers. A drain event announces that a rollout is taking a
-/// member out of service. Events that are queued ahead of it stop waiting at the same time.
-const MAX_DRAIN_DELAY: Duration = Duration::from_secs(1);
+/// Number of queued events from which a handler no longer holds up the other handlers of its user events. Their queues
+/// would otherwise overflow together with its own.
+const MAX_BACKLOG: usize = 64;
 
 /// Maximum time for which handlers wait for each other once the agent begins to exit. This is half of the time that
 /// handlers get at shutdown, which leaves the other half for handling this member's own leave event.
@@ -45,7 +46,8 @@ pub(super) enum Turn<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Release {
     SlowScript,
-    Drain,
+    Updates,
+    Backlog,
     Exit,
 }
 
@@ -53,7 +55,8 @@ impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Release::SlowScript => write!(f, "it has been busy for more than {} s", MAX_HOLD.as_secs()),
-            Release::Drain => f.write_str("a rollout has drained a member"),
+            Release::Updates => f.write_str("its backlog of updates would delay a departure"),
+            Release::Backlog => write!(f, "{MAX_BACKLOG} or more events wait for it"),
             Release::Exit => f.write_str("the agent stops"),
         }
     }
@@ -84,93 +87,107 @@ impl Turns {
 
     /// Decides whether the idle handler at `index` may start the first event in its queue.
     pub(super) fn judge<'a>(&self, queues: &'a [Queue], index: usize, now: Moment) -> Turn<'a> {
-        let Some(hold) = longest_hold(queues, index) else { return Turn::Now };
-        let (at, release) = self.first_release(queues, &hold);
-        if now >= at { Turn::Overtakes(hold.holder, release) } else { Turn::NotYet }
+        match self.longest_hold(queues, index) {
+            None => Turn::Now,
+            Some((holder, hold)) if now >= hold.until => Turn::Overtakes(holder, hold.release),
+            Some(_) => Turn::NotYet,
+        }
     }
 
     /// Calculates [`Turns::next_release`]. Call this after all handlers have had the chance to start.
     pub(super) fn plan_release(&mut self, queues: &[Queue], now: Moment) {
         let idle = (0..queues.len()).filter(|index| matches!(queues[*index].activity, Activity::Idle));
-        let releases =
-            idle.filter_map(|index| Some(self.first_release(queues, &longest_hold(queues, index)?).0));
+        let releases = idle.filter_map(|index| Some(self.longest_hold(queues, index)?.1.until));
         self.next_release = releases.filter(|at| now < *at).fold(Moment::NEVER, Moment::min);
     }
 
-    /// Returns the time at which a wait for another handler times out, and the reason.
-    ///
-    /// A rollout announces in an event that it is draining a host, and stops that host after a fixed delay. Handlers
-    /// must see the event before then, so the timeout is shorter while the event is queued.
-    ///
-    /// The events ahead of it also get the shorter timeout, so that they still run first. For example, a handler must
-    /// put the previous host back into a load balancer's pool before it removes the next host.
-    fn first_release(&self, queues: &[Queue], hold: &Hold<'_>) -> (Moment, Release) {
-        let later = queues.iter().flat_map(Queue::waiting).filter(|queued| queued.position >= hold.position);
-        let release = match later.filter_map(|queued| queued.drained_at).min() {
-            Some(drained_at) => {
-                ((hold.since + MAX_HOLD_BEFORE_DRAIN).min(drained_at + MAX_DRAIN_DELAY), Release::Drain)
-            }
-            None => (hold.since + MAX_HOLD, Release::SlowScript),
-        };
-        release.min((self.end, Release::Exit))
+    /// Returns the handler that holds up the first event in the queue at `index`, or `None` if no handler does. Of
+    /// several such handlers, returns the one whose hold ends last. That end may already have passed.
+    fn longest_hold<'a>(&self, queues: &'a [Queue], index: usize) -> Option<(&'a Queue, Hold)> {
+        let next = queues[index].waiting().front().filter(|next| !next.is_query())?;
+        let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
+        let holds = others.filter_map(|(at, holder)| Some((holder, find_hold(holder, next, at < index)?)));
+        let (holder, hold) = holds.max_by_key(|(_, hold)| *hold)?;
+        Some((holder, hold.min(Hold { until: self.end, release: Release::Exit })))
     }
 }
 
-/// Describes a queued event that is blocked by another handler, the `holder`.
-#[derive(Debug)]
-struct Hold<'a> {
-    /// Position of the event that waits.
-    position: u64,
-    holder: &'a Queue,
-    /// Time from which the timeout for this wait is measured. [`Moment::NEVER`] if the blocking handler is itself
-    /// blocked, in which case the wait has no timeout.
-    since: Moment,
+/// Wait of an event for another handler, the *holder*.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Hold {
+    /// Time at which the event stops waiting, unless the state of the holder changes before.
+    until: Moment,
+    release: Release,
 }
 
-/// Returns what blocks the first event in the queue at `index`, or `None` if nothing does. If several handlers block
-/// the event, returns the wait that times out last. That timeout may already have passed.
-fn longest_hold(queues: &[Queue], index: usize) -> Option<Hold<'_>> {
-    let next = queues[index].waiting().front().filter(|next| !next.is_query())?;
-    let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
-    let holds = others.filter_map(|(at, holder)| {
-        let since = hold_by_script(holder, next).max(hold_by_queue(holder, next, at < index))?;
-        Some(Hold { position: next.position, holder, since })
-    });
-    holds.max_by_key(|hold| hold.since)
+impl Hold {
+    fn by_slow_script(until: Moment) -> Hold {
+        Hold { until, release: Release::SlowScript }
+    }
 }
 
-/// Checks whether the event `next` must wait for the script that the handler `other` is running. If so, returns the
-/// start time of that script, from which the timeout is measured ([`Hold::since`]).
-fn hold_by_script(other: &Queue, next: &QueuedEvent) -> Option<Moment> {
-    let (Activity::Launching { queued, since } | Activity::Running { queued, since }) = &other.activity
-    else {
-        return None;
+/// Returns how long the event `next` has to wait for the handler `holder`, or `None` if it need not wait.
+/// `is_listed_first` is true if `holder` comes before the handler of `next` in the configuration.
+fn find_hold(holder: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Hold> {
+    let by_queue = match next.member_events() {
+        Some(events) => hold_of_member_event(holder, next, events, is_listed_first),
+        None if is_listed_first => hold_of_user_event(holder, next),
+        None => None,
     };
+    let hold = hold_by_script(holder, next).max(by_queue)?;
+    if next.is_user_event() && holder.waiting().len() >= MAX_BACKLOG {
+        return Some(Hold { until: Moment::ZERO, release: Release::Backlog });
+    }
+    Some(hold)
+}
+
+/// Returns the wait for the script that `holder` is running, if that script must not overlap with the one for `next`.
+fn hold_by_script(holder: &Queue, next: &QueuedEvent) -> Option<Hold> {
+    let (queued, since) = holder.current_event()?;
     let must_not_overlap =
         queued.position == next.position || queued.is_member_event() && next.is_member_event();
-    must_not_overlap.then_some(*since)
+    must_not_overlap.then(|| Hold::by_slow_script(since + MAX_HOLD))
 }
 
-/// Checks whether the event `next` must wait for an event that is still queued for the handler `other`. If so, returns
-/// the time from which the timeout is measured ([`Hold::since`]). `is_listed_first` is true if `other` comes before the
-/// handler of `next` in the configuration.
-fn hold_by_queue(other: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Moment> {
-    let comes_first = |queued: &QueuedEvent| {
-        if queued.position == next.position {
-            is_listed_first
-        } else {
-            queued.is_member_event() && next.is_member_event()
-        }
-    };
-    let mut earlier = other.waiting().iter().take_while(|queued| queued.position <= next.position);
-    let num_ahead = earlier.position(comes_first)?;
-    match (other.busy_since, &other.activity) {
-        (Some(since), _) => Some(since),
-        // The handler `other` would normally run this user event first. But `other` has an earlier event in its queue,
-        // which is waiting for a third handler. That handler has nothing to do with the user event, so do not wait.
-        (None, Activity::Idle) if num_ahead > 0 && next.is_user_event() => None,
-        // The handler `other` cannot start yet, so wait for it without a timeout. If it is waiting for a third handler,
-        // that wait will time out. If the host is out of resources, no handler can start anyway.
-        (None, _) => Some(Moment::NEVER),
+/// Returns the wait until `holder` starts the event `awaited` from its queue.
+///
+/// The wait has no end while the holder waits for its own turn at a member event, or for resources. In the first case,
+/// the holder's wait will end. In the second case, no handler can start anyway.
+fn hold_by_queue(holder: &Queue, awaited: &QueuedEvent) -> Hold {
+    let script_hangs_at = holder.current_event().map_or(Moment::NEVER, |(_, since)| since + MAX_HOLD);
+    Hold::by_slow_script(script_hangs_at.min(holder.detour.time_at(awaited.detour_at_arrival + MAX_HOLD)))
+}
+
+/// Returns the wait for `holder` to run the user event `next` first, if the event is in its queue.
+fn hold_of_user_event(holder: &Queue, next: &QueuedEvent) -> Option<Hold> {
+    let num_ahead = holder.index_of(next.position)?;
+    // The holder waits for a third handler at an earlier event. That handler has nothing to do with the user event.
+    if num_ahead > 0 && matches!(holder.activity, Activity::Idle) && !holder.is_held_by_job {
+        return None;
     }
+    Some(hold_by_queue(holder, &holder.waiting()[num_ahead]))
+}
+
+/// Returns the wait for the member events in the queue of `holder` that come before `next`. `events` is the content of
+/// `next`.
+fn hold_of_member_event(
+    holder: &Queue,
+    next: &QueuedEvent,
+    events: &MemberEvents,
+    is_listed_first: bool,
+) -> Option<Hold> {
+    let end = holder.waiting().partition_point(|it| it.position < next.position + u64::from(is_listed_first));
+    let earlier = holder.waiting().range(..end);
+    let hold = hold_by_queue(holder, earlier.clone().rfind(|queued| queued.is_member_event())?);
+    let may_overtake = events.kind.is_departure()
+        && holder.next_member_events().is_some_and(|first| first.kind == MemberEventKind::Update)
+        && earlier.filter_map(QueuedEvent::member_events).all(|it| is_independent(it, events));
+    let until = (next.arrived + MAX_HOLD).minus(holder.last_run_time);
+    Some(if may_overtake { hold.min(Hold { until, release: Release::Updates }) } else { hold })
+}
+
+/// Returns whether a pool ends in the same state if `departure` runs before the `earlier` event. That is not certain
+/// for a join, because the new member may have the address or the role of the departed one.
+fn is_independent(earlier: &MemberEvents, departure: &MemberEvents) -> bool {
+    earlier.kind != MemberEventKind::Join && earlier.members.iter().all(|it| !departure.contains(&it.name))
 }

@@ -146,6 +146,48 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
     assert_eq!(bench.tags(), "web=passing");
 }
 
+/// Each row has the drain time, the seconds for which the job has waited in its queue, and the time of the last notice.
+/// It expects the start of the script, and the member that the job names then. All other times are in milliseconds.
+#[test]
+fn notices_restart_the_drain_time_up_to_a_limit() {
+    for (drain, queued, last_notice, expected) in [
+        (5_000, 0, 0, (5_000, None)),
+        (5_000, 0, 8_000, (13_000, None)),
+        (500, 0, 8_000, (10_000, None)),
+        (5_000, 0, 60_000, (65_000, None)),
+        (5_000, 0, 60_400, (65_000, Some("lb"))),
+        (5_000, 50, 100_000, (15_000, Some("lb"))),
+    ] {
+        let mut bench = Bench::with_deploy();
+        bench.reload(add_check);
+        bench.send("first", 0);
+        bench.request(4, JobOptions { check: Some("web".into()), drain: MS(drain), ..JobOptions::default() });
+        bench.now += S(queued);
+        bench.exit(0);
+        bench.write_drains(Ok(()));
+        let announced = bench.now;
+        let mut named = None;
+        let started = (100..).step_by(100).find(|millis| {
+            bench.now = announced + MS(*millis);
+            if millis % 400 == 0 && *millis <= last_notice {
+                let notice = JobEvent::DrainNotice(crate::membership::tests::name("lb"));
+                bench.scripts.handle_input(ScriptInput::Job(notice), bench.now);
+            }
+            bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1)).into_iter().any(
+                |action| match action {
+                    Action::Report(JobUpdate::BusyMember(_, member)) => {
+                        named = member;
+                        false
+                    }
+                    Action::Report(JobUpdate::Ended(_, outcome)) => panic!("{outcome}"),
+                    action => matches!(action, Action::Start(Launch { id: ScriptId::Job(..), .. })),
+                },
+            )
+        });
+        assert_eq!((started, named), (Some(expected.0), expected.1.map(Text::from)), "{drain} {last_notice}");
+    }
+}
+
 impl Bench {
     /// Returns a host whose job 4 has drained the check `web`, and has succeeded. The check is running.
     fn after_drained_job() -> Bench {

@@ -41,6 +41,7 @@ struct Tick {
     reports: Vec<EventProgress>,
 }
 
+/// Starts the handlers that are due, and returns the reports that follow within the delay for new events.
 fn tick(bench: &mut Bench) -> Tick {
     let mut tick = Tick::default();
     for action in bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1)) {
@@ -50,6 +51,7 @@ fn tick(bench: &mut Bench) -> Tick {
             tick.starts.push(format!("{} {}", launch.command, event.name));
         }
     }
+    bench.now += MS(100);
     tick.reports = bench.scripts.take_progress(bench.now);
     tick
 }
@@ -143,9 +145,10 @@ fn event_is_stored_only_if_its_launch_is_slow_and_stays_stored_if_the_agent_stop
 #[test]
 fn restored_events_run_first_and_only_for_their_handlers() {
     let mut bench = with_handlers(&["new", "old"]);
-    bench
-        .scripts
-        .restore_user_events(vec![waiting("a", &[key("old")]), waiting("b", &[key("gone"), key("old")])]);
+    bench.scripts.restore_user_events(
+        vec![waiting("a", &[key("old")]), waiting("b", &[key("gone"), key("old")])],
+        bench.now,
+    );
     deliver(&mut bench, "c");
     let first = tick(&mut bench);
     assert_eq!(first.starts, ["new c", "old a"]);
@@ -167,7 +170,7 @@ fn equal_handlers_keep_separate_queues_across_a_restart() {
     finish_handler(&mut bench, 1);
     let Some(EventProgress::Dequeued(stored)) = tick(&mut bench).reports.pop() else { panic!("no report") };
     let mut restarted = with_handlers(&["twin", "twin"]);
-    restarted.scripts.restore_user_events(vec![stored]);
+    restarted.scripts.restore_user_events(vec![stored], restarted.now);
     deliver(&mut restarted, "c");
     assert_eq!(tick(&mut restarted).starts, ["twin c", "twin b"]);
 }
@@ -181,4 +184,15 @@ fn key_of_a_handler_is_stable_and_covers_the_filter() {
     );
     let named = EventScript { filters: vec![EventFilter::User(Some("x".into()))], ..handler("deploy.sh") };
     assert_ne!(handler_key(&named, 0), key("deploy.sh"));
+}
+
+#[test]
+fn event_of_two_quick_handlers_is_never_stored() {
+    let mut bench = with_handlers(&["first", "second"]);
+    deliver(&mut bench, "a");
+    bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
+    bench.scripts.confirm_launch(&ScriptId::Handler(1), Duration::ZERO);
+    assert_eq!(bench.scripts.take_progress(bench.now + MS(99)), []);
+    finish_handler(&mut bench, 1);
+    assert_eq!(tick(&mut bench).reports, [EventProgress::Queued(waiting("a", &[]))]);
 }

@@ -17,6 +17,8 @@ struct Story {
     shortage_ends: Moment,
     /// Scripts that have started, each as `TIME NAME EVENT`.
     log: Vec<String>,
+    /// Drain notices, each as `TIME MEMBER`.
+    notices: Vec<String>,
 }
 
 fn parse_handlers(text: &str) -> Vec<EventScript> {
@@ -37,23 +39,30 @@ fn member_event_kind(short_name: &str) -> MemberEventKind {
     MemberEventKind::from_name(format!("member-{short_name}").as_bytes()).unwrap()
 }
 
-fn member_event(kind: MemberEventKind, tag: &str) -> Event {
+fn member_event(kind: MemberEventKind, about: &str, tag: &str) -> Event {
     let mut member = TestMember::alone().members.local_row().to_member();
+    member.name = name(if about.is_empty() { "a" } else { about });
     member.meta = Tags::from_pairs([tag]).unwrap().encode().unwrap().into();
     Event::Members(MemberEvents { kind, members: vec![member] })
 }
 
 impl Story {
-    /// Plays steps such as `0 join, 1.5 user:a`, and returns the log.
-    fn play(handlers: &str, steps: &str) -> String {
+    /// Plays steps such as `0 join, 1 leave:b, 1.5 user:x`. A member event without a name is about the member `a`.
+    fn play(handlers: &str, steps: &str) -> Story {
         let bench = Bench::new(|config| config.handlers = parse_handlers(handlers));
-        let mut story = Story { bench, running: Vec::new(), shortage_ends: Moment::ZERO, log: Vec::new() };
+        let mut story = Story {
+            bench,
+            running: Vec::new(),
+            shortage_ends: Moment::ZERO,
+            log: Vec::new(),
+            notices: Vec::new(),
+        };
         for (time, step) in steps.split(", ").map(|step| step.split_once(' ').unwrap()) {
             story.run_until(Moment::ZERO + Duration::from_secs_f64(time.parse().unwrap()));
             story.apply(step);
         }
         story.run_until(Moment::ZERO + END);
-        story.log.join(", ")
+        story
     }
 
     fn apply(&mut self, step: &str) {
@@ -76,8 +85,8 @@ impl Story {
             }
             ("user", name) => user_event(name, 0),
             ("query", name) => Event::Query(query(name)),
-            ("drain", _) => member_event(MemberEventKind::Update, "web=drained"),
-            (kind, _) => member_event(member_event_kind(kind), "web=passing"),
+            ("drain", about) => member_event(MemberEventKind::Update, about, "web=drained"),
+            (kind, about) => member_event(member_event_kind(kind), about, "web=passing"),
         };
         self.bench.scripts.handle_input(ScriptInput::Event(Arc::new(event)), now);
     }
@@ -91,8 +100,13 @@ impl Story {
                 scripts.finish_execution(&id, ExecutionEnd::default(), *now);
             }
             for action in scripts.tick(&[], *now, &mut Rng::with_seed(1)) {
-                if let Action::Start(launch) = action {
-                    self.start(launch);
+                match action {
+                    Action::Start(launch) => self.start(launch),
+                    Action::Report(JobUpdate::UnhandledDrains(members)) => {
+                        let time = self.bench.now.since_start().as_secs_f64();
+                        self.notices.extend(members.iter().map(|member| format!("{time:.1} {member}")));
+                    }
+                    _ => {}
                 }
             }
             let Bench { scripts, now, .. } = &mut self.bench;
@@ -125,7 +139,7 @@ impl Story {
 #[track_caller]
 fn assert_stories(stories: &[[&str; 3]]) {
     for [handlers, steps, expected] in stories {
-        assert_eq!(Story::play(handlers, steps), *expected, "{handlers}: {steps}");
+        assert_eq!(Story::play(handlers, steps).log.join(", "), *expected, "{handlers}: {steps}");
     }
 }
 
@@ -186,7 +200,7 @@ fn no_script_holds_up_others_for_more_than_thirty_seconds() {
         ],
         ["join=add 999; failed=alert 1", "0 join, 1 join, 5 failed", "0 add join, 30 alert failed"],
         ["user:x=a 999; user:x=b 1", "0 user:x", "0 a x, 30 b x"],
-        ["failed,query:q=a 999; failed=alert 1", "0 run:q, 5 failed", "0 a q, 30 alert failed"],
+        ["failed,query:q=a 999; failed=alert 1", "0 run:q, 5 failed", "0 a q, 35 alert failed"],
         // The timeout restarts with each member event, but back-to-back user events share one timeout.
         [
             "join=add 20; failed=alert 1",
@@ -196,7 +210,7 @@ fn no_script_holds_up_others_for_more_than_thirty_seconds() {
         [
             "*=all 20; failed=alert 1",
             "0 user:x, 0 user:y, 1 failed",
-            "0 all x, 20 all y, 30 alert failed, 40 all failed",
+            "0 all x, 20 all y, 31 alert failed, 40 all failed",
         ],
         [
             "*=all 20; failed=alert 1",
@@ -207,32 +221,94 @@ fn no_script_holds_up_others_for_more_than_thirty_seconds() {
 }
 
 #[test]
-fn drain_waits_for_other_handlers_for_at_most_a_second() {
+fn member_event_waits_thirty_seconds_in_total_for_user_events() {
     assert_stories(&[
+        // The logger follows the worker from job to job.
         [
-            "update=slow 20; update=pool 1",
-            "0 update, 5 drain, 8 update",
-            "0 slow update, 5 pool update, 6 pool update, 20 slow update, 40 slow update, 60 pool update",
+            "user:x=work 20; *=log 0; failed=alert 1",
+            "0 user:x, 0 user:x, 0 user:x, 1 failed",
+            "0 work x, 20 work x, 20 log x, 31 alert failed, 40 work x, 40 log x, 60 log x, 60 log failed",
         ],
-        ["update=slow 20; update=pool 1", "0 drain", "0 slow update, 0.5 pool update"],
-        // When a member is drained, the earlier events of all handlers overtake the slow script, and keep their order.
+        // Member events between the user events do not restart the time, and do not count.
         [
-            "leave=alert 20; join,update=add 0.25; leave=rm 0.25",
-            "0 leave, 5 join, 8 drain",
-            "0 alert leave, 8 rm leave, 8.25 add join, 8.5 add update",
+            "*=all 20; failed=alert 1",
+            "0 user:x, 0 join, 0 user:y, 0 failed",
+            "0 all x, 20 all join, 40 all y, 50 alert failed, 60 all failed",
         ],
+        // A handler that has been busy for long keeps its turn if its backlog is short.
         [
-            "join=quick 0.4; update=pool 1",
-            "0 join, 0 join, 0 join, 0 join, 0 drain",
-            "0 quick join, 0.4 quick join, 0.8 quick join, 1 pool update, 2 quick join",
-        ],
-        // Events after the drain wait as usual.
-        [
-            "update=slow 20; leave=rm 1",
-            "0 update, 1 drain, 2 leave",
-            "0 slow update, 20 slow update, 40 rm leave",
+            "leave,user:x=rm 20; join=add 1",
+            "0 user:x, 10 user:x, 35 leave, 36 join",
+            "0 rm x, 20 rm x, 40 rm leave, 60 add join",
         ],
     ]);
+}
+
+#[test]
+fn departure_waits_thirty_seconds_for_updates_about_other_members() {
+    let backlog = "0 update, 0 update, 0 update, 0 update";
+    let slow = "0 slow update, 12 slow update";
+    for (handlers, steps, expected) in [
+        ("update=slow 12; failed=alert 1", "1 failed:b", "24 alert failed, 25 slow update, 37 slow update"),
+        ("failed=alert 1; update=slow 12", "1 failed:b", "24 alert failed, 25 slow update, 37 slow update"),
+        ("update=slow 12; failed=alert 1", "7 failed:b", "24 slow update, 36 alert failed, 37 slow update"),
+        // An earlier departure that is stuck behind the updates holds up no later one.
+        (
+            "failed=alert 1; update,failed=slow 12",
+            "1 failed:b, 1 failed:c",
+            "24 alert failed, 25 alert failed, 26 slow update, 38 slow update, 50 slow failed, 62 slow failed",
+        ),
+        // A departure never overtakes an event about the same member, a join, or an earlier handler of its own.
+        ("update=slow 12; failed=alert 1", "1 failed:a", "24 slow update, 36 slow update, 48 alert failed"),
+        (
+            "update,join=slow 12; failed=alert 1",
+            "0 join:c, 1 failed:b",
+            "24 slow update, 36 slow update, 48 slow join, 60 alert failed",
+        ),
+        (
+            "update,failed=slow 12; failed=alert 1",
+            "1 failed:b",
+            "24 slow update, 36 slow update, 48 slow failed, 60 alert failed",
+        ),
+        ("update=slow 12; join=add 1", "1 join:b", "24 slow update, 36 slow update, 48 add join"),
+    ] {
+        assert_stories(&[[handlers, &format!("{backlog}, {steps}"), &format!("{slow}, {expected}")]]);
+    }
+}
+
+#[test]
+fn handler_with_a_long_backlog_holds_up_no_user_event() {
+    for (num_events, expected) in [(64, "2 audit x"), (65, "0 audit x")] {
+        let story = Story::play("user:x=work 2; user:x=audit 0", &vec!["0 user:x"; num_events].join(", "));
+        assert_eq!(story.log.iter().find(|line| line.contains("audit")).unwrap(), expected);
+    }
+}
+
+#[test]
+fn drain_waits_for_its_turn_like_any_update() {
+    assert_stories(&[
+        ["update=slow 20; update=pool 1", "0 drain", "0 slow update, 20 pool update"],
+        [
+            "leave=alert 20; join,update=add 1; leave=rm 1",
+            "0 leave, 5 join, 8 drain",
+            "0 alert leave, 20 rm leave, 21 add join, 22 add update",
+        ],
+    ]);
+}
+
+#[test]
+fn drained_member_gets_notices_until_all_handlers_have_finished() {
+    for (handlers, steps, expected) in [
+        ("update=pool 0.3", "0 drain", ""),
+        ("update=pool 1", "0 update, 5 drain:b", "5.4 b, 5.8 b"),
+        ("join=add 0.5; update=pool 0.5", "0 join, 0 drain", "0.4 a, 0.8 a"),
+        ("update=pool 0.5", "0 drain:a, 0 drain:b, 0 drain:b", "0.4 a, 0.4 b, 0.8 b, 1.2 b"),
+        // No notice is sent while the event waits for a job, which may be the one that has drained the member.
+        ("update,query:q=all 0.9; update=pool 0.1", "0 run:q, 0 drain", "1.2 a, 1.6 a"),
+    ] {
+        assert_eq!(Story::play(handlers, steps).notices.join(", "), expected, "{handlers}: {steps}");
+    }
+    assert_eq!(Story::play("update=hangs 999", "0 drain").notices.last().unwrap(), "64.8 a");
 }
 
 #[test]
