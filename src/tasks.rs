@@ -43,7 +43,7 @@ use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
-    Moment, Protection, RecoveredJob, ResultTag, Text, VoterState, WaitingEvent,
+    Moment, Protection, RecoveredJob, ResultTag, StoredEvents, Text, VoterState,
 };
 use crate::runs::MAX_TIMEOUT;
 use checks::CheckSchedule;
@@ -225,8 +225,8 @@ impl Scripts {
 
     /// Queues the user events that were still waiting for a handler when the previous agent process exited. Call this
     /// after [`Scripts::configure`], and before the first new event.
-    pub fn restore_user_events(&mut self, events: Vec<WaitingEvent>, now: Moment) {
-        self.handlers.restore_user_events(events, now);
+    pub fn restore_user_events(&mut self, stored: StoredEvents, now: Moment) {
+        self.handlers.restore_user_events(stored, now);
     }
 
     /// Returns whether the script of an [`Action::Start`] may use `serf as-root`.

@@ -29,7 +29,7 @@ use crate::messaging::Gossip;
 use crate::messaging::events::event_rule::PastEvents;
 use crate::messaging::events::user_events::{UserEventSettings, UserEvents};
 use crate::messaging::queries::QueryLimits;
-use crate::model::{Ceilings, Moment, Tags, WaitingEvent};
+use crate::model::{Ceilings, Moment, StoredEvents, Tags};
 use crate::node::choose_former_members;
 use crate::node::datagram_protocol::DatagramProtocol;
 use crate::node::event_protocol::EventSettings;
@@ -154,8 +154,8 @@ impl<'a> PreparedMember<'a> {
 
     /// Returns the user events that were still queued for event handlers when the previous agent process exited.
     /// Returns `None` if the member has no snapshot.
-    pub(crate) fn waiting_events(&self) -> Option<Vec<WaitingEvent>> {
-        self.snapshot.as_ref().map(|snapshot| snapshot.state.waiting_events())
+    pub(crate) fn stored_events(&self) -> Option<StoredEvents> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.state.stored_events())
     }
 
     /// Makes the caller responsible for saving user events in the snapshot, if they have an event handler. By default,

@@ -72,8 +72,8 @@ use super::launcher::Launcher;
 use crate::channel::Receiver;
 use crate::election::SharedElections;
 use crate::model::{
-    EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, RecoveredJob, Text,
-    WaitingEvent,
+    EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, RecoveredJob, StoredEvents,
+    Text,
 };
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
@@ -159,8 +159,8 @@ pub(crate) struct ExecutorSettings {
 /// Interface to the snapshot, which stores the user events that are waiting for a handler, so that they survive a
 /// restart.
 pub(crate) struct EventStore {
-    /// Events that the previous process left in the snapshot, and that have not been queued again yet.
-    pub(crate) stored: Vec<WaitingEvent>,
+    /// Events that the previous process left in the snapshot. `None` once they have been queued again.
+    pub(crate) stored: Option<StoredEvents>,
     /// Callback that saves delivery progress in the snapshot: for each user event, the handlers that still have to run.
     /// It is called after handlers have started, and must not block.
     pub(crate) on_progress: Box<dyn Fn(Vec<EventProgress>) + Send>,
@@ -356,13 +356,12 @@ impl ExecutorActor {
     }
 
     fn enqueue_events(&mut self) {
-        if let Some(store) = self.settings.event_store.as_mut().filter(|store| !store.stored.is_empty()) {
+        if let Some(store) = self.settings.event_store.as_mut().filter(|store| store.stored.is_some()) {
             // Events stored in the snapshot must be delivered first, but they cannot be replayed until the local member
             // has started. Until then, leave new events in the channel.
-            if !self.sender.shared.has_member_started.load(Ordering::Acquire) {
-                return;
-            }
-            self.scripts.restore_user_events(std::mem::take(&mut store.stored), self.clock.now());
+            let has_member_started = self.sender.shared.has_member_started.load(Ordering::Acquire);
+            let Some(stored) = store.stored.take_if(|_| has_member_started) else { return };
+            self.scripts.restore_user_events(stored, self.clock.now());
         }
         let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Acquire);
         if refused > 0 {

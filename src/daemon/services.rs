@@ -223,7 +223,7 @@ fn start_executor(
         boot: read_boot_id(),
         job_files: JobFiles::beside_snapshot(config),
         stuck_elections: failed_stops.elections().to_vec(),
-        event_store: member.waiting_events().map(|stored| EventStore { stored, on_progress }),
+        event_store: member.stored_events().map(|stored| EventStore { stored: Some(stored), on_progress }),
         timeout: config.handler_timeout,
         response_limit: config.query_response_size_limit,
         local_member: Box::new(move || for_member.members().local_row().to_member()),

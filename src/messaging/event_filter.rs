@@ -60,6 +60,14 @@ impl EventFilter {
         }
     }
 
+    /// Returns whether the filter can match at least some user events.
+    pub fn may_match_user_events(&self) -> bool {
+        match self {
+            EventFilter::All | EventFilter::User(_) => true,
+            EventFilter::Member(_) | EventFilter::Query(_) => false,
+        }
+    }
+
     /// Returns whether the filter can match at least some queries.
     pub fn may_match_queries(&self) -> bool {
         match self {

@@ -216,9 +216,8 @@ impl EventProtocol {
     /// Records whether any event handler or RPC stream receives user events. Call this function when the filters
     /// change.
     fn update_event_receivers(&self) {
-        let selects_user_events =
-            |filter: &EventFilter| matches!(filter, EventFilter::All | EventFilter::User(_));
-        self.events.set_has_receivers(self.handlers.iter().chain(&self.streams).any(selects_user_events));
+        let mut filters = self.handlers.iter().chain(&self.streams);
+        self.events.set_has_receivers(filters.any(EventFilter::may_match_user_events));
     }
 
     /// Returns the Lamport clocks of user events and of queries.

@@ -1,7 +1,7 @@
-//! The configuration of an event handler, and the key by which the snapshot refers to it.
+//! The configuration of an event handler, and the hashes by which the snapshot refers to it.
 
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{FNV_START, HandlerKey, Text, fnv1a};
+use crate::model::{FNV_START, HandlerIdentity, HandlerKey, Text, fnv1a};
 
 /// Script that handles events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,26 +19,35 @@ impl EventScript {
     }
 }
 
-/// Returns the hash that identifies a handler in the snapshot. `num_equal` is the number of identical handlers that
+/// Returns the hashes that identify a handler in the snapshot. `num_equal` is the number of identical handlers that
 /// precede it in the configuration.
 ///
-/// The hash must not change between releases, because a release reads the snapshots of earlier ones.
-pub(super) fn handler_key(script: &EventScript, num_equal: usize) -> HandlerKey {
-    let mut hash = fnv1a(FNV_START, &(num_equal as u64).to_le_bytes());
-    let mut add_field = |field: &[u8]| {
-        hash = fnv1a(hash, &(field.len() as u64).to_le_bytes());
-        hash = fnv1a(hash, field);
-    };
-    for filter in &script.filters {
+/// The hashes must not change between releases, because a release reads the snapshots of earlier ones.
+pub(super) fn identify(script: &EventScript, num_equal: usize) -> HandlerIdentity {
+    let command = script.script.as_bytes();
+    let key = hash_field(
+        hash_filters(fnv1a(FNV_START, &(num_equal as u64).to_le_bytes()), &script.filters),
+        command,
+    );
+    HandlerIdentity {
+        key: HandlerKey(key),
+        filters: hash_filters(FNV_START, &script.filters),
+        command: hash_field(FNV_START, command),
+    }
+}
+
+fn hash_filters(start: u64, filters: &[EventFilter]) -> u64 {
+    filters.iter().fold(start, |hash, filter| {
         let (kind, name) = match filter {
             EventFilter::All => ("*", None),
             EventFilter::Member(kind) => (kind.as_str(), None),
             EventFilter::User(name) => ("user", name.as_ref()),
             EventFilter::Query(name) => ("query", name.as_ref()),
         };
-        add_field(kind.as_bytes());
-        add_field(name.map_or(&[], Text::as_bytes));
-    }
-    add_field(script.script.as_bytes());
-    HandlerKey(hash)
+        hash_field(hash_field(hash, kind.as_bytes()), name.map_or(&[], Text::as_bytes))
+    })
+}
+
+fn hash_field(hash: u64, field: &[u8]) -> u64 {
+    fnv1a(fnv1a(hash, &(field.len() as u64).to_le_bytes()), field)
 }

@@ -8,12 +8,15 @@ mod turns;
 
 use super::drop_log::{DropLog, DropReason};
 use super::event_names::EventNames;
-use super::event_script::{EventScript, handler_key};
+use super::event_script::{EventScript, identify};
 use super::execution::{Action, ScriptId, StartError, StartErrorKind};
 use super::progress::UnreportedEvents;
 use super::responses::Responses;
-use crate::messaging::event_filter::any_matches;
-use crate::model::{Event, EventProgress, JobOutcome, JobResult, Moment, Protection, Text, WaitingEvent};
+use crate::messaging::event_filter::{EventFilter, any_matches};
+use crate::model::{
+    Event, EventProgress, HandlerIdentity, JobOutcome, JobResult, Moment, Protection, StoredEvents, Text,
+    WaitingEvent, find_predecessors, pass_to_successors,
+};
 use crate::telemetry::{RateLimit, counters};
 use drain_notices::DrainNotices;
 use log::Level;
@@ -43,8 +46,8 @@ pub(super) struct HandlerQueues {
     drain_notices: DrainNotices,
     responses: Responses,
     unreported: UnreportedEvents,
-    /// Reports that were not yet passed to the snapshot when the agent began to stop. They are saved here because
-    /// stopping removes the user events from the queues. `take_progress` returns them first.
+    /// Reports that `take_progress` returns before those of `unreported`: changes of the configuration, and the last
+    /// reports about the events that a stopping agent has removed from the queues.
     early_reports: Vec<EventProgress>,
     pub(super) drop_log: DropLog,
     /// Number of the latest queue. The numbers start at 1.
@@ -82,35 +85,60 @@ impl HandlerQueues {
         }
     }
 
-    /// Replaces the handlers after a reload. Unchanged handlers keep their queued events, and removed handlers lose
-    /// theirs. If the script of a removed handler is running or being launched, it is allowed to finish.
+    /// Replaces the handlers after a reload. A handler takes over the queue of its predecessor ([`find_predecessors`]),
+    /// and other removed handlers lose their events. A script that is running or being launched is allowed to finish.
     pub(super) fn configure(&mut self, scripts: &[EventScript], actions: &mut Vec<Action>) {
-        let mut before = std::mem::take(&mut self.queues);
-        for script in scripts {
-            let key = handler_key(script, self.queues.iter().filter(|queue| queue.script == *script).count());
-            let known = before.iter().position(|queue| queue.script == *script).map(|at| before.remove(at));
-            let mut queue = known.unwrap_or_else(|| {
+        let stored_before = self.stored_identities();
+        let num_equal = |at: usize| scripts[..at].iter().filter(|other| **other == scripts[at]).count();
+        let identities: Vec<_> =
+            scripts.iter().enumerate().map(|(at, it)| identify(it, num_equal(at))).collect();
+        let old_identities: Vec<_> = self.queues.iter().map(|queue| queue.identity).collect();
+        let predecessors = find_predecessors(&old_identities, &identities);
+        let mut before: Vec<Option<Queue>> = self.queues.drain(..).map(Some).collect();
+        let mut names = EventNames::default();
+        for ((script, identity), predecessor) in scripts.iter().zip(identities).zip(predecessors) {
+            let mut queue = predecessor.and_then(|at| before[at].take()).unwrap_or_else(|| {
                 self.last_id = self.last_id.wrapping_add(1);
-                Queue::new(self.last_id, key, script.clone())
+                Queue::new(self.last_id, identity, script.clone())
             });
-            queue.key = key;
+            queue.identity = identity;
+            queue.script = script.clone();
             queue.is_removed = false;
+            let is_unselected = |queued: &QueuedEvent| !any_matches(&script.filters, &queued.event);
+            self.drop_events(&mut queue, &is_unselected, &mut names, actions);
             self.queues.push(queue);
         }
-        let mut names = EventNames::default();
-        for mut queue in before {
-            self.clear_queue(&mut queue, &mut names, actions);
+        for mut queue in before.into_iter().flatten() {
+            self.drop_events(&mut queue, &|_| true, &mut names, actions);
             if queue.is_running() {
                 queue.is_removed = true;
                 self.queues.push(queue);
             }
         }
         names.log(Level::Warn, "Dropped", &DropReason::HandlerRemoved.to_string());
+        if self.stored_identities() != stored_before {
+            self.early_reports.push(EventProgress::Configured(self.stored_identities()));
+        }
     }
 
-    /// Drops all events in a queue. For each dropped query, records that this handler will not respond.
-    fn clear_queue(&mut self, queue: &mut Queue, names: &mut EventNames, actions: &mut Vec<Action>) {
-        while let Some(QueuedEvent { position, event, .. }) = queue.remove(0) {
+    /// Returns the identities of the configured handlers for which the snapshot can store user events.
+    fn stored_identities(&self) -> Vec<HandlerIdentity> {
+        let selects_user_events = |queue: &&Queue| {
+            !queue.is_removed && queue.script.filters.iter().any(EventFilter::may_match_user_events)
+        };
+        self.queues.iter().filter(selects_user_events).map(|queue| queue.identity).collect()
+    }
+
+    /// Drops the events in a queue that `is_dropped` selects. For each dropped query, records that this handler will
+    /// not respond.
+    fn drop_events(
+        &mut self,
+        queue: &mut Queue,
+        is_dropped: &dyn Fn(&QueuedEvent) -> bool,
+        names: &mut EventNames,
+        actions: &mut Vec<Action>,
+    ) {
+        for QueuedEvent { position, event, .. } in queue.remove_all(is_dropped) {
             self.unreported.record_dequeued(position, &event);
             self.dropped += 1;
             names.add(position, &event);
@@ -124,7 +152,7 @@ impl HandlerQueues {
         let mut queues = std::mem::take(&mut self.queues);
         for queue in &mut queues {
             queue.abandon_launch(actions);
-            self.clear_queue(queue, &mut names, actions);
+            self.drop_events(queue, &|_| true, &mut names, actions);
         }
         self.queues = queues;
         self.drop_log.flush();
@@ -136,8 +164,13 @@ impl HandlerQueues {
     }
 
     /// Queues the user events that the previous process left in the snapshot. Each event is queued only for the
-    /// handlers that had not started for it.
-    pub(super) fn restore_user_events(&mut self, events: Vec<WaitingEvent>, now: Moment) {
+    /// handlers that had not started for it, or for their successors.
+    pub(super) fn restore_user_events(&mut self, stored: StoredEvents, now: Moment) {
+        let StoredEvents { mut events, handlers: old_identities } = stored;
+        let identities = self.stored_identities();
+        pass_to_successors(&mut events, &old_identities, &identities);
+        // The snapshot was not running yet when the handlers were configured.
+        self.early_reports.push(EventProgress::Configured(identities));
         let mut restored = EventNames::default();
         let mut orphaned = EventNames::default();
         for WaitingEvent { event, handlers, protection } in events {
@@ -147,9 +180,12 @@ impl HandlerQueues {
             }
             let event = Arc::new(Event::User(event));
             for key in handlers {
-                if let Some(queue) =
-                    self.queues.iter_mut().find(|queue| queue.key == key && !queue.is_removed)
-                {
+                let is_receiver = |queue: &&mut Queue| {
+                    queue.identity.key == key
+                        && !queue.is_removed
+                        && any_matches(&queue.script.filters, &event)
+                };
+                if let Some(queue) = self.queues.iter_mut().find(is_receiver) {
                     self.dropped +=
                         queue.push(position, &event, now, &mut self.unreported, &mut self.drop_log).len();
                     restored.add(position, &event);
@@ -177,8 +213,9 @@ impl HandlerQueues {
             if matches!(&queue.activity, Activity::Launching { queued, .. } if queued.is_user_event()) {
                 queue.abandon_launch(actions);
             }
-            queue.waiting().iter().for_each(|queued| names.add(queued.position, &queued.event));
-            queue.remove_user_events();
+            for queued in queue.remove_all(&QueuedEvent::is_user_event) {
+                names.add(queued.position, &queued.event);
+            }
         }
         names.log(Level::Info, "Keeping", "in the snapshot until the next start");
     }
@@ -188,7 +225,7 @@ impl HandlerQueues {
         let mut reports = std::mem::take(&mut self.early_reports);
         let handlers_at = |position| {
             let waiting = self.queues.iter().filter(|queue| queue.unstarted_event(position).is_some());
-            waiting.map(|queue| queue.key).collect()
+            waiting.map(|queue| queue.identity.key).collect()
         };
         let protection = |position| protection_at(position, self.last_unprotected);
         while now >= self.next_report_time()

@@ -76,6 +76,7 @@ fn check_snapshot(path: &Path) -> Result<(), String> {
             "# cluster" | "# handled" | "# handled-before" | "# waiting" | "# more" | "# dequeued" => {
                 !value.is_empty()
             }
+            "# handler" | "# handlers" | "# unhandled" | "# last-seen" | "# settled" => !value.is_empty(),
             "# details" | "# failed" | "# left" | "# pruned" | "# reaped" | "# unlisted" | "# date"
             | "# forgot" | "# complete" => !value.is_empty(),
             _ => false,

@@ -170,8 +170,8 @@ impl World {
     /// Gives a process that has just started a handler for all user events, and queues the events that its snapshot
     /// has.
     pub(crate) fn add_user_event_handler(&mut self, pid: Pid, takes: Duration) {
-        let waiting = self.processes[pid].replay_snapshot().waiting_events();
-        self.tally.add("events that have waited in a snapshot", waiting.len() as u64);
+        let waiting = self.processes[pid].replay_snapshot().stored_events();
+        self.tally.add("events that have waited in a snapshot", waiting.events.len() as u64);
         let at = self.ensure_host(pid);
         self.with_node(pid, |node, _, _| node.event_protocol.let_scripts_record_user_events());
         self.processes[pid].has_user_event_handler = true;

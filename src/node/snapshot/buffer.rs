@@ -175,6 +175,9 @@ impl SnapshotBuffer {
                     );
                 }
             }
+            EventProgress::Configured(identities) => {
+                self.unwritten_waiting.configure(&mut self.state.waiting, identities)
+            }
             EventProgress::Dequeued(waiting) => {
                 self.unwritten_waiting.dequeue(
                     &mut self.state.waiting,

@@ -4,10 +4,10 @@
 use super::line::{ClockKind, Clocks, Line};
 use super::stored_members::StoredMembers;
 use super::waiting::WaitingEvents;
-use super::waiting_lines::encode_event;
+use super::waiting_lines::{encode_event, encode_identities};
 use crate::membership::{Completeness, PreviousMembers};
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord, EventMemory, HandledEvents};
-use crate::model::{LamportTime, NodeName, WaitingEvent};
+use crate::model::{LamportTime, NodeName, StoredEvents};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -66,9 +66,10 @@ impl SnapshotState {
         EventMemory { cluster: self.cluster(), handled: self.handled.clone() }
     }
 
-    /// Returns the user events that wait for event handlers, in the order in which they were queued.
-    pub fn waiting_events(&self) -> Vec<WaitingEvent> {
-        self.waiting.iter().map(|(_, waiting)| waiting.clone()).collect()
+    /// Returns the user events that wait for event handlers.
+    pub fn stored_events(&self) -> StoredEvents {
+        let events = self.waiting.iter().map(|(_, waiting)| waiting.clone()).collect();
+        StoredEvents { events, handlers: self.waiting.identities().to_vec() }
     }
 
     pub(super) fn cluster(&self) -> ClusterRecord {
@@ -203,6 +204,9 @@ impl SnapshotState {
     /// Returns the content of a new file with only the current state.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut text = Vec::new();
+        if !self.waiting.identities().is_empty() {
+            encode_identities(self.waiting.identities(), &mut text);
+        }
         self.waiting.iter().for_each(|(key, waiting)| encode_event(key, waiting, &mut text));
         self.members.encode(&mut text);
         let mut append = |line: Line| text.extend(line.to_bytes());

@@ -8,8 +8,8 @@ use super::*;
 use crate::membership::Completeness;
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord, EventMemory, MAX_HANDLED_EVENTS};
 use crate::model::{
-    Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerKey, LamportTime, MAX_MAIN_CLOCKS,
-    Moment, NodeName, Protection, UserEvent, Versions, WaitingEvent,
+    Accuracy, ClockReading, ClusterId, ClusterTime, EventProgress, HandlerIdentity, HandlerKey, LamportTime,
+    MAX_MAIN_CLOCKS, Moment, NodeName, Protection, UserEvent, Versions, WaitingEvent,
 };
 use proptest::prelude::*;
 use std::time::Duration;
@@ -300,7 +300,7 @@ fn leave_clears_the_memory_unless_the_agent_rejoins_and_always_keeps_waiting_eve
         assert!(process.write().ends_with("\nleave\n"));
         for _ in ["appended", "compacted"] {
             let stored = process.stored(rejoin);
-            assert_eq!(stored.waiting_events(), [waiting(1, &[2]), waiting(3, &[2])]);
+            assert_eq!(stored.stored_events().events, [waiting(1, &[2]), waiting(3, &[2])]);
             assert_eq!(stored.event_memory().handled.keys().count(), if rejoin { 3 } else { 0 });
             assert_eq!(
                 stored.event_memory().cluster,
@@ -320,7 +320,7 @@ fn restored_event_does_not_enter_a_cleared_memory() {
     let mut process = Process::start(&process.file, false);
     process.dequeue(waiting(50, &[]));
     process.write();
-    assert_eq!(process.stored(false).waiting_events(), []);
+    assert_eq!(process.stored(false).stored_events().events, []);
     assert_eq!(process.stored(false).event_memory(), EventMemory::default());
 }
 
@@ -337,7 +337,41 @@ fn event_is_written_once_and_only_if_it_still_waits() {
     );
     process.dequeue(waiting(2, &[2]));
     assert!(!process.write().contains("# waiting"));
-    assert_eq!(process.stored(false).waiting_events(), [waiting(2, &[2])]);
+    assert_eq!(process.stored(false).stored_events().events, [waiting(2, &[2])]);
+}
+
+#[test]
+fn waiting_events_follow_an_edited_handler_whenever_the_file_is_written() {
+    let configure = |process: &mut Process, key| {
+        let identity = HandlerIdentity { key: HandlerKey(key), filters: 7, command: key };
+        process.buffer.record_progress(EventProgress::Configured(vec![identity]), process.now);
+    };
+    let steps: [&dyn Fn(&mut Process); 6] = [
+        &|process| configure(process, 1),
+        &|process| (1..=3).for_each(|ltime| process.queue(waiting(ltime, &[1]))),
+        &|process| process.dequeue(waiting(1, &[])),
+        &|process| configure(process, 2),
+        &|process| process.dequeue(waiting(2, &[])),
+        &|process| configure(process, 3),
+    ];
+    // Each step is followed by nothing, a write or a compaction.
+    for plan in 0..3_usize.pow(6) {
+        let mut process =
+            Process::start(b"# handler: 0000000000000009 0000000000000007 0000000000000009\n", false);
+        for (number, step) in (0..).zip(steps) {
+            step(&mut process);
+            match plan / 3_usize.pow(number) % 3 {
+                0 => drop(process.write()),
+                1 => process.compact(),
+                _ => {}
+            }
+        }
+        process.write();
+        assert_eq!(process.stored(false).stored_events(), process.buffer.state().stored_events(), "{plan}");
+        assert_eq!(process.stored(false).stored_events().events, [waiting(3, &[3])], "{plan}");
+        configure(&mut process, 3);
+        assert_eq!(process.write(), "");
+    }
 }
 
 #[test]
@@ -352,11 +386,11 @@ fn events_that_differ_only_in_their_stamps_wait_separately() {
     process.queue(twin(10, &[1]));
     process.queue(twin(20, &[1]));
     process.write();
-    assert_eq!(process.stored(false).waiting_events(), [twin(10, &[1]), twin(20, &[1])]);
+    assert_eq!(process.stored(false).stored_events().events, [twin(10, &[1]), twin(20, &[1])]);
     let mut process = Process::start(&process.file, false);
     process.dequeue(twin(20, &[]));
     process.write();
-    assert_eq!(process.stored(false).waiting_events(), [twin(10, &[1])]);
+    assert_eq!(process.stored(false).stored_events().events, [twin(10, &[1])]);
     let handled = process.stored(false).event_memory().handled;
     assert_eq!(
         [10, 20, 30].map(|micros| handled.contains(&twin(micros, &[]).event.key())),
@@ -369,16 +403,16 @@ fn large_event_has_short_lines_and_is_never_lost_by_a_torn_write() {
     let mut process = Process::start(b"", false);
     process.queue(large(1));
     assert!(process.write().lines().all(|line| line.len() <= MAX_LINE_BYTES));
-    assert_eq!(process.stored(false).waiting_events(), [large(1)]);
+    assert_eq!(process.stored(false).stored_events().events, [large(1)]);
     for cut in (0..process.file.len()).filter(|at| process.file[*at] == b'\n') {
         let mut next = Process::start(&process.file[..=cut], false);
         let before = next.buffer.state().clone();
         let is_handled = before.event_memory().handled.contains(&large(1).event.key());
-        assert!(!is_handled || before.waiting_events() == [large(1)]);
+        assert!(!is_handled || before.stored_events().events == [large(1)]);
         // The truncated lines of the first event must not corrupt the second event.
         next.queue(large(2));
         next.write();
-        assert_eq!(read(&next.file, false).state.waiting_events().last(), Some(&large(2)));
+        assert_eq!(read(&next.file, false).state.stored_events().events.last(), Some(&large(2)));
     }
 }
 
@@ -417,18 +451,18 @@ fn stored_events_are_limited_in_number_and_size() {
     let mut process = Process::start(b"", false);
     (0..=MAX_STORED_EVENTS as u64).for_each(|ltime| process.queue(waiting(ltime, &[1])));
     process.write();
-    assert_eq!(process.buffer.state().waiting_events().len(), MAX_STORED_EVENTS);
+    assert_eq!(process.buffer.state().stored_events().events.len(), MAX_STORED_EVENTS);
 
     let mut other = Process::start(b"", false);
     (1..500).for_each(|ltime| other.queue(large(ltime)));
-    let count = other.buffer.state().waiting_events().len();
+    let count = other.buffer.state().stored_events().events.len();
     assert!((400..=MAX_STORED_BYTES / (9 * 1024)).contains(&count), "{count}");
 
     let mut other = Process::start(b"", false);
     other.queue(large(1));
     process.file.extend(other.write().bytes());
     let replayed = read(&process.file, false);
-    assert_eq!(replayed.state.waiting_events().len(), MAX_STORED_EVENTS);
+    assert_eq!(replayed.state.stored_events().events.len(), MAX_STORED_EVENTS);
     assert_eq!(replayed.skipped, 1);
 }
 
@@ -476,7 +510,7 @@ proptest! {
                 }
                 Step::Write => {
                     process.write();
-                    prop_assert_eq!(&process.stored(false).waiting_events(), &expected);
+                    prop_assert_eq!(&process.stored(false).stored_events().events, &expected);
                 }
                 Step::Compact => process.compact(),
                 Step::FailToCompact => drop(process.buffer.state_to_compact(process.now).to_bytes()),

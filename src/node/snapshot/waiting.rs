@@ -1,6 +1,8 @@
 //! User events that wait for event handlers.
 
-use crate::model::{EventKey, Footprint, HandlerKey, Protection, WaitingEvent};
+use crate::model::{
+    EventKey, Footprint, HandlerIdentity, HandlerKey, Protection, WaitingEvent, pass_to_successors,
+};
 use std::collections::VecDeque;
 
 /// Maximum number of stored events. This is enough for the full queues of four event handlers, even if each handler
@@ -31,6 +33,8 @@ struct Entry {
 pub(super) struct WaitingEvents {
     entries: VecDeque<Entry>,
     bytes: usize,
+    /// Handlers of user events, to which the keys in `entries` refer.
+    identities: Vec<HandlerIdentity>,
 }
 
 fn memory_size(waiting: &WaitingEvent) -> usize {
@@ -50,6 +54,20 @@ impl WaitingEvents {
         self.bytes += size;
         self.entries.push_back(Entry { key, waiting });
         Ok(())
+    }
+
+    pub(super) fn identities(&self) -> &[HandlerIdentity] {
+        &self.identities
+    }
+
+    /// Replaces the handlers, and passes the events of edited handlers on to their successors.
+    pub(super) fn configure(&mut self, identities: Vec<HandlerIdentity>) {
+        pass_to_successors(
+            self.entries.iter_mut().map(|entry| &mut entry.waiting),
+            &self.identities,
+            &identities,
+        );
+        self.identities = identities;
     }
 
     pub(super) fn mark_protected(&mut self, key: EventKey) {

@@ -1,14 +1,16 @@
 //! Changes to the waiting user events that have not been written to the snapshot yet.
 
 use super::waiting::{Refusal, WaitingEvents};
-use super::waiting_lines::{encode_dequeued, encode_event};
-use crate::model::{EventKey, HandlerKey, WaitingEvent};
+use super::waiting_lines::{encode_dequeued, encode_event, encode_identities};
+use crate::model::{EventKey, HandlerIdentity, HandlerKey, WaitingEvent};
 use std::collections::BTreeSet;
 
 /// Changes to [`WaitingEvents`] that have not been written to the file yet. Events are encoded only at write time,
 /// because by then most of them have already left the handler queues and need no line.
 #[derive(Debug, Default)]
 pub(super) struct UnwrittenChanges {
+    /// Lines up to the latest change of the handlers. They are encoded early, because they use the earlier keys.
+    earlier_lines: Vec<u8>,
     /// Events that have to be appended.
     queued: BTreeSet<EventKey>,
     /// Events in `queued` that are certainly not in the file yet. When such an event leaves a handler's queue, no
@@ -48,6 +50,22 @@ impl UnwrittenChanges {
         }
     }
 
+    /// Replaces the handlers of `events`, if they have changed.
+    pub(super) fn configure(&mut self, events: &mut WaitingEvents, identities: Vec<HandlerIdentity>) {
+        if events.identities() != identities {
+            let mut text = std::mem::take(&mut self.earlier_lines);
+            let pending = self.take_lines(events);
+            if !pending.is_empty() {
+                // A compaction may put the new handlers in front of these lines, which use the old keys.
+                encode_identities(events.identities(), &mut text);
+                text.extend(pending);
+            }
+            self.earlier_lines = text;
+            encode_identities(&identities, &mut self.earlier_lines);
+            events.configure(identities);
+        }
+    }
+
     /// Records that a compaction is about to write all queued events to a new file. The pending changes are kept and
     /// will still be appended, in case the compaction fails.
     pub(super) fn record_compaction(&mut self) {
@@ -56,8 +74,7 @@ impl UnwrittenChanges {
 
     /// Removes the changes, and returns their lines.
     pub(super) fn take_lines(&mut self, events: &WaitingEvents) -> Vec<u8> {
-        let UnwrittenChanges { queued, dequeued, .. } = std::mem::take(self);
-        let mut text = Vec::new();
+        let UnwrittenChanges { earlier_lines: mut text, queued, dequeued, .. } = std::mem::take(self);
         // Write the `dequeued` lines first. The parser stores a limited number of events, so finished events must be
         // removed before new ones are added.
         for (key, handler) in dequeued {

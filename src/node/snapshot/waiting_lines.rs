@@ -2,6 +2,8 @@
 //! Serf and earlier releases ignore them as comments.
 //!
 //! ```text
+//! # handler: 0c1d2a7f3e9645be 7f3e9645be0c1d2a 45be0c1d2a7f3e96
+//! # handlers: 1
 //! # waiting: 42 5be0c1d2a7f3e964 51 ZGVwbG95:djI=:ZOnzp9LBAAAAAAAAAA==:0c1d2a7f3e9645be
 //! # more: …
 //! # protected: 42 5be0c1d2a7f3e964
@@ -15,18 +17,23 @@
 //!
 //! A `protected` line records that only hosts of the cluster could send events to the agent when the event arrived. A
 //! `dequeued` line records that the event has left the queue of one handler.
+//!
+//! A `handler` line has the key of a handler, and the hashes of its filters and of its command. A `handlers` line says
+//! how many of the latest `handler` lines are the handlers from now on. Edited handlers then inherit the waiting events.
 
 use super::comment::{parse_hash, parse_key};
 use super::field::{InvalidLine, parse_utf8};
 use super::waiting::{MAX_EVENT_BYTES, Refusal, WaitingEvents};
-use crate::model::{EventKey, HandlerKey, Protection, Stamp, UserEvent, WaitingEvent};
+use crate::model::{EventKey, HandlerIdentity, HandlerKey, Protection, Stamp, UserEvent, WaitingEvent};
 use crate::wire::base64_text;
 
 const WAITING: &str = "# waiting: ";
 const MORE: &str = "# more: ";
 const PROTECTED: &str = "# protected: ";
 const DEQUEUED: &str = "# dequeued: ";
-pub(super) const PREFIXES: [&str; 4] = [WAITING, MORE, PROTECTED, DEQUEUED];
+const HANDLER: &str = "# handler: ";
+const HANDLERS: &str = "# handlers: ";
+pub(super) const PREFIXES: [&str; 6] = [WAITING, MORE, PROTECTED, DEQUEUED, HANDLER, HANDLERS];
 
 /// Maximum number of bytes of an encoded event body on one line. The rest continues on `more` lines.
 const MAX_PART_BYTES: usize = 900;
@@ -63,6 +70,13 @@ pub(super) fn encode_dequeued(key: EventKey, handler: HandlerKey, text: &mut Vec
     );
 }
 
+pub(super) fn encode_identities(identities: &[HandlerIdentity], text: &mut Vec<u8>) {
+    for HandlerIdentity { key: HandlerKey(key), filters, command } in identities {
+        text.extend_from_slice(format!("{HANDLER}{key:016x} {filters:016x} {command:016x}\n").as_bytes());
+    }
+    text.extend_from_slice(format!("{HANDLERS}{}\n", identities.len()).as_bytes());
+}
+
 /// Event whose body has not been read completely.
 #[derive(Debug)]
 struct PartialEvent {
@@ -76,6 +90,8 @@ pub(super) struct WaitingParser {
     partial: Option<PartialEvent>,
     /// Number of events whose last lines are missing.
     num_incomplete: usize,
+    /// Content of the `handler` lines since the latest `handlers` line.
+    identities: Vec<HandlerIdentity>,
 }
 
 impl WaitingParser {
@@ -95,6 +111,13 @@ impl WaitingParser {
         } else if let Some(value) = line.strip_prefix(DEQUEUED.as_bytes()) {
             let (key, handler) = parse_utf8(value)?.rsplit_once(' ').ok_or(InvalidLine)?;
             events.dequeue(parse_key(key)?, HandlerKey(parse_hash(handler)?));
+        } else if let Some(value) = line.strip_prefix(HANDLER.as_bytes()) {
+            self.identities.push(parse_identity(parse_utf8(value)?)?);
+        } else if let Some(value) = line.strip_prefix(HANDLERS.as_bytes()) {
+            let mut identities = std::mem::take(&mut self.identities);
+            let count: usize = parse_utf8(value)?.parse().map_err(|_| InvalidLine)?;
+            // Surplus lines are the remains of a list that a crash has cut off.
+            events.configure(identities.split_off(identities.len().checked_sub(count).ok_or(InvalidLine)?));
         }
         let Some(complete) = self.partial.take_if(|partial| partial.body.len() >= partial.length) else {
             return Ok(());
@@ -116,6 +139,15 @@ impl WaitingParser {
         self.drop_partial_event();
         self.num_incomplete
     }
+}
+
+fn parse_identity(text: &str) -> Result<HandlerIdentity, InvalidLine> {
+    let [key, filters, command] = text.split(' ').collect::<Vec<_>>()[..] else { return Err(InvalidLine) };
+    Ok(HandlerIdentity {
+        key: HandlerKey(parse_hash(key)?),
+        filters: parse_hash(filters)?,
+        command: parse_hash(command)?,
+    })
 }
 
 fn parse_header(text: &str) -> Result<PartialEvent, InvalidLine> {

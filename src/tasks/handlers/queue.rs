@@ -1,7 +1,7 @@
 //! The queue of one event handler, and the state of its script.
 
 use super::stopwatch::Stopwatch;
-use crate::model::{Event, Footprint, HandlerKey, MemberEvents, Moment};
+use crate::model::{Event, Footprint, HandlerIdentity, MemberEvents, Moment};
 use crate::tasks::drop_log::{DropLog, DropReason};
 use crate::tasks::event_script::EventScript;
 use crate::tasks::execution::{Action, Launch, ScriptId};
@@ -77,7 +77,7 @@ pub(super) enum Activity {
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) id: usize,
-    pub(super) key: HandlerKey,
+    pub(super) identity: HandlerIdentity,
     pub(super) script: EventScript,
     /// Queued events, the oldest first.
     waiting: VecDeque<QueuedEvent>,
@@ -99,10 +99,10 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn new(id: usize, key: HandlerKey, script: EventScript) -> Queue {
+    pub(super) fn new(id: usize, identity: HandlerIdentity, script: EventScript) -> Queue {
         Queue {
             id,
-            key,
+            identity,
             script,
             waiting: VecDeque::new(),
             bytes: 0,
@@ -169,9 +169,12 @@ impl Queue {
         self.remove(self.waiting.iter().position(|queued| queued.deadline() <= now)?)
     }
 
-    pub(super) fn remove_user_events(&mut self) {
-        self.waiting.retain(|queued| !queued.is_user_event());
-        self.bytes = self.waiting.iter().map(|queued| queued.event.memory_size()).sum();
+    /// Removes and returns all queued events for which `is_removed` returns true.
+    pub(super) fn remove_all(&mut self, is_removed: &dyn Fn(&QueuedEvent) -> bool) -> VecDeque<QueuedEvent> {
+        let (removed, kept): (VecDeque<_>, _) = self.waiting.drain(..).partition(is_removed);
+        self.waiting = kept;
+        self.bytes -= removed.iter().map(|queued| queued.event.memory_size()).sum::<usize>();
+        removed
     }
 
     pub(super) fn waiting(&self) -> &VecDeque<QueuedEvent> {

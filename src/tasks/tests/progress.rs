@@ -1,19 +1,27 @@
 //! Tests of the reports about user events, and of the queues that are restored from them.
 
 use super::*;
-use crate::model::{EventProgress, HandlerKey};
-use crate::tasks::event_script::handler_key;
+use crate::model::{EventProgress, HandlerIdentity, HandlerKey, WaitingEvent};
+use crate::tasks::event_script::identify;
 
 fn handler(command: &str) -> EventScript {
     EventScript { filters: vec![EventFilter::User(None)], script: command.into() }
 }
 
 fn key(command: &str) -> HandlerKey {
-    handler_key(&handler(command), 0)
+    identify(&handler(command), 0).key
 }
 
 fn with_handlers(commands: &[&str]) -> Bench {
-    Bench::new(|config| config.handlers = commands.iter().map(|command| handler(command)).collect())
+    let mut bench =
+        Bench::new(|config| config.handlers = commands.iter().map(|command| handler(command)).collect());
+    bench.scripts.take_progress(bench.now);
+    bench
+}
+
+/// Restores events from a snapshot that does not list the handlers.
+fn restore(bench: &mut Bench, events: Vec<WaitingEvent>) {
+    bench.scripts.restore_user_events(StoredEvents { events, handlers: Vec::new() }, bench.now);
 }
 
 fn waiting(name: &str, handlers: &[HandlerKey]) -> WaitingEvent {
@@ -78,7 +86,8 @@ fn reports_list_the_handlers_that_have_not_started() {
     );
     bench.reload(|config| drop(config.handlers.remove(1)));
     assert_eq!(bench.scripts.next_deadline(), Moment::ZERO);
-    assert_eq!(tick(&mut bench).reports, [EventProgress::Dequeued(waiting("b", &[]))]);
+    let configured = EventProgress::Configured(vec![identify(&handler("first"), 0)]);
+    assert_eq!(tick(&mut bench).reports, [configured, EventProgress::Dequeued(waiting("b", &[]))]);
 }
 
 #[test]
@@ -145,14 +154,11 @@ fn event_is_stored_only_if_its_launch_is_slow_and_stays_stored_if_the_agent_stop
 #[test]
 fn restored_events_run_first_and_only_for_their_handlers() {
     let mut bench = with_handlers(&["new", "old"]);
-    bench.scripts.restore_user_events(
-        vec![waiting("a", &[key("old")]), waiting("b", &[key("gone"), key("old")])],
-        bench.now,
-    );
+    restore(&mut bench, vec![waiting("a", &[key("old")]), waiting("b", &[key("gone"), key("old")])]);
     deliver(&mut bench, "c");
     let first = tick(&mut bench);
     assert_eq!(first.starts, ["new c", "old a"]);
-    assert_eq!(first.reports[1], EventProgress::Dequeued(waiting("b", &[key("old")])));
+    assert_eq!(first.reports[2], EventProgress::Dequeued(waiting("b", &[key("old")])));
     assert_eq!(bench.scripts.take_dropped_count(), 1);
     finish_handler(&mut bench, 1);
     for start in ["old b", "old c"] {
@@ -170,20 +176,60 @@ fn equal_handlers_keep_separate_queues_across_a_restart() {
     finish_handler(&mut bench, 1);
     let Some(EventProgress::Dequeued(stored)) = tick(&mut bench).reports.pop() else { panic!("no report") };
     let mut restarted = with_handlers(&["twin", "twin"]);
-    restarted.scripts.restore_user_events(vec![stored], restarted.now);
+    restore(&mut restarted, vec![stored]);
     deliver(&mut restarted, "c");
     assert_eq!(tick(&mut restarted).starts, ["twin c", "twin b"]);
 }
 
 #[test]
-fn key_of_a_handler_is_stable_and_covers_the_filter() {
+fn hashes_of_a_handler_are_stable_and_its_key_covers_the_filter() {
+    let stored = HandlerIdentity {
+        key: HandlerKey(0xeede_8830_3093_dbc5),
+        filters: 0x9bb6_0a77_2f35_c42e,
+        command: 0x7fed_202c_f3c2_c7a8,
+    };
     assert_eq!(
-        key("deploy.sh"),
-        HandlerKey(0xeede_8830_3093_dbc5),
-        "snapshots of earlier processes contain this key"
+        identify(&handler("deploy.sh"), 0),
+        stored,
+        "snapshots of earlier processes contain these hashes"
     );
     let named = EventScript { filters: vec![EventFilter::User(Some("x".into()))], ..handler("deploy.sh") };
-    assert_ne!(handler_key(&named, 0), key("deploy.sh"));
+    assert_ne!(identify(&named, 0).key, key("deploy.sh"));
+}
+
+/// In each row, the event `x` waits for all its handlers except `done` while the configuration changes.
+#[test]
+fn edited_handler_inherits_waiting_events_at_a_reload_and_at_a_restart() {
+    for (before, after, expected) in [
+        ("user:x=old", "user:x=new", "new x"),
+        ("user:x=old", "user:y,user:x=old", "old x"),
+        ("user:x=old", "user:y=old", ""),
+        ("user:x=old", "*=new", ""),
+        ("user:x=a; user:x=b", "user:x=c; user:x=d", "c x, d x"),
+        ("user:x=a; user:y=b", "user:y=a; user:x=b", "b x"),
+        // An unchanged handler that has run for the event does not run again.
+        ("user:x=done; user:x=old", "user:x=new; user:x=done", "new x"),
+        ("user:x=done; user:x=old", "user:x=done", ""),
+    ] {
+        let [old, new] = [before, after].map(super::turns::parse_handlers);
+        let is_waiting =
+            |it: &&EventScript| it.script != "done" && it.filters == [EventFilter::User(Some("x".into()))];
+        let keys: Vec<HandlerKey> =
+            old.iter().filter(is_waiting).map(|script| identify(script, 0).key).collect();
+        let handlers = old.iter().map(|script| identify(script, 0)).collect();
+        let stored = StoredEvents { events: vec![waiting("x", &keys)], handlers };
+        for (is_restart, first_config) in [(true, &new), (false, &old)] {
+            let mut bench = Bench::new(|config| config.handlers.clone_from(first_config));
+            bench.scripts.restore_user_events(stored.clone(), bench.now);
+            bench.reload(|config| config.handlers.clone_from(&new));
+            let mut starts = Vec::new();
+            for _ in &new {
+                starts.extend(tick(&mut bench).starts);
+                (1..=4).for_each(|number| finish_handler(&mut bench, number));
+            }
+            assert_eq!(starts.join(", "), expected, "{before} to {after}, restart: {is_restart}");
+        }
+    }
 }
 
 #[test]

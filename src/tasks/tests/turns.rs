@@ -21,7 +21,7 @@ struct Story {
     notices: Vec<String>,
 }
 
-fn parse_handlers(text: &str) -> Vec<EventScript> {
+pub(super) fn parse_handlers(text: &str) -> Vec<EventScript> {
     let parse = |handler: &str| {
         let (filters, script) = handler.split_once('=').unwrap();
         let parse_filter = |filter: &str| match filter.split_once(':') {
@@ -158,6 +158,8 @@ fn member_events_run_one_at_a_time_and_in_order() {
         ["join=add 1; leave,query:q=rm 5", "0 run:q, 1 leave, 2 join", "0 rm q, 5 rm leave, 10 add join"],
         // A reload replaces a handler whose script runs.
         ["leave=old 5", "0 leave, 1 reload:leave=new 1, 2 leave", "0 old leave, 5 new leave"],
+        ["user:x=old 50", "0 user:x, 0 user:x, 1 reload:user:x=new 1", "0 old x, 50 new x"],
+        ["leave=old 5", "0 leave, 0 leave, 1 reload:leave=new 1", "0 old leave, 5 new leave"],
         // The order is preserved however long the host is unable to create processes.
         ["join=add 1; leave=rm 5", "0 shortage:50, 0.5 leave, 1 join", "50.5 rm leave, 55.5 add join"],
     ]);

@@ -132,7 +132,7 @@ fn waiting_events_run_once_after_a_kill() {
         wait_until(soon(), "the events wait only for the busy handler", || {
             let mut reader = serf::node::snapshot::SnapshotReader::new(true);
             reader.push(&fs::read(files.snapshot()).unwrap());
-            let events = reader.finish().state.waiting_events();
+            let events = reader.finish().state.stored_events().events;
             let is_recorded = events.iter().all(|waiting| waiting.handlers.len() == 1);
             if is_recorded { Ok(()) } else { Err(format!("{events:?}")) }
         });
