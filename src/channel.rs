@@ -67,14 +67,19 @@ impl<T> Clone for Sender<T> {
 impl<T> Sender<T> {
     /// Sends a message without waiting. Returns the message as an error if the channel is full or closed.
     pub(crate) fn try_send(&self, message: T) -> Result<(), TrySendError<T>> {
-        if self.queue.len() >= self.bound {
+        self.try_send_within(1, message)
+    }
+
+    /// Like [`Sender::try_send`], but with `factor` times the limits of the channel.
+    fn try_send_within(&self, factor: usize, message: T) -> Result<(), TrySendError<T>> {
+        if self.queue.len() >= self.bound.saturating_mul(factor) {
             return Err(TrySendError::Full(message));
         }
         let ByteLimit { memory_size, max_bytes, queued_bytes } = &*self.byte_limit;
         let size = memory_size(&message);
         // Add the size before checking the limit, so that two senders cannot both take the remaining space.
         let before = queued_bytes.fetch_add(size, Ordering::Relaxed);
-        if before > 0 && before.saturating_add(size) > *max_bytes {
+        if before > 0 && before.saturating_add(size) > max_bytes.saturating_mul(factor) {
             queued_bytes.fetch_sub(size, Ordering::Relaxed);
             return Err(TrySendError::Full(message));
         }
@@ -283,6 +288,14 @@ impl<T> Mailbox<T> {
     /// the message cannot wait for the thread's next timer.
     pub(crate) fn send_without_waking(&self, message: T) -> Result<(), T> {
         self.sender.try_send(message).map_err(TrySendError::into_inner)
+    }
+
+    /// Sends a message that is more important than those that have filled the channel. Such messages may fill it to
+    /// twice its limits. Returns whether the message was sent.
+    pub(crate) fn send_into_reserve(&self, message: T) -> bool {
+        let sent = self.sender.try_send_within(2, message).is_ok();
+        self.wake();
+        sent
     }
 
     /// Sends a message even if the channel is full. See [`Sender::force_send`].

@@ -94,6 +94,4 @@ pub use retry_join::RetryJoin;
 pub use rings::{Direction, REPAIR_RING, TREE_RING, members_between, neighbours, ring_position};
 pub use row::{AliveCause, ProbeRecord, Row, State};
 pub use seeds::{SeedOrigin, Seeds};
-#[cfg(any(test, feature = "internals"))]
-pub use table::MAX_TOMBSTONES;
-pub use table::{LocalStatus, Members, SelfDescription};
+pub use table::{LocalStatus, MAX_TOMBSTONES, Members, SelfDescription};

@@ -5,8 +5,8 @@
 //! | --- | --- |
 //! | `handlers`, `event_script` | an [`EventScript`] runs for each matching event, in the order of the events; handlers take turns |
 //! | `launches` | a slow launch is abandoned, or extends the time limit of its script |
-//! | `progress` | reports tell the snapshot which handlers a user event still waits for |
-//! | `event_names`, `drop_log` | the log names the user events that are dropped, kept or restored |
+//! | `progress` | reports tell the snapshot which events still wait for handlers |
+//! | `event_names`, `drop_log` | the log names the events that are dropped, kept or restored |
 //! | `responses` | the output of the first handler that succeeds is the response to a query |
 //! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check |
 //! | `drains` | a job can take its host out of the tag of a check, and waits for the handlers of other members |
@@ -43,7 +43,7 @@ use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
-    Moment, Protection, RecoveredJob, ResultTag, StoredEvents, Text, VoterState,
+    Moment, NodeName, Protection, RecoveredJob, ResultTag, StoredEvents, Text, VoterState,
 };
 use crate::runs::MAX_TIMEOUT;
 use checks::CheckSchedule;
@@ -223,10 +223,10 @@ impl Scripts {
         self.jobs.shut_down();
     }
 
-    /// Queues the user events that were still waiting for a handler when the previous agent process exited. Call this
-    /// after [`Scripts::configure`], and before the first new event.
-    pub fn restore_user_events(&mut self, stored: StoredEvents, now: Moment) {
-        self.handlers.restore_user_events(stored, now);
+    /// Queues the user events that were still waiting for a handler when the previous agent process exited. If the local
+    /// member `owner` has a snapshot, call this after [`Scripts::configure`], and before the first new event.
+    pub fn restore_events(&mut self, owner: NodeName, stored: StoredEvents, now: Moment) {
+        self.handlers.restore_events(owner, stored, now);
     }
 
     /// Returns whether the script of an [`Action::Start`] may use `serf as-root`.
@@ -234,14 +234,15 @@ impl Scripts {
         self.handlers.protection(id)
     }
 
-    pub fn has_queued_user_events(&self) -> bool {
-        self.handlers.has_queued_user_events()
+    /// Returns whether a handler has yet to start for a user event, or for a departure that the snapshot stores.
+    pub fn has_stored_events(&self) -> bool {
+        self.handlers.has_stored_events()
     }
 
-    /// Removes the user events from the queues when the agent stops, so that they stay in the snapshot for the next
-    /// process.
-    pub fn postpone_user_events(&mut self) {
-        self.handlers.postpone_user_events(&mut self.actions);
+    /// Removes the user events and the departures of other members from the queues when the agent stops, so that they
+    /// stay in the snapshot for the next process.
+    pub fn postpone_stored_events(&mut self) {
+        self.handlers.postpone_stored_events(&mut self.actions);
     }
 
     /// Drops all events that are waiting for a handler, and adds them to the count of dropped events. Dropped queries
@@ -299,7 +300,7 @@ impl Scripts {
         self.handlers.drop_log.add_all(DropReason::ChannelFull, events);
     }
 
-    /// Returns a report for each user event that has entered or left a handler's queue since the last call.
+    /// Returns a report for each stored event that has entered or left a handler's queue since the last call.
     pub fn take_progress(&mut self, now: Moment) -> Vec<EventProgress> {
         self.handlers.take_progress(now)
     }

@@ -2,7 +2,8 @@
 //! members it listed and what the Lamport times were.
 //!
 //! `serf-events` records member changes, queries, and user events that have no event handler. User events that have a
-//! handler are recorded by the daemon's `serf-handlers` thread, when it queues them or starts their handlers.
+//! handler are recorded by the daemon's `serf-handlers` thread, when it queues them or starts their handlers. That
+//! thread also records when all handlers have started for a departure.
 //!
 //! If any handler or client subscribes to user events, each event is written immediately, so that few events are
 //! delivered again after a crash. A steady flow of other changes is written in batches, five times per second.

@@ -105,6 +105,10 @@ impl<'a> PreparedMember<'a> {
             keyring: envelope.keyring.clone(),
             key_storage: keys.as_ref().map(KeyringStore::storage).unwrap_or_default(),
             restored_clocks,
+            unhandled_departures: snapshot
+                .as_ref()
+                .map(|it| it.state.unhandled_departures())
+                .unwrap_or_default(),
             ceilings: rules.ceilings,
         };
         let event_protocol = EventProtocol::new(settings, now);
@@ -158,11 +162,11 @@ impl<'a> PreparedMember<'a> {
         self.snapshot.as_ref().map(|snapshot| snapshot.state.stored_events())
     }
 
-    /// Makes the caller responsible for saving user events in the snapshot, if they have an event handler. By default,
-    /// the member saves each event as handled when it delivers it. After this call, the caller reports the progress of
-    /// the handlers with [`Handle::record_event_progress`].
-    pub(crate) fn let_scripts_record_user_events(&mut self) {
-        self.event_protocol.let_scripts_record_user_events();
+    /// Makes the caller responsible for saving user events and departures in the snapshot, if they have an event
+    /// handler. By default, the member saves each event as handled when it delivers it. After this call, the caller
+    /// reports the progress of the handlers with [`Handle::record_event_progress`].
+    pub(crate) fn let_scripts_record_events(&mut self) {
+        self.event_protocol.let_scripts_record_events();
     }
 
     /// Starts the threads, each consumer before its producers. If an error occurs, the threads that are already running

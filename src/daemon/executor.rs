@@ -6,8 +6,8 @@
 //!
 //! | queue | limit, and what happens if the queue is full |
 //! | --- | --- |
-//! | events on their way to the thread | [`EVENTS_CAPACITY`] events, `MAX_EVENT_BYTES`; new events are refused and counted |
-//! | events that wait for a script | `MAX_QUEUED_EVENTS` events, `MAX_QUEUED_BYTES`; the oldest events are dropped and counted |
+//! | events on their way to the thread | [`EVENTS_CAPACITY`] events, `MAX_EVENT_BYTES`; new events are refused and counted, member events only at twice these limits |
+//! | events that wait for a script | `MAX_QUEUED_EVENTS` events, `MAX_QUEUED_BYTES`; queries are dropped first, and member events last |
 //!
 //! Architecture invariant: the thread waits only for its poll, and never for a script or a disk. Other threads and
 //! processes do the work that can wait for a disk:
@@ -264,7 +264,7 @@ impl Actor for ExecutorActor {
         let mut busy = false;
         loop {
             let keep_running = self.wait_for_work(&mut polled, busy, Moment::NEVER) && !stop.is_raised();
-            // Take a pending `finish_user_events` request before reading the event channel. In the opposite order, an
+            // Take a pending `finish_stored_events` request before reading the event channel. In the opposite order, an
             // event sent just before the request could still be in the channel when the request is handled.
             let finish_request = self.sender.take_finish_request();
             // Collect completed launches before applying a new configuration. Otherwise a reload could cancel the
@@ -279,9 +279,9 @@ impl Actor for ExecutorActor {
             busy |= self.advance_scripts();
             self.publish_results();
             if let Some(request) = finish_request {
-                self.finish_user_events(&mut polled);
+                self.finish_stored_events(&mut polled);
                 drop(request);
-                // `finish_user_events` runs its own poll loop, which may have consumed a wake-up meant for this loop.
+                // `finish_stored_events` runs its own poll loop, which may have consumed a wake-up meant for this loop.
                 // Do not sleep in the next iteration, so that no work is missed.
                 busy = true;
             }
@@ -361,7 +361,7 @@ impl ExecutorActor {
             // has started. Until then, leave new events in the channel.
             let has_member_started = self.sender.shared.has_member_started.load(Ordering::Acquire);
             let Some(stored) = store.stored.take_if(|_| has_member_started) else { return };
-            self.scripts.restore_user_events(stored, self.clock.now());
+            self.scripts.restore_events((self.settings.local_member)().name, stored, self.clock.now());
         }
         let refused = self.sender.shared.unreported_drops.swap(0, Ordering::Acquire);
         if refused > 0 {
@@ -374,9 +374,9 @@ impl ExecutorActor {
             }
         }
         // Limit the number of events per call, so that a flood cannot stall the thread. No event is forgotten: the
-        // limit exceeds the channel's capacity, so any event that is left over was sent during this call. Sending it
-        // has woken the poll, so this function runs again.
-        for _ in 0..2 * EVENTS_CAPACITY {
+        // limit exceeds the channel's capacity with its reserve, so any event that is left over was sent during this
+        // call. Sending it has woken the poll, so this function runs again.
+        for _ in 0..3 * EVENTS_CAPACITY {
             let Ok(input) = self.events.try_recv() else { return };
             // Check for a new configuration first, so that an event sent after a reload goes to the new scripts.
             self.update_config();

@@ -113,7 +113,7 @@ impl Daemon {
             // 4. Terminate running handlers. This comes last, because a handler may itself be waiting in `serf leave`.
             self.services.set_serving(false);
             self.running.stop_protocols();
-            self.services.executor.sender.finish_user_events();
+            self.services.executor.sender.finish_stored_events();
             for message in self.messages.try_iter() {
                 if let ToMain::Leave(call_id) = message {
                     self.leave_calls.push(call_id);

@@ -58,7 +58,7 @@ pub(super) fn start(
     let (mailbox, messages) = Mailbox::with_wake_fn(bounded(256), Signals::wake);
     limits::resource_limit_warnings().into_iter().for_each(log_warning);
     let mut prepared = PreparedMember::new(&config, tags.effective_tags(), keys.clone(), sockets)?;
-    prepared.let_scripts_record_user_events();
+    prepared.let_scripts_record_events();
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &flags, &prepared, &mailbox, logger)?;
     services.report_settings(&config, Some(sources.checksum));

@@ -1,7 +1,7 @@
 //! User events that are waiting for their event handlers to start. `tasks` reports them, and `node/snapshot` persists
 //! them so that the handlers can still run after a restart.
 
-use super::event::UserEvent;
+use super::event::{MemberEvents, UserEvent};
 use super::protection::Protection;
 
 /// Identifies an event handler across restarts, as long as its filter and its command stay the same.
@@ -74,6 +74,8 @@ pub enum EventProgress {
     Queued(WaitingEvent),
     /// The event has left a queue, because the handler has started or the event was dropped.
     Dequeued(WaitingEvent),
+    /// These departures have left the queues of all handlers.
+    Settled(MemberEvents),
     /// These are the handlers of user events from now on.
     Configured(Vec<HandlerIdentity>),
 }

@@ -25,13 +25,14 @@ use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
 use crate::model::{
-    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, QueryKey, Text, UserEvent,
+    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, MemberEvents, Moment, NodeName, QueryKey,
+    Text, UserEvent,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource, RequestId};
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
 use crate::node::snapshot::line::Description;
-use crate::node::snapshot::{Clocks, Line};
+use crate::node::snapshot::{Clocks, DepartureEvent, Line};
 use crate::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
 use crate::telemetry::{RateLimit, counters, metrics};
 use crate::wire::message::{EventHistory, Message, Query, ResponseKind};
@@ -60,6 +61,8 @@ pub struct EventSettings {
     pub key_storage: KeyStorage,
     /// Lamport clocks from the snapshot of the previous process.
     pub restored_clocks: Clocks,
+    /// Departures for which the previous process has not started all event handlers.
+    pub unhandled_departures: Vec<DepartureEvent>,
     /// Maximum plausible Lamport times. Messages with higher Lamport times are ignored.
     pub ceilings: Ceilings,
 }
@@ -135,18 +138,20 @@ struct QueryAdmission {
     early: Vec<(Moment, Query)>,
 }
 
-/// Component that marks a user event as handled in the snapshot, if the event matches an event handler.
+/// Component that marks a user event or a departure as handled in the snapshot, if it matches an event handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EventRecorder {
     /// `EventProtocol` marks the event as handled when it delivers the event.
     Protocol,
-    /// The script executor marks the event as handled when it queues the event for the handlers.
+    /// The script executor reports when the handlers have started, and the snapshot keeps the event until then.
     Scripts,
 }
 
 /// State of user events and queries.
 #[derive(Debug)]
 pub struct EventProtocol {
+    /// Departures from the snapshot. They are delivered with this agent's own join, which is its first member event.
+    restored_departures: Vec<DepartureEvent>,
     member_coalescer: MemberCoalescer,
     user_coalescer: UserCoalescer,
     events: UserEvents,
@@ -179,6 +184,7 @@ impl EventProtocol {
         let mut queries = Queries::new(settings.query_limits, settings.ceilings);
         queries.resume_from(settings.restored_clocks.query, now);
         EventProtocol {
+            restored_departures: settings.unhandled_departures,
             member_coalescer: MemberCoalescer::default(),
             user_coalescer: UserCoalescer::default(),
             events,
@@ -206,10 +212,10 @@ impl EventProtocol {
         self.update_event_receivers();
     }
 
-    /// Makes the script executor responsible for marking user events as handled in the snapshot, if they match an event
-    /// handler. By default, an event is marked as soon as it is delivered. If the agent then restarted before the
-    /// handler ran, the event would be lost.
-    pub fn let_scripts_record_user_events(&mut self) {
+    /// Makes the script executor responsible for marking user events and departures as handled in the snapshot, if they
+    /// match an event handler. By default, an event is marked as soon as it is delivered. If the agent then restarted
+    /// before the handler ran, the event would be lost.
+    pub fn let_scripts_record_events(&mut self) {
         self.recorder = EventRecorder::Scripts;
     }
 
@@ -249,7 +255,7 @@ impl EventProtocol {
     /// Delivers the coalesced events that are due, sends waiting requests, and ends queries that have timed out.
     pub fn tick(&mut self, ctx: &mut EventContext) {
         for events in self.member_coalescer.tick(ctx.now) {
-            emit_event(Event::Members(events), ctx);
+            self.emit_member_events(events, ctx);
         }
         for event in self.user_coalescer.tick(ctx.now) {
             self.emit_user_event(event, ctx);
@@ -271,7 +277,7 @@ impl EventProtocol {
     /// Delivers all events that wait to be coalesced, because the agent is about to stop.
     pub fn flush_events(&mut self, ctx: &mut EventContext) {
         for events in self.member_coalescer.flush() {
-            emit_event(Event::Members(events), ctx);
+            self.emit_member_events(events, ctx);
         }
         for event in self.user_coalescer.flush() {
             self.emit_user_event(event, ctx);
@@ -299,18 +305,46 @@ impl EventProtocol {
         if let Some(claimant) = claimant {
             self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
         }
+        for DepartureEvent { kind, member } in std::mem::take(&mut self.restored_departures) {
+            self.coalesce_member_event(MemberEvent { kind, member }, ctx);
+        }
         for event in events {
             if event.kind == MemberEventKind::Join {
                 ctx.output.hashicorp_joined |= !event.member.versions.supports_native_dialect();
             } else if event.kind.is_departure() {
                 let finished = self.queries.handle_member_gone(&event.member.name);
                 self.finish_queries(finished, ctx);
+                // This line comes first, so that a torn write cannot record the departure without it.
+                if self.is_left_to_scripts(event.kind) && event.member.name != *ctx.members.local_name() {
+                    let departure = DepartureEvent { kind: event.kind, member: event.member.clone() };
+                    ctx.output.snapshot_lines.push(Line::Unhandled(Box::new(departure)));
+                }
             }
             record_member_event(&event, ctx);
-            for events in self.member_coalescer.coalesce(event, ctx.now) {
-                emit_event(Event::Members(events), ctx);
-            }
+            self.coalesce_member_event(event, ctx);
         }
+    }
+
+    fn coalesce_member_event(&mut self, event: MemberEvent, ctx: &mut EventContext) {
+        for events in self.member_coalescer.coalesce(event, ctx.now) {
+            self.emit_member_events(events, ctx);
+        }
+    }
+
+    fn emit_member_events(&self, events: MemberEvents, ctx: &mut EventContext) {
+        // The snapshot may have these departures for a handler that has been removed since.
+        if events.kind.is_departure() && !self.is_left_to_scripts(events.kind) {
+            let lines = DepartureEvent::split(&events).map(|departure| Line::Settled(Box::new(departure)));
+            ctx.output.snapshot_lines.extend(lines);
+        }
+        emit_event(Event::Members(events), ctx);
+    }
+
+    /// Returns whether the script executor reports when the handlers have started for a departure of this kind.
+    fn is_left_to_scripts(&self, kind: MemberEventKind) -> bool {
+        let matches =
+            |filter: &EventFilter| *filter == EventFilter::All || *filter == EventFilter::Member(kind);
+        self.recorder == EventRecorder::Scripts && self.handlers.iter().any(matches)
     }
 
     /// Updates the snapshot for members whose entries have changed without a member event. Call this after

@@ -1,5 +1,5 @@
 //! Format and content of the snapshot file. A restarted agent reads from this file which members to rejoin and to list,
-//! which user events and queries it has already received, and which user events still wait for event handlers.
+//! which user events and queries it has already received, and which events still wait for event handlers.
 //!
 //! This module does no I/O; `agent/snapshot` reads and writes the file.
 
@@ -14,6 +14,8 @@ pub mod state;
 mod stored_members;
 #[cfg(test)]
 mod tests;
+mod unhandled;
+mod unhandled_parser;
 pub mod waiting;
 mod waiting_changes;
 mod waiting_lines;
@@ -23,3 +25,4 @@ pub use line::{ClockKind, Clocks, Line};
 pub use member_parser::MemberParser;
 pub use reader::{ReplayedSnapshot, SnapshotReader};
 pub use state::SnapshotState;
+pub use unhandled::DepartureEvent;

@@ -3,6 +3,7 @@
 use crate::model::{Event, Text};
 use log::Level;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of names in a log line.
 const MAX_LOGGED_NAMES: usize = 10;
@@ -63,23 +64,20 @@ impl EventSummary {
     }
 }
 
-/// Names of user events for a log line. The key is the event's sequence number, so that an event that is in several
-/// queues is listed only once.
+/// Events for a log line. The key is the event's sequence number, so that an event that is in several queues is listed
+/// only once.
 #[derive(Debug, Default)]
-pub(super) struct EventNames(BTreeMap<u64, Text>);
+pub(super) struct EventNames(BTreeMap<u64, Arc<Event>>);
 
 impl EventNames {
-    /// Adds the event if it is a user event.
-    pub(super) fn add(&mut self, position: u64, event: &Event) {
-        if let Event::User(event) = event {
-            self.0.insert(position, event.name.clone());
-        }
+    pub(super) fn add(&mut self, position: u64, event: &Arc<Event>) {
+        self.0.insert(position, Arc::clone(event));
     }
 
-    /// Logs the line of [`EventSummary::describe`], unless there are no events.
+    /// Logs the lines of [`EventSummary::describe`].
     pub(super) fn log(&self, level: Level, verb: &str, reason: &str) {
         let mut summary = EventSummary::default();
-        self.0.values().for_each(|name| summary.add_names("user", 1, [name.clone()]));
+        self.0.values().for_each(|event| summary.add(event));
         for line in summary.describe(verb, reason) {
             log::log!(target: "agent", level, "{line}");
         }

@@ -1,25 +1,29 @@
-//! Runs the event handlers. Each handler has its own queue (module `queue`). The module `turns` decides when a handler
-//! has to wait for another handler.
+//! Runs the event handlers.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `queue`, `stopwatch` | the waiting events of one handler, and the state of its script |
+//! | `turns` | when a handler has to wait for another handler |
+//! | `drain_notices` | how a rollout learns that the handlers are still busy with its drain |
+//! | `reload`, `restart` | what happens to the waiting events at a reload, and at a restart |
 
 mod drain_notices;
 mod queue;
+mod reload;
+mod restart;
 mod stopwatch;
 mod turns;
 
 use super::drop_log::{DropLog, DropReason};
 use super::event_names::EventNames;
-use super::event_script::{EventScript, identify};
+use super::event_script::EventScript;
 use super::execution::{Action, ScriptId, StartError, StartErrorKind};
 use super::progress::UnreportedEvents;
 use super::responses::Responses;
-use crate::messaging::event_filter::{EventFilter, any_matches};
-use crate::model::{
-    Event, EventProgress, HandlerIdentity, JobOutcome, JobResult, Moment, Protection, StoredEvents, Text,
-    WaitingEvent, find_predecessors, pass_to_successors,
-};
+use crate::messaging::event_filter::any_matches;
+use crate::model::{Event, EventProgress, JobOutcome, JobResult, Moment, NodeName, Protection, Text};
 use crate::telemetry::{RateLimit, counters};
 use drain_notices::DrainNotices;
-use log::Level;
 #[cfg(any(test, feature = "internals"))]
 pub use queue::MAX_QUEUED_BYTES;
 pub use queue::MAX_QUEUED_EVENTS;
@@ -49,6 +53,8 @@ pub(super) struct HandlerQueues {
     /// Reports that `take_progress` returns before those of `unreported`: changes of the configuration, and the last
     /// reports about the events that a stopping agent has removed from the queues.
     early_reports: Vec<EventProgress>,
+    /// Name of the local member, if it has a snapshot.
+    snapshot_owner: Option<NodeName>,
     pub(super) drop_log: DropLog,
     /// Number of the latest queue. The numbers start at 1.
     last_id: usize,
@@ -75,6 +81,7 @@ impl HandlerQueues {
             responses: Responses::default(),
             unreported: UnreportedEvents::default(),
             early_reports: Vec::new(),
+            snapshot_owner: None,
             drop_log: DropLog::default(),
             last_id: 0,
             last_position: 0,
@@ -83,50 +90,6 @@ impl HandlerQueues {
             dropped: 0,
             warning_limit: RateLimit::new(1, WARNING_INTERVAL),
         }
-    }
-
-    /// Replaces the handlers after a reload. A handler takes over the queue of its predecessor ([`find_predecessors`]),
-    /// and other removed handlers lose their events. A script that is running or being launched is allowed to finish.
-    pub(super) fn configure(&mut self, scripts: &[EventScript], actions: &mut Vec<Action>) {
-        let stored_before = self.stored_identities();
-        let num_equal = |at: usize| scripts[..at].iter().filter(|other| **other == scripts[at]).count();
-        let identities: Vec<_> =
-            scripts.iter().enumerate().map(|(at, it)| identify(it, num_equal(at))).collect();
-        let old_identities: Vec<_> = self.queues.iter().map(|queue| queue.identity).collect();
-        let predecessors = find_predecessors(&old_identities, &identities);
-        let mut before: Vec<Option<Queue>> = self.queues.drain(..).map(Some).collect();
-        let mut names = EventNames::default();
-        for ((script, identity), predecessor) in scripts.iter().zip(identities).zip(predecessors) {
-            let mut queue = predecessor.and_then(|at| before[at].take()).unwrap_or_else(|| {
-                self.last_id = self.last_id.wrapping_add(1);
-                Queue::new(self.last_id, identity, script.clone())
-            });
-            queue.identity = identity;
-            queue.script = script.clone();
-            queue.is_removed = false;
-            let is_unselected = |queued: &QueuedEvent| !any_matches(&script.filters, &queued.event);
-            self.drop_events(&mut queue, &is_unselected, &mut names, actions);
-            self.queues.push(queue);
-        }
-        for mut queue in before.into_iter().flatten() {
-            self.drop_events(&mut queue, &|_| true, &mut names, actions);
-            if queue.is_running() {
-                queue.is_removed = true;
-                self.queues.push(queue);
-            }
-        }
-        names.log(Level::Warn, "Dropped", &DropReason::HandlerRemoved.to_string());
-        if self.stored_identities() != stored_before {
-            self.early_reports.push(EventProgress::Configured(self.stored_identities()));
-        }
-    }
-
-    /// Returns the identities of the configured handlers for which the snapshot can store user events.
-    fn stored_identities(&self) -> Vec<HandlerIdentity> {
-        let selects_user_events = |queue: &&Queue| {
-            !queue.is_removed && queue.script.filters.iter().any(EventFilter::may_match_user_events)
-        };
-        self.queues.iter().filter(selects_user_events).map(|queue| queue.identity).collect()
     }
 
     /// Drops the events in a queue that `is_dropped` selects. For each dropped query, records that this handler will
@@ -143,106 +106,6 @@ impl HandlerQueues {
             self.dropped += 1;
             names.add(position, &event);
             self.responses.record(position, queue.id, None, actions);
-        }
-    }
-
-    /// Drops the queued events of all handlers when the agent stops. Running scripts may finish.
-    pub(super) fn drop_queued_events(&mut self, actions: &mut Vec<Action>) {
-        let mut names = EventNames::default();
-        let mut queues = std::mem::take(&mut self.queues);
-        for queue in &mut queues {
-            queue.abandon_launch(actions);
-            self.drop_events(queue, &|_| true, &mut names, actions);
-        }
-        self.queues = queues;
-        self.drop_log.flush();
-        names.log(
-            Level::Warn,
-            "Dropped",
-            "that waited for a handler, because the agent stops without a snapshot",
-        );
-    }
-
-    /// Queues the user events that the previous process left in the snapshot. Each event is queued only for the
-    /// handlers that had not started for it, or for their successors.
-    pub(super) fn restore_user_events(&mut self, stored: StoredEvents, now: Moment) {
-        let StoredEvents { mut events, handlers: old_identities } = stored;
-        let identities = self.stored_identities();
-        pass_to_successors(&mut events, &old_identities, &identities);
-        // The snapshot was not running yet when the handlers were configured.
-        self.early_reports.push(EventProgress::Configured(identities));
-        let mut restored = EventNames::default();
-        let mut orphaned = EventNames::default();
-        for WaitingEvent { event, handlers, protection } in events {
-            let position = self.next_position();
-            if protection == Protection::Unprotected {
-                self.last_unprotected = self.last_unprotected.max(position);
-            }
-            let event = Arc::new(Event::User(event));
-            for key in handlers {
-                let is_receiver = |queue: &&mut Queue| {
-                    queue.identity.key == key
-                        && !queue.is_removed
-                        && any_matches(&queue.script.filters, &event)
-                };
-                if let Some(queue) = self.queues.iter_mut().find(is_receiver) {
-                    self.dropped +=
-                        queue.push(position, &event, now, &mut self.unreported, &mut self.drop_log).len();
-                    restored.add(position, &event);
-                } else {
-                    self.dropped += 1;
-                    self.unreported.record_dequeued(position, &event);
-                    orphaned.add(position, &event);
-                }
-            }
-        }
-        restored.log(Level::Info, "Restored", "that waited for a handler before the restart");
-        orphaned.log(Level::Warn, "Dropped", &DropReason::HandlerRemoved.to_string());
-    }
-
-    pub(super) fn has_queued_user_events(&self) -> bool {
-        self.queues.iter().flat_map(Queue::unstarted_events).any(QueuedEvent::is_user_event)
-    }
-
-    /// Removes the user events from the queues when the agent stops. The snapshot still lists these events as pending,
-    /// so the next agent process will run their handlers.
-    pub(super) fn postpone_user_events(&mut self, actions: &mut Vec<Action>) {
-        self.early_reports = self.take_progress(Moment::NEVER);
-        let mut names = EventNames::default();
-        for queue in &mut self.queues {
-            if matches!(&queue.activity, Activity::Launching { queued, .. } if queued.is_user_event()) {
-                queue.abandon_launch(actions);
-            }
-            for queued in queue.remove_all(&QueuedEvent::is_user_event) {
-                names.add(queued.position, &queued.event);
-            }
-        }
-        names.log(Level::Info, "Keeping", "in the snapshot until the next start");
-    }
-
-    /// Returns a report for each user event that has entered or left a queue since the last call.
-    pub(super) fn take_progress(&mut self, now: Moment) -> Vec<EventProgress> {
-        let mut reports = std::mem::take(&mut self.early_reports);
-        let handlers_at = |position| {
-            let waiting = self.queues.iter().filter(|queue| queue.unstarted_event(position).is_some());
-            waiting.map(|queue| queue.identity.key).collect()
-        };
-        let protection = |position| protection_at(position, self.last_unprotected);
-        while now >= self.next_report_time()
-            && let Some(progress) = self.unreported.pop_report(handlers_at, protection)
-        {
-            reports.push(progress);
-        }
-        reports
-    }
-
-    fn next_report_time(&self) -> Moment {
-        match self.unreported.next_new_event() {
-            Some(position) => {
-                self.queues.iter().map(|queue| queue.report_time(position)).fold(Moment::ZERO, Moment::max)
-            }
-            None if self.unreported.is_empty() => Moment::NEVER,
-            None => Moment::ZERO,
         }
     }
 
@@ -273,6 +136,7 @@ impl HandlerQueues {
         if is_valid && !self.queues.iter().any(matches) {
             // The event matched a handler when it was sent to this thread, but a reload has removed that handler since.
             self.drop_log.add(DropReason::HandlerRemoved, event);
+            self.unreported.record_dequeued(position, event);
         }
         if let Event::Query(query) = &**event {
             let queues: Vec<usize> =
@@ -288,7 +152,7 @@ impl HandlerQueues {
             {
                 log::warn!(
                     target: "agent",
-                    "Script '{}' does not keep up: the oldest events that wait for it are dropped{passed}",
+                    "Script '{}' does not keep up: events that wait for it are dropped{passed}",
                     queue.script.script
                 );
             }
@@ -345,6 +209,7 @@ impl HandlerQueues {
         now: Moment,
         actions: &mut Vec<Action>,
     ) {
+        self.postpone_departures_if_due(now);
         // Departures get the first chance. An update that started before them would hold them up again.
         for index in 0..self.queues.len() {
             if self.queues[index].next_member_events().is_some_and(|events| events.kind.is_departure()) {

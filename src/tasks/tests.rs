@@ -13,7 +13,7 @@ use super::*;
 use crate::election::VotingRules;
 use crate::membership::tests::{MS, S};
 use crate::messaging::event_filter::EventFilter;
-use crate::model::{JobOutcome, JobResult, LamportTime, UserEvent};
+use crate::model::{JobOutcome, JobResult, LamportTime, MemberEventKind, UserEvent};
 use CheckState::{Critical, Passing, Warning};
 
 struct Bench {
@@ -99,6 +99,16 @@ impl Bench {
         let text = actions.into_iter().filter_map(describe).collect::<Vec<_>>().join(",");
         self.scripts.take_progress(Moment::NEVER);
         text
+    }
+
+    /// Calls `Scripts::tick`, and returns the only launch that is due, after confirming it.
+    fn next_launch(&mut self) -> Option<Launch> {
+        let actions = self.scripts.tick(&[], self.now, &mut Rng::with_seed(1));
+        let launch = actions
+            .into_iter()
+            .find_map(|it| if let Action::Start(launch) = it { Some(launch) } else { None })?;
+        self.scripts.confirm_launch(&launch.id, Duration::ZERO);
+        Some(launch)
     }
 
     /// Confirms the launch of the oldest running script.
@@ -206,6 +216,30 @@ fn oldest_events_are_dropped_if_queue_is_too_large() {
     assert_eq!((bench.send("x", MAX_QUEUED_BYTES), bench.send("y", 0)), (3, 1));
     bench.reload(|config| config.handlers.clear());
     assert_eq!((bench.scripts.take_dropped_count(), bench.tick()), (1, String::new()));
+}
+
+#[test]
+fn full_queue_drops_queries_first_and_member_events_last() {
+    use turns::{member_event, query};
+    let leave = || member_event(MemberEventKind::Leave, "a", "web=1");
+    let fill = |bench: &mut Bench, event: Event, count| {
+        let event = Arc::new(event);
+        (0..count)
+            .for_each(|_| bench.scripts.handle_input(ScriptInput::Event(Arc::clone(&event)), bench.now));
+    };
+    let kinds = || [leave(), user_event("x", 0), Event::Query(query("q", Moment::NEVER))];
+    for (flood, expected) in kinds().into_iter().zip([[1024, 0, 0], [1, 1023, 0], [1, 1, 1022]]) {
+        let mut bench = Bench::new(add_handler);
+        kinds().into_iter().for_each(|event| fill(&mut bench, event, 1));
+        fill(&mut bench, flood, 2000);
+        let mut counts = kinds().map(|event| (event.kind(), 0));
+        while let Some(launch) = bench.next_launch() {
+            counts.iter_mut().find(|(kind, _)| *kind == launch.event.as_ref().unwrap().kind()).unwrap().1 +=
+                1;
+            bench.scripts.finish_execution(&launch.id, ExecutionEnd::default(), bench.now);
+        }
+        assert_eq!(counts.map(|(_, count)| count), expected);
+    }
 }
 
 #[test]

@@ -337,10 +337,7 @@ fn stopping_agent_responds_to_probes_while_handlers_run() {
         assert_eq!(failures, 0, "{}", n1.log());
         Err("the agent is still running".to_string())
     });
-    busy.wait_logged(
-        1,
-        "Dropped 1 user event that waited for a handler, because the agent stops without a snapshot: work",
-    );
+    busy.wait_logged(1, "Dropped 1 user event that waited for a handler, because the agent stops: work");
 }
 
 #[test]

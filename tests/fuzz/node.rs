@@ -93,6 +93,7 @@ impl Environment {
                 resolve_names: true,
                 keyring: None,
                 restored_clocks: Clocks::default(),
+                unhandled_departures: Vec::new(),
                 ceilings: Ceilings::default(),
             },
             broadcast_timeout: Duration::from_secs(5),

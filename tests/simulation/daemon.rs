@@ -173,7 +173,7 @@ impl World {
         let waiting = self.processes[pid].replay_snapshot().stored_events();
         self.tally.add("events that have waited in a snapshot", waiting.events.len() as u64);
         let at = self.ensure_host(pid);
-        self.with_node(pid, |node, _, _| node.event_protocol.let_scripts_record_user_events());
+        self.with_node(pid, |node, _, _| node.event_protocol.let_scripts_record_events());
         self.processes[pid].has_user_event_handler = true;
         self.reload(at, |host| {
             host.handler =
@@ -181,7 +181,8 @@ impl World {
             host.handler_takes = takes;
         });
         let now = self.processes[pid].clock.local(self.now);
-        self.hosts[at].daemon.as_mut().expect("the agent runs").scripts.restore_user_events(waiting, now);
+        let name = self.processes[pid].name.clone();
+        self.hosts[at].daemon.as_mut().expect("the agent runs").scripts.restore_events(name, waiting, now);
         self.advance_scripts(at);
     }
 
@@ -193,7 +194,7 @@ impl World {
         {
             self.step_scripts(at, &mut daemon);
             self.finish_launches(at, &mut daemon);
-            daemon.scripts.postpone_user_events();
+            daemon.scripts.postpone_stored_events();
             self.step_scripts(at, &mut daemon);
         }
         let process = &mut self.processes[pid];

@@ -152,7 +152,11 @@ impl Node {
         let mut stream_protocol = StreamProtocol::new(&members, user_events.clone(), now, &mut rng);
         stream_protocol.keyring = settings.events.keyring.clone();
         let previous = choose_former_members(previous, &members, settings.events.keyring.as_ref());
-        let event_settings = EventSettings { restored_clocks: known.clocks(), ..settings.events };
+        let event_settings = EventSettings {
+            restored_clocks: known.clocks(),
+            unhandled_departures: known.unhandled_departures(),
+            ..settings.events
+        };
         let rejoin = Rejoin::begin(previous, (&name, addr), &mut rng);
         let mut node = Node {
             table: Table::new(members),

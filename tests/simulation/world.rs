@@ -263,6 +263,7 @@ impl World {
                 keyring: process.keyring.clone(),
                 key_storage: KeyStorage::File,
                 restored_clocks: Clocks::default(),
+                unhandled_departures: Vec::new(),
                 ceilings: Ceilings::default(),
             },
             broadcast_timeout: BROADCAST_TIMEOUT,

@@ -21,14 +21,14 @@ pub(in crate::daemon) const MAX_EVENT_BYTES: usize = 512 * 1024;
 /// the handlers for the agent's own leave event have only just started. (HashiCorp's agent exits immediately and leaves
 /// its scripts running.)
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time to wait for the thread in [`ExecutorSender::finish_user_events`].
+/// Maximum time to wait for the thread in [`ExecutorSender::finish_stored_events`].
 const FINISH_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(1));
 
-/// Asks `serf-handlers` to start the handlers of all queued user events. The thread drops this sender when it is done,
+/// Asks `serf-handlers` to start the handlers of all stored events. The thread drops this sender when it is done,
 /// which wakes the waiting caller.
 pub(super) type FinishRequest = crossbeam_channel::Sender<Infallible>;
 
-/// Sends events to the thread. Clones are cheap, and only [`ExecutorSender::finish_user_events`] blocks.
+/// Sends events to the thread. Clones are cheap, and only [`ExecutorSender::finish_stored_events`] blocks.
 #[derive(Clone, Debug)]
 pub(crate) struct ExecutorSender {
     pub(super) events: Mailbox<ScriptInput>,
@@ -69,7 +69,10 @@ impl ExecutorSender {
         if !self.status().config().handlers.iter().any(|script| any_matches(&script.filters, event)) {
             return false;
         }
-        let sent = self.events.send(ScriptInput::Event(Arc::clone(event))).is_ok();
+        let sent = match self.events.send(ScriptInput::Event(Arc::clone(event))) {
+            Err(input) if matches!(**event, Event::Members(_)) => self.events.send_into_reserve(input),
+            result => result.is_ok(),
+        };
         if !sent {
             self.count_dropped(1);
             self.shared.refused_events.lock().add(event);
@@ -125,11 +128,11 @@ impl ExecutorSender {
         self.events.wake();
     }
 
-    /// Blocks until the handlers of all queued user events have started, or until [`STOP_TIMEOUT`] expires. Events that
-    /// are still queued then stay in the snapshot. Call this after the last event has been sent.
+    /// Blocks until the handlers of all queued user events and departures have started, or until [`STOP_TIMEOUT`]
+    /// expires. Events that are still queued then stay in the snapshot. Call this after the last event has been sent.
     ///
     /// Unlike stopping the thread, this call does not wait for running scripts to finish.
-    pub(crate) fn finish_user_events(&self) {
+    pub(crate) fn finish_stored_events(&self) {
         let (request, finished) = crossbeam_channel::bounded(0);
         *self.shared.finish_request.lock() = Some(request);
         self.events.wake();

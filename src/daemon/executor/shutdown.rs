@@ -18,20 +18,20 @@ const LEAVE_REPLY_GRACE: Duration = Duration::from_millis(500);
 const LAUNCH_GRACE: Duration = Duration::from_millis(500);
 
 impl ExecutorActor {
-    /// Waits up to [`STOP_TIMEOUT`] until the event handlers have started for all queued user events. With a snapshot,
-    /// the remaining events are kept for the next process.
-    pub(super) fn finish_user_events(&mut self, polled: &mut Events) {
+    /// Waits up to [`STOP_TIMEOUT`] until the event handlers have started for all events that the snapshot stores. The
+    /// remaining ones are kept for the next process.
+    pub(super) fn finish_stored_events(&mut self, polled: &mut Events) {
         let give_up = self.clock.now() + STOP_TIMEOUT;
-        self.wait_for_handlers(polled, give_up, Scripts::has_queued_user_events);
+        self.wait_for_handlers(polled, give_up, Scripts::has_stored_events);
         self.wait_for_launches(polled);
-        self.postpone_user_events();
+        self.postpone_stored_events();
         self.advance_scripts();
         self.stop_deadline = Some(give_up.max(self.clock.now() + LEAVE_REPLY_GRACE));
     }
 
-    fn postpone_user_events(&mut self) {
+    fn postpone_stored_events(&mut self) {
         if self.settings.event_store.is_some() {
-            self.scripts.postpone_user_events();
+            self.scripts.postpone_stored_events();
         }
     }
 
@@ -88,13 +88,13 @@ impl ExecutorActor {
     }
 
     /// Drops all events and jobs that have not started yet, and reports the dropped queries as unanswered. If the agent
-    /// has a snapshot, user events are kept there for delivery after a restart.
+    /// has a snapshot, user events and departures are kept there for delivery after a restart.
     fn drop_pending_work(&mut self) {
         self.enqueue_events();
         // `enqueue_events` may have applied a new configuration or queued a job, either of which could start a script.
         // Call `shut_down` again to prevent that.
         self.scripts.shut_down();
-        self.postpone_user_events();
+        self.postpone_stored_events();
         self.scripts.drop_queued_events();
         self.advance_scripts();
     }

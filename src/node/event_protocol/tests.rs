@@ -50,6 +50,7 @@ impl TestEventProtocol {
             keyring,
             key_storage: KeyStorage::File,
             restored_clocks: Clocks::default(),
+            unhandled_departures: Vec::new(),
             ceilings: Ceilings::default(),
         };
         TestEventProtocol {
@@ -233,7 +234,7 @@ fn event_is_recorded_at_delivery_unless_a_script_will_do_so() {
     agent.protocol.set_handler_filters(vec![EventFilter::User(Some("deploy".into()))]);
     let handled = |event: UserEvent| vec![Line::Handled(event.key())];
     assert_eq!(agent.receive(event(1, "deploy")).snapshot_lines, handled(event(1, "deploy")));
-    agent.protocol.let_scripts_record_user_events();
+    agent.protocol.let_scripts_record_events();
     assert_eq!(agent.receive(event(2, "deploy")).snapshot_lines, []);
     assert_eq!(agent.receive(event(3, "other")).snapshot_lines, handled(event(3, "other")));
     let coalesced = |ltime| UserEvent { coalesce: true, ..event(ltime, "deploy") };

@@ -2,6 +2,7 @@
 
 use super::line::{ClockKind, Clocks, Line};
 use super::state::SnapshotState;
+use super::unhandled::DepartureEvent;
 use super::waiting::Refusal;
 use super::waiting_changes::UnwrittenChanges;
 use crate::messaging::events::event_memory::{Belonging, ClusterRecord, HandledEvents};
@@ -118,7 +119,7 @@ impl SnapshotBuffer {
         // ignored, but the agent needs the latest value when it rejoins.
         self.update_clock(time, now);
         self.update_at = now + UPDATE_DELAY;
-        if self.state.has_left_permanently() {
+        if self.state.has_left_permanently() && !matches!(line, Line::Unhandled(_) | Line::Settled(_)) {
             return;
         }
         let changes_only_tags = self.state.members.changes_only_tags(line);
@@ -139,11 +140,17 @@ impl SnapshotBuffer {
             | Line::NotAlive(_)
             | Line::Departed(_)
             | Line::Completeness(_)
+            | Line::Unhandled(_)
+            | Line::Settled(_)
             | Line::Unlisted(_) => self.lines.extend(line.to_bytes()),
             Line::Handled(key) => drop(self.unwritten_events.insert(*key)),
             Line::Leave => self.cluster_write = ClusterWrite::Required,
             Line::Clock(..) | Line::HandledBefore(_) => {}
         }
+        self.enforce_size_limit();
+    }
+
+    fn enforce_size_limit(&mut self) {
         if self.lines.len() > MAX_WAITING_BYTES {
             let dropped = std::mem::take(&mut self.lines);
             counters::SNAPSHOT_LINES_SUPERSEDED.add(dropped.iter().filter(|byte| **byte == b'\n').count());
@@ -151,8 +158,7 @@ impl SnapshotBuffer {
         }
     }
 
-    /// Records that a user event has entered or left the queues of the event handlers. Call
-    /// [`SnapshotBuffer::take_lines`] soon afterwards.
+    /// Records a report of the event handlers. Call [`SnapshotBuffer::take_lines`] soon afterwards.
     ///
     /// A queued event is marked as handled right away. A restart does not lose the event, because the snapshot also
     /// lists the handlers that still have to run.
@@ -177,6 +183,14 @@ impl SnapshotBuffer {
             }
             EventProgress::Configured(identities) => {
                 self.unwritten_waiting.configure(&mut self.state.waiting, identities)
+            }
+            EventProgress::Settled(events) => {
+                for departure in DepartureEvent::split(&events) {
+                    if self.state.unhandled.settle(&departure) {
+                        self.lines.extend(departure.encode_settled().into_bytes());
+                    }
+                }
+                self.enforce_size_limit();
             }
             EventProgress::Dequeued(waiting) => {
                 self.unwritten_waiting.dequeue(

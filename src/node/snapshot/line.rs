@@ -8,7 +8,7 @@
 //! query-clock: 7                  Lamport time of the last query
 //! leave                           all lines before this one are outdated
 //! coordinate: {…}                 written by old versions, ignored
-//! # a comment                     some have a meaning, see `comment`, `member_lines` and `waiting_lines`
+//! # a comment                     some have a meaning, see `comment`, `member_lines`, `waiting_lines`, `unhandled`
 //! ```
 //!
 //! `reader` reads whole files, and `state` applies the lines.
@@ -16,6 +16,7 @@
 use super::comment::{self, CLUSTER, HANDLED, HANDLED_BEFORE};
 use super::field::{InvalidLine, parse_time, parse_utf8};
 use super::member_lines;
+use super::unhandled::DepartureEvent;
 use crate::membership::{Completeness, DatedDeparture};
 use crate::messaging::events::event_memory::ClusterRecord;
 use crate::model::{
@@ -49,6 +50,10 @@ pub enum Line {
     Departed(Box<DatedDeparture>),
     /// The member is no longer in the member list, but its address may still be used to rejoin.
     Unlisted(NodeName),
+    /// An event handler has yet to start for this departure.
+    Unhandled(Box<DepartureEvent>),
+    /// No event handler has to start for this departure any more.
+    Settled(Box<DepartureEvent>),
     /// Date at which the agent was known to be running.
     Date(Duration),
     Completeness(Completeness),
@@ -127,6 +132,8 @@ impl Line {
             }
             Line::Departed(departure) => member_lines::encode_departure(departure).into_bytes(),
             Line::Unlisted(name) => member_lines::encode_unlisted(name).into_bytes(),
+            Line::Unhandled(departure) => departure.encode_unhandled().into_bytes(),
+            Line::Settled(departure) => departure.encode_settled().into_bytes(),
             Line::Date(date) => member_lines::encode_date(*date).into_bytes(),
             Line::Completeness(completeness) => member_lines::encode_completeness(*completeness).into_bytes(),
             Line::Clock(kind, time) => format!("{}: {time}\n", kind.prefix()).into_bytes(),

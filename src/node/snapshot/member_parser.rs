@@ -87,7 +87,7 @@ fn add_description(subject: Option<Subject>, description: Description) -> Result
     })
 }
 
-fn parse_description(ltime: &str, versions: &str, meta: &str) -> Result<Description, InvalidLine> {
+pub(super) fn parse_description(ltime: &str, versions: &str, meta: &str) -> Result<Description, InvalidLine> {
     let versions = base64_text::decode(versions).map_err(|_| InvalidLine)?;
     let versions = Versions::from_bytes(versions[..].try_into().map_err(|_| InvalidLine)?);
     let meta = base64_text::decode(meta).ok().filter(|meta| meta.len() <= MAX_META_LEN).ok_or(InvalidLine)?;
@@ -104,7 +104,7 @@ fn parse_departure(
     Ok(Box::new(DatedDeparture { departure, date: parse_date(date)? }))
 }
 
-fn parse_name(text: &str) -> Result<NodeName, InvalidLine> {
+pub(super) fn parse_name(text: &str) -> Result<NodeName, InvalidLine> {
     let name = base64_text::decode(text).map_err(|_| InvalidLine)?;
     NodeName::new(&name[..]).map_err(|_| InvalidLine)
 }

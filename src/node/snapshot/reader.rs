@@ -10,6 +10,8 @@ use super::line::MAX_LINE_BYTES;
 use super::member_lines;
 use super::member_parser::MemberParser;
 use super::state::SnapshotState;
+use super::unhandled;
+use super::unhandled_parser::UnhandledParser;
 use super::waiting_lines::{self, WaitingParser};
 
 /// Prefixes of lines that occur only in snapshots.
@@ -27,6 +29,7 @@ pub struct SnapshotReader {
     line: Vec<u8>,
     members: MemberParser,
     waiting: WaitingParser,
+    unhandled: UnhandledParser,
     read: u64,
     /// Size of the complete lines, in bytes.
     length: u64,
@@ -83,7 +86,11 @@ impl SnapshotReader {
         let is_valid = match self.members.parse(line) {
             _ if self.line.len() > MAX_LINE_BYTES => false,
             Ok(Some(line)) => self.state.replay_line(line),
-            Ok(None) => self.waiting.replay_comment(line.trim_ascii_end(), &mut self.state.waiting).is_ok(),
+            Ok(None) => {
+                let comment = line.trim_ascii_end();
+                self.waiting.replay_comment(comment, &mut self.state.waiting).is_ok()
+                    && self.unhandled.replay_comment(comment, &mut self.state.unhandled).is_ok()
+            }
             Err(InvalidLine) => false,
         };
         if !is_valid {
@@ -102,8 +109,11 @@ impl SnapshotReader {
         let is_unique = UNIQUE_PREFIXES.iter().any(begins);
         let is_blank = line.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
         self.is_unique |= is_unique && !is_blank;
-        let comments =
-            comment::PREFIXES.iter().chain(&member_lines::PREFIXES).chain(&waiting_lines::PREFIXES);
+        let comments = comment::PREFIXES
+            .iter()
+            .chain(&member_lines::PREFIXES)
+            .chain(&waiting_lines::PREFIXES)
+            .chain(&unhandled::PREFIXES);
         let is_common = COMMON_PREFIXES.iter().chain(comments).any(begins);
         self.has_others |= !is_unique && !is_blank && !is_common;
     }

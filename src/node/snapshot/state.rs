@@ -3,6 +3,7 @@
 
 use super::line::{ClockKind, Clocks, Line};
 use super::stored_members::StoredMembers;
+use super::unhandled::{DepartureEvent, UnhandledDepartures};
 use super::waiting::WaitingEvents;
 use super::waiting_lines::{encode_event, encode_identities};
 use crate::membership::{Completeness, PreviousMembers};
@@ -29,6 +30,8 @@ pub struct SnapshotState {
     /// User events that wait for event handlers. They are kept after a leave, because the member has already accepted
     /// them.
     pub(super) waiting: WaitingEvents,
+    /// Departures that wait for event handlers. They are kept after a leave too.
+    pub(super) unhandled: UnhandledDepartures,
     /// Whether the members are kept after a leave, because the agent is configured to rejoin (`rejoin_after_leave`).
     rejoin: bool,
     /// Whether this agent has left the cluster. Later changes of members and clocks are ignored.
@@ -72,6 +75,19 @@ impl SnapshotState {
         StoredEvents { events, handlers: self.waiting.identities().to_vec() }
     }
 
+    /// Returns the departures for which an event handler has not started.
+    pub fn unhandled_departures(&self) -> Vec<DepartureEvent> {
+        self.unhandled.iter().collect()
+    }
+
+    /// Applies a line about members, and returns whether it has changed the member list.
+    fn apply_member_line(&mut self, line: &Line) -> bool {
+        if let Line::Alive(name, addr) | Line::Active(name, addr, _) = line {
+            self.unhandled.cancel(name, *addr);
+        }
+        self.members.apply(line)
+    }
+
     pub(super) fn cluster(&self) -> ClusterRecord {
         self.cluster.clone().unwrap_or_default()
     }
@@ -98,9 +114,11 @@ impl SnapshotState {
             _ if self.members.lacks_room_for(&line) => return false,
             Line::Alive(..) | Line::NotAlive(_) => {
                 self.has_undated_members = true;
-                self.members.apply(&line);
+                self.apply_member_line(&line);
             }
-            Line::Active(..) | Line::Departed(_) | Line::Unlisted(_) => drop(self.members.apply(&line)),
+            Line::Active(..) | Line::Departed(_) | Line::Unlisted(_) => drop(self.apply_member_line(&line)),
+            Line::Unhandled(departure) => return self.unhandled.insert(&departure),
+            Line::Settled(departure) => drop(self.unhandled.settle(&departure)),
             Line::Date(date) => {
                 self.has_undated_members = false;
                 self.date = Some(date);
@@ -112,8 +130,8 @@ impl SnapshotState {
             Line::Leave if self.rejoin => {}
             Line::Leave => {
                 self.forget_members();
-                let SnapshotState { date, completeness, waiting, .. } = std::mem::take(self);
-                *self = SnapshotState { date, completeness, waiting, ..SnapshotState::new(false) }
+                let SnapshotState { date, completeness, waiting, unhandled, .. } = std::mem::take(self);
+                *self = SnapshotState { date, completeness, waiting, unhandled, ..SnapshotState::new(false) }
             }
             Line::Completeness(completeness) => self.completeness = Some(completeness),
             Line::Cluster(record) => self.cluster = Some(record),
@@ -148,10 +166,10 @@ impl SnapshotState {
     /// exits, however. If the agent will rejoin, their events are still recorded, so that the next process does not
     /// deliver them again.
     pub fn record_change(&mut self, line: &Line) -> bool {
-        if self.has_left_permanently() || !line.is_writable() {
-            return false;
-        }
         let has_changed = match line {
+            Line::Unhandled(departure) => self.unhandled.insert(departure),
+            Line::Settled(departure) => self.unhandled.settle(departure),
+            _ if self.has_left_permanently() || !line.is_writable() => return false,
             Line::Cluster(record) => self.cluster.replace(record.clone()).as_ref() != Some(record),
             Line::Handled(key) => self.handled.insert(*key),
             Line::HandledBefore(floor) => self.handled.raise_floor(*floor),
@@ -170,7 +188,7 @@ impl SnapshotState {
             | Line::Active(..)
             | Line::NotAlive(_)
             | Line::Departed(_)
-            | Line::Unlisted(_) => self.members.apply(line),
+            | Line::Unlisted(_) => self.apply_member_line(line),
             Line::Clock(kind, time) => {
                 let latest = self.clocks.time_mut(*kind);
                 let is_later = time > latest;
@@ -210,6 +228,7 @@ impl SnapshotState {
         self.waiting.iter().for_each(|(key, waiting)| encode_event(key, waiting, &mut text));
         self.members.encode(&mut text);
         let mut append = |line: Line| text.extend(line.to_bytes());
+        self.unhandled.iter().for_each(|departure| append(Line::Unhandled(Box::new(departure))));
         self.completeness.into_iter().for_each(|completeness| append(Line::Completeness(completeness)));
         self.date.into_iter().for_each(|date| append(Line::Date(date)));
         if let Some(record) = &self.cluster {

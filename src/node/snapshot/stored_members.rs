@@ -98,7 +98,9 @@ impl StoredMembers {
                 let was_active = self.remove_description(name);
                 self.departed.remove(name).is_some() || was_active
             }
-            Line::Date(_)
+            Line::Unhandled(_)
+            | Line::Settled(_)
+            | Line::Date(_)
             | Line::Completeness(_)
             | Line::Clock(..)
             | Line::Leave

@@ -1,6 +1,7 @@
 //! Tests of what a restarted agent reads about user events, after the buffer has written them.
 
 mod missed_departures;
+mod unhandled;
 
 use super::line::{Description, MAX_LINE_BYTES};
 use super::waiting::{MAX_STORED_BYTES, MAX_STORED_EVENTS};

@@ -13,8 +13,8 @@ use std::time::Duration;
 /// Maximum number of events in the queue of a script.
 pub const MAX_QUEUED_EVENTS: usize = 1024;
 
-/// Maximum total memory size of the events in the queue of a script, in bytes. A larger event is accepted if the
-/// queue is empty.
+/// Maximum total memory size of the events in the queue of a script, in bytes. A larger event is kept if it is
+/// the only one.
 pub const MAX_QUEUED_BYTES: usize = 1024 * 1024;
 
 /// Maximum delay before a new user event is written to the snapshot as pending. The handlers of an event
@@ -119,10 +119,8 @@ impl Queue {
 
     /// Adds an event to the queue. Returns the positions of the events that were dropped to make room.
     ///
-    /// If the queue is full, the oldest events are dropped, because the newest ones matter most. Most event handlers
-    /// keep a configuration file in sync with the member list, and need only the latest event for each member. If they
-    /// missed that event, they would keep using members that have left. Likewise, the oldest query is the least likely
-    /// to get a response before its deadline.
+    /// A full queue drops queries first, because their senders notice the missing response. It drops member events last,
+    /// because a pool would keep a member that is gone. Within a kind, the oldest event is dropped.
     pub(super) fn push(
         &mut self,
         position: u64,
@@ -133,18 +131,23 @@ impl Queue {
     ) -> Vec<u64> {
         let detour_at_arrival = self.detour.reading(now);
         let queued = QueuedEvent { position, event: Arc::clone(event), arrived: now, detour_at_arrival };
-        let size = queued.event.memory_size();
-        let mut dropped = Vec::new();
-        while (self.waiting.len() >= MAX_QUEUED_EVENTS || self.bytes + size > MAX_QUEUED_BYTES)
-            && let Some(oldest) = self.remove(0)
-        {
-            unreported.record_dequeued(oldest.position, &oldest.event);
-            drop_log.add(DropReason::QueueFull(self.script.script.clone()), &oldest.event);
-            dropped.push(oldest.position);
-        }
-        self.bytes += size;
+        self.bytes += event.memory_size();
         self.waiting.push_back(queued);
+        let mut dropped = Vec::new();
+        while (self.waiting.len() > MAX_QUEUED_EVENTS
+            || self.bytes > MAX_QUEUED_BYTES && self.waiting.len() > 1)
+            && let Some(victim) = self.remove_least_needed()
+        {
+            unreported.record_dequeued(victim.position, &victim.event);
+            drop_log.add(DropReason::QueueFull(self.script.script.clone()), &victim.event);
+            dropped.push(victim.position);
+        }
         dropped
+    }
+
+    fn remove_least_needed(&mut self) -> Option<QueuedEvent> {
+        self.remove_first_query()
+            .or_else(|| self.remove(self.waiting.iter().position(QueuedEvent::is_user_event).unwrap_or(0)))
     }
 
     /// Returns an event to its place in the queue, after its launch has failed or was abandoned.

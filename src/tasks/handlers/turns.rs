@@ -81,6 +81,11 @@ impl Turns {
         self.end = self.end.min(now + MAX_HOLD_AT_EXIT);
     }
 
+    /// Returns whether the handlers no longer wait for each other, because the agent exits.
+    pub(super) fn have_ended(&self, now: Moment) -> bool {
+        now >= self.end
+    }
+
     pub(in crate::tasks) fn next_release(&self) -> Moment {
         self.next_release
     }

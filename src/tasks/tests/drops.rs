@@ -51,7 +51,10 @@ fn dropped_member_event_has_its_own_line_with_the_members() {
         MemberEvents { kind: MemberEventKind::Failed, members: vec![member("web-3"), member("web-4")] };
     bench.send("a", 0);
     bench.scripts.handle_input(ScriptInput::Event(Arc::new(Event::Members(failed))), bench.now);
-    bench.send("kept", MAX_QUEUED_BYTES);
+    let mut huge = member("kept");
+    huge.meta = vec![0; MAX_QUEUED_BYTES].into();
+    let join = MemberEvents { kind: MemberEventKind::Join, members: vec![huge] };
+    bench.scripts.handle_input(ScriptInput::Event(Arc::new(Event::Members(join))), bench.now);
     assert_eq!(
         bench.take_drop_lines(),
         [

@@ -1,6 +1,7 @@
 //! Tests of the reports about user events, and of the queues that are restored from them.
 
 use super::*;
+use crate::membership::tests::name;
 use crate::model::{EventProgress, HandlerIdentity, HandlerKey, WaitingEvent};
 use crate::tasks::event_script::identify;
 
@@ -21,7 +22,7 @@ fn with_handlers(commands: &[&str]) -> Bench {
 
 /// Restores events from a snapshot that does not list the handlers.
 fn restore(bench: &mut Bench, events: Vec<WaitingEvent>) {
-    bench.scripts.restore_user_events(StoredEvents { events, handlers: Vec::new() }, bench.now);
+    bench.scripts.restore_events(name("me"), StoredEvents { events, handlers: Vec::new() }, bench.now);
 }
 
 fn waiting(name: &str, handlers: &[HandlerKey]) -> WaitingEvent {
@@ -108,8 +109,8 @@ fn event_that_is_dropped_from_a_full_queue_is_reported() {
 fn postponed_events_are_reported_as_waiting_and_do_not_start() {
     let mut bench = with_handlers(&["idle"]);
     deliver(&mut bench, "a");
-    assert!(bench.scripts.has_queued_user_events());
-    bench.scripts.postpone_user_events();
+    assert!(bench.scripts.has_stored_events());
+    bench.scripts.postpone_stored_events();
     bench.scripts.drop_queued_events();
     let reports = vec![EventProgress::Queued(waiting("a", &[key("idle")]))];
     assert_eq!(tick(&mut bench), Tick { starts: Vec::new(), reports });
@@ -144,8 +145,8 @@ fn event_is_stored_only_if_its_launch_is_slow_and_stays_stored_if_the_agent_stop
     bench.now = bench.scripts.next_deadline();
     assert_eq!(bench.now, Moment::ZERO + MS(100));
     assert_eq!(tick(&mut bench).reports, [EventProgress::Queued(waiting("a", &[key("slow")]))]);
-    assert!(bench.scripts.has_queued_user_events());
-    bench.scripts.postpone_user_events();
+    assert!(bench.scripts.has_stored_events());
+    bench.scripts.postpone_stored_events();
     assert_eq!(bench.tick(), "interrupt");
     finish_handler(&mut bench, 1);
     assert_eq!(tick(&mut bench), Tick::default());
@@ -220,7 +221,7 @@ fn edited_handler_inherits_waiting_events_at_a_reload_and_at_a_restart() {
         let stored = StoredEvents { events: vec![waiting("x", &keys)], handlers };
         for (is_restart, first_config) in [(true, &new), (false, &old)] {
             let mut bench = Bench::new(|config| config.handlers.clone_from(first_config));
-            bench.scripts.restore_user_events(stored.clone(), bench.now);
+            bench.scripts.restore_events(name("me"), stored.clone(), bench.now);
             bench.reload(|config| config.handlers.clone_from(&new));
             let mut starts = Vec::new();
             for _ in &new {

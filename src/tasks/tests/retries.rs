@@ -83,8 +83,8 @@ fn query_behind_a_waiting_event_ends_at_its_deadline() {
 #[test]
 fn waiting_event_is_postponed_at_a_stop() {
     let mut bench = Bench::awaiting_retry();
-    assert!(bench.scripts.has_queued_user_events());
-    bench.scripts.postpone_user_events();
+    assert!(bench.scripts.has_stored_events());
+    bench.scripts.postpone_stored_events();
     bench.scripts.drop_queued_events();
     assert_eq!(bench.scripts.take_progress(bench.now), []);
     assert_eq!(bench.scripts.take_dropped_count(), 0);

@@ -19,6 +19,8 @@ struct Story {
     log: Vec<String>,
     /// Drain notices, each as `TIME MEMBER`.
     notices: Vec<String>,
+    /// Departures that were reported to the snapshot as handled, each as `TIME MEMBER`.
+    settled: Vec<String>,
 }
 
 pub(super) fn parse_handlers(text: &str) -> Vec<EventScript> {
@@ -39,11 +41,16 @@ fn member_event_kind(short_name: &str) -> MemberEventKind {
     MemberEventKind::from_name(format!("member-{short_name}").as_bytes()).unwrap()
 }
 
-fn member_event(kind: MemberEventKind, about: &str, tag: &str) -> Event {
+pub(super) fn member_event(kind: MemberEventKind, about: &str, tag: &str) -> Event {
     let mut member = TestMember::alone().members.local_row().to_member();
     member.name = name(if about.is_empty() { "a" } else { about });
     member.meta = Tags::from_pairs([tag]).unwrap().encode().unwrap().into();
     Event::Members(MemberEvents { kind, members: vec![member] })
+}
+
+pub(super) fn query(query_name: &str, deadline: Moment) -> QueryEvent {
+    let key = QueryKey { ltime: LamportTime(1), id: 4 };
+    QueryEvent { key, sender: name("a"), name: query_name.into(), payload: Vec::new(), deadline }
 }
 
 impl Story {
@@ -56,6 +63,7 @@ impl Story {
             shortage_ends: Moment::ZERO,
             log: Vec::new(),
             notices: Vec::new(),
+            settled: Vec::new(),
         };
         for (time, step) in steps.split(", ").map(|step| step.split_once(' ').unwrap()) {
             story.run_until(Moment::ZERO + Duration::from_secs_f64(time.parse().unwrap()));
@@ -67,15 +75,12 @@ impl Story {
 
     fn apply(&mut self, step: &str) {
         let now = self.bench.now;
-        let query = |query_name: &str| QueryEvent {
-            key: QueryKey { ltime: LamportTime(1), id: 4 },
-            sender: name("a"),
-            name: query_name.into(),
-            payload: Vec::new(),
-            deadline: now + S(100),
-        };
+        let query = |query_name: &str| query(query_name, now + S(100));
         let event = match step.split_once(':').unwrap_or((step, "")) {
             ("exit", _) => return self.bench.scripts.begin_exit(now),
+            ("snapshot", _) => {
+                return self.bench.scripts.restore_events(name("me"), StoredEvents::default(), now);
+            }
             ("shortage", seconds) => return self.shortage_ends = now + S(seconds.parse().unwrap()),
             ("reload", handlers) => return self.bench.reload(|it| it.handlers = parse_handlers(handlers)),
             ("run", name) => {
@@ -110,7 +115,15 @@ impl Story {
                 }
             }
             let Bench { scripts, now, .. } = &mut self.bench;
-            scripts.take_progress(Moment::NEVER);
+            for report in scripts.take_progress(Moment::NEVER) {
+                if let EventProgress::Settled(events) = report {
+                    self.settled.push(format!(
+                        "{} {}",
+                        now.since_start().as_secs_f64(),
+                        events.members[0].name
+                    ));
+                }
+            }
             let next = self.running.iter().map(|(_, ends)| *ends).fold(scripts.next_deadline(), Moment::min);
             *now = next.clamp(*now, end);
         }
@@ -319,4 +332,26 @@ fn waiting_ends_soon_after_the_agent_has_begun_to_exit() {
         ["join=add 999; leave=rm 1", "0 join, 10 leave, 10 exit, 12 exit", "0 add join, 12.5 rm leave"],
         ["leave=a 1; leave=b 1", "10 leave, 10 exit", "10 a leave, 11 b leave"],
     ]);
+}
+
+#[test]
+fn departure_stays_in_the_snapshot_until_all_handlers_have_started() {
+    for (handlers, steps, log, settled) in [
+        ("leave=a 5; leave=b 5", "0 leave", "0 a leave, 5 b leave", "5 a"),
+        ("join=add 1", "0 join, 0 leave", "0 add join", "0 a"),
+        ("leave=rm 5", "0 leave:a, 0 leave:b, 1 reload:join=add 1", "0 rm leave", "0 a, 1 b"),
+        ("leave=rm 5", "0 shortage:3, 0 leave", "3 rm leave", "3 a"),
+        // A stopping agent runs the departures whose turn comes in time, and its own leave in any case.
+        ("leave=a 1; leave=b 1", "0 leave, 0 exit", "0 a leave, 1 b leave", "1 a"),
+        ("leave=a 9; leave=b 1", "0 leave, 0 exit", "0 a leave", ""),
+        (
+            "join=add 9; leave=rm 1",
+            "0 join, 0 leave, 0 leave:me, 0 exit",
+            "0 add join, 2.5 rm leave",
+            "2.5 me",
+        ),
+    ] {
+        let story = Story::play(handlers, &format!("0 snapshot, {steps}"));
+        assert_eq!([story.log.join(", "), story.settled.join(", ")], [log, settled], "{handlers}: {steps}");
+    }
 }
