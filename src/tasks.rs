@@ -67,7 +67,7 @@ use floating::{AddressResult, AddressTask, ArpBudget, ArpResult, ArpTask, next_a
 use handlers::HandlerQueues;
 #[cfg(any(test, feature = "internals"))]
 pub use handlers::MAX_QUEUED_BYTES;
-pub use handlers::MAX_QUEUED_EVENTS;
+pub use handlers::{HandlerTrouble, MAX_QUEUED_EVENTS, TroubledHandler};
 use jobs::ScriptJobs;
 pub use launches::{LaunchOutcome, LaunchReport, Launches};
 #[cfg(test)]
@@ -269,6 +269,7 @@ impl Scripts {
             ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
             ScriptInput::Reloaded => {
+                self.handlers.forget_failures();
                 self.stuck_without_schedule.clear();
                 self.elections.values_mut().for_each(ElectionSchedule::handle_reload);
             }
@@ -331,9 +332,15 @@ impl Scripts {
                     election.fail_launch(*script, error, now);
                 }
             }
-            ScriptId::Job(..) | ScriptId::Check(_) => {
+            ScriptId::Job(job, part) => {
+                if let Some(name) =
+                    self.jobs.name_of(*job).filter(|_| error.kind == StartErrorKind::Permanent)
+                {
+                    self.handlers.record_unstartable_job(name, *part);
+                }
                 self.finish_execution(id, ExecutionEnd::not_started(error.message), now)
             }
+            ScriptId::Check(_) => self.finish_execution(id, ExecutionEnd::not_started(error.message), now),
         }
     }
 
@@ -346,10 +353,11 @@ impl Scripts {
     /// Records that a script has ended.
     pub fn finish_execution(&mut self, id: &ScriptId, end: ExecutionEnd, now: Moment) {
         match id {
-            ScriptId::Handler(queue) => {
-                self.handlers.finish_execution(*queue, end.outcome, now, &mut self.actions)
-            }
+            ScriptId::Handler(queue) => self.handlers.finish_execution(*queue, end, now, &mut self.actions),
             ScriptId::Job(job, part) => {
+                if let Some(name) = self.jobs.name_of(*job) {
+                    self.handlers.finish_job_script(name, *part, &end, now);
+                }
                 if self.jobs.belongs_to_rollout(*job) {
                     self.elections.values_mut().for_each(|election| election.retest_from = now);
                     // Report the election state before the script's outcome. The rollout's coordinator queries the
@@ -501,6 +509,11 @@ impl Scripts {
     /// [`ScriptInput::DrainsWritten`].
     pub fn drains(&self) -> &DrainMap {
         self.jobs.drains()
+    }
+
+    /// Returns the event handlers that need the operator's attention, in the order of the configuration.
+    pub fn troubled_handlers(&self) -> Vec<TroubledHandler> {
+        self.handlers.troubled_handlers()
     }
 
     /// Returns the elections in which a failed `stop` script needs the operator's attention.

@@ -307,8 +307,7 @@ impl ExecutorActor {
         for (id, end) in self.network_checks.poll(self.poll.registry(), self.clock.now()) {
             self.scripts.finish_execution(&id, end, self.clock.now());
         }
-        let (status, registry) = (self.sender.status(), self.poll.registry());
-        self.running.poll(&mut self.scripts, status, &mut self.launcher, registry, self.clock.now())
+        self.running.poll(&mut self.scripts, &mut self.launcher, self.poll.registry(), self.clock.now())
     }
 
     /// Restores the drained checks and the jobs that were stored before the agent restarted. For each job that is still
@@ -462,6 +461,7 @@ impl ExecutorActor {
         let stuck_elections = self.scripts.stuck_elections();
         let results = ScriptResults { tags, drains, stuck_elections, has_elections: self.has_elections };
         let diagnosis = Diagnosis {
+            handlers: self.scripts.troubled_handlers(),
             checks: self.scripts.check_descriptions(),
             drained_checks: results.drains.keys().cloned().collect(),
             failed_starts: self.scripts.failed_starts(),

@@ -99,9 +99,9 @@ impl Daemon {
         if changes.is_applied("log_level") {
             self.logger.set_level(self.config.log_level);
         }
-        // Send `Reloaded` before the new configuration. The message clears the recorded failures of election scripts.
-        // If it came second, a `stop` script could already have failed under the new configuration, and that failure
-        // would be cleared too.
+        // Send `Reloaded` before the new configuration. The message clears the recorded failures of scripts. If it
+        // came second, a script could already have failed under the new configuration, and that failure would be
+        // cleared too.
         self.services.executor.sender.send_input(ScriptInput::Reloaded);
         // Update the scripts before the RPC access settings. A reload may open RPC to untrusted clients, and event
         // handlers may then no longer use `serf as-root`. That restriction must be in place before such a client can

@@ -156,13 +156,9 @@ impl Services {
         self.config_health.lock().needs_restart = keys;
     }
 
-    /// Records the result of a reload for `serf status`. A successful reload also clears the list of broken event
-    /// handlers, because it may have fixed them.
+    /// Records the result of a reload for `serf status`.
     pub(super) fn report_reload(&self, outcome: ReloadOutcome) {
         self.config_health.lock().last_reload = outcome;
-        if outcome != ReloadOutcome::Refused {
-            self.executor.sender.status().forget_broken_handlers();
-        }
     }
 
     /// Sets whether `/healthz` reports that the agent is serving.

@@ -13,9 +13,9 @@ use crate::election::{ElectionStatus, Voters, cause_of_frequent_lapses};
 use crate::membership::{Members, ProbeRecord, Row};
 use crate::model::compact::CollectMap;
 use crate::model::{Lock, Moment, ResultTag, Text, format_duration};
-use crate::rpc::record::{BrokenHandler, Startup, Transport, VoterCounts};
+use crate::rpc::record::{HandlerName, Startup, Transport, VoterCounts};
 use crate::rpc::server::stats_writer::StatsWriter;
-use crate::tasks::{CheckMethod, IfCheckFails, ScriptConfig};
+use crate::tasks::{CheckMethod, HandlerTrouble, IfCheckFails, ScriptConfig, TroubledHandler};
 use crate::telemetry::metric_types::Value;
 use crate::telemetry::{counters, metrics, unwritten};
 use crate::wire::seal::Keyring;
@@ -160,15 +160,22 @@ impl StatsSource {
         write_probe_stats(members, &mut out);
         unwritten::list().into_iter().for_each(|content| out.add_formatted(content, true));
         out.end_group_unless_empty("unwritten");
-        let broken = self.checks.broken_handlers();
-        for (at, handler) in broken.iter().enumerate() {
-            let has_same_filters = |other: &&EventScript| other.filter_names().eq(handler.filter_names());
-            let number = 1 + broken.iter().take(at).filter(has_same_filters).count();
-            let key = BrokenHandler { filters: handler.filter_names().collect(), number }.to_stats_key();
-            out.add_text(key, shown(&handler.script.to_lossy()));
-        }
-        out.end_group_unless_empty("broken_handlers");
         let diagnosis = self.checks.diagnosis();
+        let add_handlers = |trouble: HandlerTrouble, out: &mut StatsWriter| {
+            for TroubledHandler { script, number, .. } in
+                diagnosis.handlers.iter().filter(|it| it.trouble == trouble)
+            {
+                let key =
+                    HandlerName { filters: script.filter_names().collect(), number: *number }.to_stats_key();
+                out.add_text(key, shown(&script.script.to_lossy()));
+            }
+        };
+        add_handlers(HandlerTrouble::NoProgram, &mut out);
+        out.end_group_unless_empty("broken_handlers");
+        add_handlers(HandlerTrouble::Failed, &mut out);
+        out.end_group_unless_empty("failed_handlers");
+        add_handlers(HandlerTrouble::Overdue, &mut out);
+        out.end_group_unless_empty("overdue_handlers");
         diagnosis.failed_starts.iter().for_each(|election| out.add_formatted(election, true));
         out.end_group_unless_empty("failed_starts");
         diagnosis.failed_stops.iter().for_each(|election| out.add_formatted(election, true));

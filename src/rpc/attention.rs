@@ -34,6 +34,8 @@ const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 /// timeout and look lost.
 pub(crate) const SLOW_LINK_ADVICE: &str = "If the port is open, the link may be too slow. The profile wan allows more time: serf help several sites";
 
+const REPAIR_ADVICE: &str = "Correct the error that the agent has logged, and then run: sudo serf reload";
+
 /// Tag values of a check that is not passing, each with the kind of concern to raise and the wording for its message.
 const CHECK_CONCERNS: [(ConcernKind, ResultTag, &str); 3] = [
     (ConcernKind::CriticalCheck, ResultTag::Check(CheckState::Critical), "is critical"),
@@ -51,6 +53,7 @@ pub(crate) fn find_concerns(cluster: &ClusterSummary, agent: &AgentInfo) -> Vec<
     concerns.add_maintenance(cluster, agent);
     concerns.add_connections(cluster, agent);
     concerns.add_mistakes(agent);
+    concerns.add_handlers(agent);
     concerns.add_losses(agent);
     compact::sort_by_key(&mut concerns.0, |concern| concern.kind);
     concerns.0
@@ -318,11 +321,10 @@ impl Concerns {
             let message = "This agent ignores checks or elections in its configuration files";
             self.add(ConcernKind::IgnoredSettings, message, advice);
         }
-        let advice = "Correct the error that the agent has logged, and then run: sudo serf reload";
         for name in agent.failed_starts() {
             let message =
                 format!("The script 'start' of {name} has failed, so this host may be unable to take over");
-            self.add(ConcernKind::FailedStart, message, advice);
+            self.add(ConcernKind::FailedStart, message, REPAIR_ADVICE);
         }
         for name in agent.blocked_stops() {
             let message =
@@ -337,9 +339,24 @@ impl Concerns {
                           If 'stop' had nothing to undo, end it with: || true";
             self.add(ConcernKind::FailedStop, message, advice);
         }
+    }
+
+    fn add_handlers(&mut self, agent: &AgentInfo) {
         for handler in agent.broken_handlers() {
             let message = format!("The handler for {handler} could not find or start a program");
+            self.add(ConcernKind::BrokenHandler, message, REPAIR_ADVICE);
+        }
+        for handler in agent.failed_handlers() {
+            let message = format!("The last run of the handler for {handler} has failed");
+            let advice = "Correct the error that the agent has logged, and run 'sudo serf reload'. If the script has \
+                          done its work, end it with: exit 0";
             self.add(ConcernKind::BrokenHandler, message, advice);
+        }
+        for handler in agent.overdue_handlers() {
+            let message = format!("Events have waited for the handler for {handler} for over a minute");
+            let advice =
+                "Its script hangs, is too slow, or waits for another one. See: serf help debug a handler";
+            self.add(ConcernKind::OverdueHandler, message, advice);
         }
     }
 

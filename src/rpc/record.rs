@@ -26,7 +26,7 @@ mod session;
 mod startup;
 
 pub(crate) use agent_info::{
-    AgentInfo, BrokenHandler, Confirmation, ElectionEvent, ReportedLeader, Transport, VoterCounts,
+    AgentInfo, Confirmation, ElectionEvent, HandlerName, ReportedLeader, Transport, VoterCounts,
 };
 pub use coordinates::*;
 pub(crate) use jobs::{JobsCall, JobsReply, VersionsCall};

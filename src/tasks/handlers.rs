@@ -5,9 +5,11 @@
 //! | `queue`, `stopwatch` | the waiting events of one handler, and the state of its script |
 //! | `turns` | when a handler has to wait for another handler |
 //! | `drain_notices` | how a rollout learns that the handlers are still busy with its drain |
+//! | `health` | which handlers are a concern of `serf status` |
 //! | `reload`, `restart` | what happens to the waiting events at a reload, and at a restart |
 
 mod drain_notices;
+mod health;
 mod queue;
 mod reload;
 mod restart;
@@ -17,13 +19,14 @@ mod turns;
 use super::drop_log::{DropLog, DropReason};
 use super::event_names::EventNames;
 use super::event_script::EventScript;
-use super::execution::{Action, ScriptId, StartError, StartErrorKind};
+use super::execution::{Action, ExecutionEnd, ScriptId, StartError, StartErrorKind};
 use super::progress::UnreportedEvents;
 use super::responses::Responses;
 use crate::messaging::event_filter::any_matches;
-use crate::model::{Event, EventProgress, JobOutcome, JobResult, Moment, NodeName, Protection, Text};
+use crate::model::{Event, EventProgress, JobResult, Moment, NodeName, Protection, Text};
 use crate::telemetry::{RateLimit, counters};
 use drain_notices::DrainNotices;
+pub use health::{HandlerTrouble, TroubledHandler};
 #[cfg(any(test, feature = "internals"))]
 pub use queue::MAX_QUEUED_BYTES;
 pub use queue::MAX_QUEUED_EVENTS;
@@ -322,6 +325,9 @@ impl HandlerQueues {
             queue.last_failed = Some(position);
             counters::HANDLERS_FAILED.inc();
         }
+        if error.kind == StartErrorKind::Permanent {
+            queue.health.record_missing_program();
+        }
         let script = &queue.script.script;
         let why = &error.message;
         if error.kind == StartErrorKind::Temporary && !queued.is_query() && !queue.is_removed {
@@ -349,18 +355,59 @@ impl HandlerQueues {
     pub(super) fn finish_execution(
         &mut self,
         id: usize,
-        outcome: JobOutcome,
+        end: ExecutionEnd,
         now: Moment,
         actions: &mut Vec<Action>,
     ) {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
             && let Activity::Running { queued, .. } = queue.end_activity(now)
         {
+            queue.health.record_end(Some(&queued.event), &end, now);
+            let outcome = end.outcome;
             let response =
                 Some(outcome.output).filter(|output| outcome.result == JobResult::Ok && !output.is_empty());
             self.responses.record(queued.position, id, response, actions);
         }
         self.forget_removed_handlers();
+    }
+
+    /// Records the end of a job's script. `part` is the position of its handler among those for the job `name`.
+    pub(super) fn finish_job_script(&mut self, name: &Text, part: usize, end: &ExecutionEnd, now: Moment) {
+        if let Some(queue) = self.queue_of_job(name, part) {
+            queue.health.record_end(None, end, now);
+        }
+    }
+
+    /// Records that the process for a job's script could not be created, and that another attempt would not help.
+    pub(super) fn record_unstartable_job(&mut self, name: &Text, part: usize) {
+        if let Some(queue) = self.queue_of_job(name, part) {
+            queue.health.record_missing_program();
+        }
+    }
+
+    fn queue_of_job(&mut self, name: &Text, part: usize) -> Option<&mut Queue> {
+        self.queues.iter_mut().filter(|queue| !queue.is_removed && queue.script.has_job(name)).nth(part)
+    }
+
+    /// Ends the concerns about failed runs, because the operator may have repaired the scripts.
+    pub(super) fn forget_failures(&mut self) {
+        self.queues.iter_mut().for_each(|queue| queue.health.forget_failure());
+    }
+
+    pub(super) fn troubled_handlers(&self) -> Vec<TroubledHandler> {
+        let mut troubled = Vec::new();
+        for (at, queue) in self.queues.iter().enumerate().filter(|(_, queue)| !queue.is_removed) {
+            for trouble in queue.health.troubles() {
+                let equal =
+                    self.queues[..=at].iter().filter(|other| other.script.filters == queue.script.filters);
+                troubled.push(TroubledHandler {
+                    trouble,
+                    script: queue.script.clone(),
+                    number: equal.count(),
+                });
+            }
+        }
+        troubled
     }
 
     /// Deletes the queues of removed handlers whose scripts have ended.

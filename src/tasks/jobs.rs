@@ -132,6 +132,11 @@ impl ScriptJobs {
         self.running.iter().any(|job| job.record.id == id && job.record.is_rollout)
     }
 
+    /// Returns the name of the handlers that a running job runs.
+    pub(super) fn name_of(&self, id: JobId) -> Option<&Text> {
+        self.running.iter().find(|job| job.record.id == id).map(|job| &job.record.name)
+    }
+
     /// Reports the jobs for which the host is drained, if they have changed.
     pub(super) fn report_drains(&mut self, actions: &mut Vec<Action>) {
         let jobs = self.drains.jobs_in_effect();

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod drops;
+mod health;
 mod jobs;
 mod launches;
 mod progress;

@@ -294,6 +294,43 @@ fn each_broken_handler_is_a_concern_even_if_their_filters_are_the_same() {
 }
 
 #[test]
+fn failed_handler_is_a_concern_until_a_success_or_a_reload() {
+    let net = Network::claim();
+    let agent = net.agent("n1", 1).flag("-event-handler=user:go=sh -e").start();
+    let send = |script| {
+        agent.ctl(&["event", "-coalesce=false", "go", script]).expect_success();
+    };
+    let concern = "The last run of the handler for user:go has failed";
+    for repair in [&["event", "-coalesce=false", "go", "false"][..], &["reload"]] {
+        send("sh /missing");
+        assert_eq!(wait_for_status(&agent, concern).0, Some(1));
+        agent.ctl(repair).expect_success();
+        wait_for_status(&agent, ALL_CLEAR);
+    }
+}
+
+#[test]
+fn hanging_handler_is_a_concern_while_events_wait_for_it() {
+    let net = Network::claim();
+    let files = Scratch::new("hang");
+    let busy = files.file("busy", "");
+    let handler = format!("-event-handler=query,user=while [ -e {busy} ]; do sleep 0.2; done");
+    let agent = net.agent("n1", 1).flag(handler).start();
+    agent.ctl(&["query", "hang"]).expect_success();
+    agent.ctl(&["event", "waits"]).expect_success();
+    wait_until(within(90), "the handler is reported", || {
+        let report = agent.ctl(&["status"]).stdout;
+        if report.contains("Events have waited for the handler for query,user") {
+            Ok(())
+        } else {
+            Err(report)
+        }
+    });
+    std::fs::remove_file(busy).unwrap();
+    wait_for_status(&agent, ALL_CLEAR);
+}
+
+#[test]
 fn second_key_is_a_line_of_the_summary() {
     let net = Network::claim();
     let [first, second] = [(); 2].map(|()| run(&serf(), ["keygen"]).expect_success().trim().to_string());

@@ -4,7 +4,7 @@
 use super::invocation::{Invocation, LaunchContext};
 use super::{ALL_HANDLERS, ExecutorActor};
 use crate::model::{Moment, Text, format_duration};
-use crate::tasks::{Launch, LaunchOutcome, LaunchReport, ScriptId, StartError, StartErrorKind};
+use crate::tasks::{Launch, LaunchOutcome, LaunchReport, ScriptId, StartError};
 use crate::telemetry::counters;
 use std::time::Duration;
 
@@ -62,9 +62,6 @@ impl ExecutorActor {
 
     /// Reports that a script could not be started. The scheduler (`Scripts`) decides whether to retry.
     fn fail_launch(&mut self, id: &ScriptId, command: &Text, error: StartError, now: Moment) {
-        if error.kind == StartErrorKind::Permanent {
-            self.sender.status().record_run(id, command, false);
-        }
         if let ScriptId::Job(_, number) = *id {
             counters::HANDLERS_FAILED.inc();
             // The log message is rate-limited per script, because a script that fails to start usually fails for every

@@ -8,7 +8,6 @@ use super::late_output::OutputReaders;
 use super::orphans::{self, SigchldSignals, register_sigchld};
 use super::pipes::PIPES;
 use super::start_error::{setup_error, thread_error};
-use super::status::ScriptStatus;
 use crate::daemon::launcher::{Launcher, Pending};
 use crate::model::{JobId, Moment, Text};
 use crate::system::process_groups::is_running_timeout;
@@ -181,12 +180,11 @@ impl RunningScripts {
             .fold(self.launches.next_deadline(), Moment::min)
     }
 
-    /// Polls all executions, and reports their starts and ends to `scripts` and `status`. Returns whether an execution
-    /// has more work to do immediately.
+    /// Polls all executions, and reports their starts and ends to `scripts`. Returns whether an execution has more
+    /// work to do immediately.
     pub(super) fn poll(
         &mut self,
         scripts: &mut Scripts,
-        status: &ScriptStatus,
         launcher: &mut Launcher,
         registry: &Registry,
         now: Moment,
@@ -216,7 +214,6 @@ impl RunningScripts {
             if let Some(output) = entry.execution.take_open_output(registry) {
                 self.readers.discard(&entry.id, output, launcher, now);
             }
-            status.record_run(&entry.id, &entry.execution.script, !end.lacks_program());
             scripts.finish_execution(&entry.id, end, now);
             self.unreaped.extend(entry.execution.dismiss_guard());
             if let ScriptId::Election(election, _) = &entry.id {

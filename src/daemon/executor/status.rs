@@ -2,8 +2,8 @@
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
 use crate::model::{Lock, Moment, ResultTag, Text};
-use crate::tasks::{DrainMap, EventScript, ScriptConfig, ScriptId};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::tasks::{DrainMap, ScriptConfig, TroubledHandler};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Shared handle to the configuration and the results of the scripts. Each thread has a clone.
@@ -18,8 +18,6 @@ struct Inner {
     diagnosis: Diagnosis,
     /// Time at which an event was last dropped before it reached a handler.
     last_drop: Option<Moment>,
-    /// Commands of the event handlers whose program could not be started on the last run.
-    broken_commands: BTreeSet<Text>,
 }
 
 impl Default for Inner {
@@ -31,7 +29,6 @@ impl Default for Inner {
             results: Some(ScriptResults::default()),
             diagnosis: Diagnosis::default(),
             last_drop: None,
-            broken_commands: BTreeSet::new(),
         }
     }
 }
@@ -50,9 +47,10 @@ pub(crate) struct ScriptResults {
     pub(crate) has_elections: bool,
 }
 
-/// Details about checks and elections that are shown to the operator but not published as tags.
+/// Details about the scripts that are shown to the operator but not published as tags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnosis {
+    pub(crate) handlers: Vec<TroubledHandler>,
     /// State and last output of each check, as text.
     pub(crate) checks: BTreeMap<Text, Text>,
     /// Names of the checks that `serf run -drain` has taken out of service. This duplicates `ScriptResults::drains`,
@@ -116,34 +114,5 @@ impl ScriptStatus {
 
     pub(crate) fn last_drop(&self) -> Option<Moment> {
         self.0.lock().last_drop
-    }
-
-    /// Records whether the program of an event handler or a job could be started. Checks and election scripts are
-    /// ignored here, because they track their own failures.
-    pub(super) fn record_run(&self, id: &ScriptId, command: &Text, has_started: bool) {
-        if let ScriptId::Handler(_) | ScriptId::Job(..) = id {
-            let broken = &mut self.0.lock().broken_commands;
-            if has_started {
-                broken.remove(command);
-            } else {
-                broken.insert(command.clone());
-            }
-        }
-    }
-
-    /// Returns the event handlers whose program could not be started on the last run.
-    pub(crate) fn broken_handlers(&self) -> Vec<EventScript> {
-        let inner = self.0.lock();
-        inner
-            .config
-            .handlers
-            .iter()
-            .filter(|it| inner.broken_commands.contains(&it.script))
-            .cloned()
-            .collect()
-    }
-
-    pub(crate) fn forget_broken_handlers(&self) {
-        self.0.lock().broken_commands.clear();
     }
 }

@@ -40,6 +40,7 @@ concern_kinds! {
     StartObstacle = "start-obstacle",
     IgnoredSettings = "ignored-settings",
     BrokenHandler = "broken-handler",
+    OverdueHandler = "overdue-handler",
     UnwrittenFile = "unwritten-file",
     DroppedEvents = "dropped-events",
     NoKey = "no-key",
@@ -69,7 +70,8 @@ impl ConcernKind {
         use ConcernKind::*;
         match self {
             NoAgent | Isolated | ContestedName | FailedStop | FailedStart | Lapses | FailedReload
-            | StartObstacle | IgnoredSettings | BrokenHandler | UnwrittenFile | DroppedEvents | NoKey => true,
+            | StartObstacle | IgnoredSettings | BrokenHandler | OverdueHandler | UnwrittenFile
+            | DroppedEvents | NoKey => true,
             Leader | FailedMember | TooFewMembers | CriticalCheck | Election | NoSpareVoter
             | WarningCheck | Drain | Maintenance | Unreached => false,
         }

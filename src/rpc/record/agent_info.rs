@@ -137,16 +137,16 @@ impl Transport {
     }
 }
 
-/// Event handler whose last run could not start its program.
+/// Name of an event handler. It does not contain the command, which can have secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BrokenHandler {
+pub(crate) struct HandlerName {
     /// Event filters, formatted as in the `event_handlers` stats group: `event:name`, or `event:` without a name.
     pub(crate) filters: Vec<String>,
-    /// 1-based index that distinguishes broken handlers with identical filters.
+    /// 1-based index that distinguishes handlers with identical filters.
     pub(crate) number: usize,
 }
 
-impl BrokenHandler {
+impl HandlerName {
     /// Returns the handler's key in the `stats` reply: its filters, separated by commas. Keys must be unique, so
     /// further handlers with the same filters get the suffix `,#2`, `,#3` and so on.
     pub(crate) fn to_stats_key(&self) -> String {
@@ -154,16 +154,16 @@ impl BrokenHandler {
         self.filters.iter().cloned().chain(number).collect::<Vec<_>>().join(",")
     }
 
-    fn from_stats_key(key: &Text) -> BrokenHandler {
+    fn from_stats_key(key: &Text) -> HandlerName {
         let key = key.to_lossy();
         let numbered =
             key.rsplit_once(",#").and_then(|(filters, number)| Some((filters, number.parse().ok()?)));
         let (filters, number) = numbered.unwrap_or((&key, 1));
-        BrokenHandler { filters: filters.split(',').map(String::from).collect(), number }
+        HandlerName { filters: filters.split(',').map(String::from).collect(), number }
     }
 }
 
-impl fmt::Display for BrokenHandler {
+impl fmt::Display for HandlerName {
     /// Writes the filters in configuration syntax, followed by the handler's number if it is greater than 1.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let filters: Vec<&str> = self.filters.iter().map(|it| it.strip_suffix(':').unwrap_or(it)).collect();
@@ -452,8 +452,23 @@ impl AgentInfo {
         self.group("unreached").filter(move |(_, value)| **value == transport.as_str()).map(|(name, _)| name)
     }
 
-    pub(crate) fn broken_handlers(&self) -> impl Iterator<Item = BrokenHandler> {
-        self.group("broken_handlers").map(|(key, _)| BrokenHandler::from_stats_key(key))
+    /// Returns the handlers whose last run could not find or start a program.
+    pub(crate) fn broken_handlers(&self) -> impl Iterator<Item = HandlerName> {
+        self.handlers_in("broken_handlers")
+    }
+
+    /// Returns the handlers whose last run has failed in another way.
+    pub(crate) fn failed_handlers(&self) -> impl Iterator<Item = HandlerName> {
+        self.handlers_in("failed_handlers")
+    }
+
+    /// Returns the handlers for which events have waited for a minute.
+    pub(crate) fn overdue_handlers(&self) -> impl Iterator<Item = HandlerName> {
+        self.handlers_in("overdue_handlers")
+    }
+
+    fn handlers_in(&self, group: &str) -> impl Iterator<Item = HandlerName> {
+        self.group(group).map(|(key, _)| HandlerName::from_stats_key(key))
     }
 
     /// Returns the human-readable names of the data that the agent failed to write to disk, such as `tags`.

@@ -1,5 +1,6 @@
 //! The queue of one event handler, and the state of its script.
 
+use super::health::Health;
 use super::stopwatch::Stopwatch;
 use crate::model::{Event, Footprint, HandlerIdentity, MemberEvents, Moment};
 use crate::tasks::drop_log::{DropLog, DropReason};
@@ -94,6 +95,7 @@ pub(super) struct Queue {
     /// Sequence number of the latest event for which the script could not start. It is kept so that the failure is
     /// counted only once, however often the launch is retried.
     pub(super) last_failed: Option<u64>,
+    pub(super) health: Health,
     /// Whether the script was removed from the configuration. The queue is kept until the current run has ended.
     pub(super) is_removed: bool,
 }
@@ -111,6 +113,7 @@ impl Queue {
             detour: Stopwatch::default(),
             last_run_time: Duration::ZERO,
             last_failed: None,
+            health: Health::default(),
             is_removed: false,
         }
     }
@@ -191,6 +194,12 @@ impl Queue {
         launching.into_iter().chain(&self.waiting)
     }
 
+    /// Returns the arrival time of the oldest event for which the script has not started, or [`Moment::NEVER`].
+    fn waiting_since(&self) -> Moment {
+        // A query can be launched ahead of the first event in the queue.
+        self.unstarted_events().take(2).map(|queued| queued.arrived).fold(Moment::NEVER, Moment::min)
+    }
+
     /// Returns the first event in the queue, if it is a member event.
     pub(super) fn next_member_events(&self) -> Option<&MemberEvents> {
         self.waiting.front()?.member_events()
@@ -268,8 +277,8 @@ impl Queue {
         std::mem::replace(&mut self.activity, Activity::Idle)
     }
 
-    /// Updates [`Queue::is_held_by_job`] and [`Queue::detour`] after the handler has had the chance to start.
-    /// `first_job` is the position of its first job, or `u64::MAX` if it has none.
+    /// Updates [`Queue::is_held_by_job`], [`Queue::detour`] and [`Queue::health`] after the handler has had the chance
+    /// to start. `first_job` is the position of its first job, or `u64::MAX` if it has none.
     pub(super) fn update_occupation(&mut self, first_job: u64, now: Moment) {
         self.is_held_by_job = first_job < u64::MAX && !self.has_event_before(first_job);
         let is_on_detour = match &self.activity {
@@ -282,6 +291,7 @@ impl Queue {
             Activity::Interrupted | Activity::AwaitingRetry(_) => false,
         };
         self.detour.set_running(is_on_detour, now);
+        self.health.tick(self.waiting_since(), now);
     }
 
     /// Returns the earliest time at which the event at `position` should be written to the snapshot as pending. That is
@@ -290,9 +300,11 @@ impl Queue {
         self.unstarted_event(position).map_or(Moment::ZERO, |queued| queued.arrived + MAX_REPORT_DELAY)
     }
 
-    /// Returns the time of the next retry after a failed launch, or the deadline of a queued query if that comes first.
+    /// Returns the time at which the health changes or, after a failed launch, the time of the retry or the deadline of
+    /// a queued query if that comes first.
     pub(super) fn next_deadline(&self) -> Moment {
-        let Activity::AwaitingRetry(retry_at) = self.activity else { return Moment::NEVER };
-        self.waiting.iter().map(QueuedEvent::deadline).fold(retry_at, Moment::min)
+        let health_changes = self.health.next_deadline(self.waiting_since());
+        let Activity::AwaitingRetry(retry_at) = self.activity else { return health_changes };
+        self.waiting.iter().map(QueuedEvent::deadline).fold(retry_at.min(health_changes), Moment::min)
     }
 }

@@ -81,7 +81,7 @@ fn later_drops_are_collected_for_one_line_without_another_input() {
             "Dropped 19 user events because the queue of script 'true' was full: 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, …"
         ]
     );
-    assert_eq!(bench.scripts.next_deadline(), Moment::NEVER);
+    assert_eq!(bench.scripts.next_deadline(), Moment::ZERO + S(60), "the handler becomes overdue");
 }
 
 #[test]
