@@ -11,6 +11,7 @@ pub mod name_vote;
 pub mod queries;
 mod query_params;
 pub(crate) mod queue;
+pub mod reused_addresses;
 #[cfg(test)]
 mod tests;
 

@@ -7,7 +7,7 @@ use crate::rpc::server::member_list;
 use crate::{agent, messaging, model, node, telemetry, wire};
 
 /// Maximum sum of all limits, in bytes.
-const TOTAL: usize = 73 << 20;
+const TOTAL: usize = 74 << 20;
 
 /// Purpose and size of each limit, in bytes.
 const BUDGETS: &[(&str, usize)] = &[
@@ -27,7 +27,8 @@ const BUDGETS: &[(&str, usize)] = &[
     ("broadcasts that are gossiped", messaging::queue::MAX_BYTES),
     ("broadcasts on their way from the table", node::table::MAX_BROADCAST_BYTES),
     ("member events on their way from the table", MEMBER_EVENTS),
-    ("events for handlers", executor::MAX_EVENT_BYTES + crate::tasks::MAX_QUEUED_BYTES),
+    ("events on their way to handlers, with the reserve", 2 * executor::MAX_EVENT_BYTES),
+    ("events that wait for one handler", crate::tasks::MAX_QUEUED_BYTES),
     ("waiting events in the snapshot", node::snapshot::waiting::MAX_STORED_BYTES),
     ("requests and unread output of RPC clients", rpc::actor::MAX_BUFFERED_BYTES),
     ("lists of members that RPC and HTTP clients read", member_list::MAX_LIST_BYTES),

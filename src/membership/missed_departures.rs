@@ -59,7 +59,7 @@ impl UnreportedMembers {
     /// Records that an event is about to be emitted, and returns the leave events that must precede it. If a known
     /// member joins at a new address, it first leaves at its old one. If a member joins at the address of another
     /// member, that other member leaves first.
-    pub(super) fn settle(&mut self, MemberEvent { kind, member }: &MemberEvent) -> Vec<MemberEvent> {
+    pub(super) fn settle(&mut self, MemberEvent { kind, member, .. }: &MemberEvent) -> Vec<MemberEvent> {
         let is_at_old_addr = self.members.get(&member.name).is_some_and(|it| it.member.addr == member.addr);
         if *kind != MemberEventKind::Join || is_at_old_addr {
             self.remove(&member.name);
@@ -70,10 +70,11 @@ impl UnreportedMembers {
         replaced.filter_map(|name| self.take_event(name, MemberEventKind::Leave)).collect()
     }
 
-    fn take_event(&mut self, name: &NodeName, kind: MemberEventKind) -> Option<MemberEvent> {
+    /// Removes a member from this set, and returns the event about its departure.
+    pub(super) fn take_event(&mut self, name: &NodeName, kind: MemberEventKind) -> Option<MemberEvent> {
         let LastKnown { addr, meta, versions, incarnation } = self.remove(name)?;
         let status = if kind == MemberEventKind::Failed { Status::Failed } else { Status::Left };
         let member = Member { name: name.clone(), addr, meta, status, versions, incarnation };
-        Some(MemberEvent { kind, member })
+        Some(MemberEvent::new(kind, member))
     }
 }

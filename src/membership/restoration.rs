@@ -71,9 +71,10 @@ impl Members {
         }
         // If this agent now has the address of another member from the snapshot, emit a leave event for that member
         // first. Event handlers must see the old member leave before they see this agent join at the same address.
-        let own_join = MemberEvent { kind: MemberEventKind::Join, member: self.local_row().to_member() };
+        let own_join = MemberEvent::new(MemberEventKind::Join, self.local_row().to_member());
+        let leaves = unreported.settle(&own_join);
         let later_events = std::mem::take(&mut effects.events);
-        unreported.settle(&own_join).into_iter().for_each(|leave| self.emit_event(leave, effects));
+        leaves.into_iter().for_each(|leave| Members::queue_event(leave, effects));
         effects.events.extend(later_events);
         self.restoration.unreported = unreported;
     }

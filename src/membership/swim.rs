@@ -575,7 +575,7 @@ impl Members {
             self.change_local_row(|row| row.alive_cause = AliveCause::Change);
             self.raise_incarnation(Incarnation::default(), now, effects);
             let member = self.local_row().to_member();
-            self.emit_event(MemberEvent { kind: MemberEventKind::Update, member }, effects);
+            self.emit_event(MemberEvent::new(MemberEventKind::Update, member), effects);
         }
         Ok(())
     }

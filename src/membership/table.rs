@@ -189,7 +189,7 @@ impl Members {
         f: impl FnOnce(&mut Row) -> Option<MemberEventKind>,
     ) -> Option<MemberEventKind> {
         let event =
-            self.change_row(name, |row| f(row).map(|kind| MemberEvent { kind, member: row.to_member() }))??;
+            self.change_row(name, |row| f(row).map(|kind| MemberEvent::new(kind, row.to_member())))??;
         let kind = event.kind;
         self.emit_event(event, effects);
         Some(kind)
@@ -197,7 +197,7 @@ impl Members {
 
     /// Adds an active member to the table, and emits its join event. Replaces any secondhand row for the member.
     pub(super) fn insert(&mut self, row: Row, effects: &mut Effects) {
-        let event = MemberEvent { kind: MemberEventKind::Join, member: row.to_member() };
+        let event = MemberEvent::new(MemberEventKind::Join, row.to_member());
         self.remove_silently(&row.name);
         self.has_joined |= row.name != self.me;
         self.insert_silently(row);
@@ -228,7 +228,7 @@ impl Members {
             return None;
         }
         let row = self.remove_silently(name)?;
-        self.emit_event(MemberEvent { kind: MemberEventKind::Reap, member: row.to_member() }, effects);
+        self.emit_event(MemberEvent::new(MemberEventKind::Reap, row.to_member()), effects);
         Some(row)
     }
 
@@ -241,13 +241,23 @@ impl Members {
         Some(row)
     }
 
-    /// Logs a member event in Serf's format, counts it, and queues it for delivery. If the event implies that a member
-    /// left while this agent was stopped, the leave event is emitted first.
-    pub(super) fn emit_event(&mut self, event: MemberEvent, effects: &mut Effects) {
+    /// Emits an event about the latest change of the table. If the event implies that a member left while this agent
+    /// was stopped, the leave event is emitted first.
+    pub(super) fn emit_event(&mut self, mut event: MemberEvent, effects: &mut Effects) {
         for leave in self.restoration.unreported.settle(&event) {
-            self.emit_event(leave, effects);
+            Members::queue_event(leave, effects);
         }
-        let MemberEvent { kind, member } = &event;
+        if !matches!(event.kind, MemberEventKind::Update | MemberEventKind::Reap) {
+            let is_sharer = |row: &&Row| row.is_active() && row.name != event.member.name;
+            event.address_sharer =
+                self.rows_at(event.member.addr).find(is_sharer).map(|row| row.name.clone());
+        }
+        Members::queue_event(event, effects);
+    }
+
+    /// Logs a member event in Serf's format, counts it, and queues it for delivery.
+    pub(super) fn queue_event(event: MemberEvent, effects: &mut Effects) {
+        let MemberEvent { kind, member, .. } = &event;
         let (counter, what) = match kind {
             MemberEventKind::Join => (&counters::MEMBERS_JOINED, "EventMemberJoin"),
             MemberEventKind::Leave => (&counters::MEMBERS_LEFT, "EventMemberLeave"),

@@ -75,9 +75,15 @@ impl fmt::Display for MemberEventKind {
 pub struct MemberEvent {
     pub kind: MemberEventKind,
     pub member: Member,
+    /// For a join, a leave or a failure: another member that is active at the same address.
+    pub address_sharer: Option<NodeName>,
 }
 
 impl MemberEvent {
+    pub fn new(kind: MemberEventKind, member: Member) -> MemberEvent {
+        MemberEvent { kind, member, address_sharer: None }
+    }
+
     /// Returns whether the event reports that a rollout has taken the member out of service (drained it). Such an event
     /// must not be delayed: the member stops its service after a fixed time, and handlers need to react before then.
     pub fn is_drain(&self) -> bool {

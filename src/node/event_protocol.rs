@@ -1,13 +1,14 @@
 //! State machine for user events and queries. It detects duplicates, coalesces events, and delivers all events in
 //! order. It also handles key commands and name conflicts.
 //!
-//! This file handles member events and user events. The other files handle requests of RPC clients, queries, internal
+//! This file handles user events. The other files handle member events, requests of RPC clients, queries, internal
 //! queries, keys, `serf run` and `serf jobs`.
 
 mod admission;
 mod internal;
 mod key_responses;
 mod keys;
+mod member_events;
 mod queries;
 mod requests;
 mod runs;
@@ -16,7 +17,7 @@ mod surveys;
 #[cfg(test)]
 mod tests;
 
-use crate::membership::{Members, SnapshotEntry};
+use crate::membership::Members;
 use crate::messaging::coalesce::{Coalesced, MemberCoalescer, UserCoalescer};
 use crate::messaging::event_filter::{EventFilter, any_matches};
 use crate::messaging::events::event_rule::{Arrival, SkipReason};
@@ -24,14 +25,11 @@ use crate::messaging::events::user_events::{EventTooLarge, SyncedEvent, UserEven
 use crate::messaging::keys::KeyOrder;
 use crate::messaging::name_vote::NameVote;
 use crate::messaging::queries::{Queries, QueryLimits};
-use crate::model::{
-    Ceilings, Event, LamportTime, MemberEvent, MemberEventKind, MemberEvents, Moment, NodeName, QueryKey,
-    Text, UserEvent,
-};
+use crate::messaging::reused_addresses::WaitingJoins;
+use crate::model::{Ceilings, Event, LamportTime, Moment, QueryKey, Text, UserEvent};
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource, RequestId};
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
-use crate::node::snapshot::line::Description;
 use crate::node::snapshot::{Clocks, DepartureEvent, Line};
 use crate::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
 use crate::telemetry::{RateLimit, counters, metrics};
@@ -42,7 +40,6 @@ use fastrand::Rng;
 use key_responses::KeyResponses;
 use skipped::SkippedEvents;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -152,6 +149,7 @@ enum EventRecorder {
 pub struct EventProtocol {
     /// Departures from the snapshot. They are delivered with this agent's own join, which is its first member event.
     restored_departures: Vec<DepartureEvent>,
+    waiting_joins: WaitingJoins,
     member_coalescer: MemberCoalescer,
     user_coalescer: UserCoalescer,
     events: UserEvents,
@@ -185,6 +183,7 @@ impl EventProtocol {
         queries.resume_from(settings.restored_clocks.query, now);
         EventProtocol {
             restored_departures: settings.unhandled_departures,
+            waiting_joins: WaitingJoins::default(),
             member_coalescer: MemberCoalescer::default(),
             user_coalescer: UserCoalescer::default(),
             events,
@@ -242,6 +241,7 @@ impl EventProtocol {
     /// Returns when [`EventProtocol::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
         let coalesced = self.member_coalescer.next_deadline().min(self.user_coalescer.next_deadline());
+        let coalesced = coalesced.min(self.waiting_joins.next_deadline());
         let waiting = self.events.next_deadline().min(self.pending.next_deadline());
         let waiting = waiting.min(self.skipped.next_deadline()).min(self.runs.next_deadline());
         coalesced.min(waiting).min(self.queries.next_deadline()).min(self.name_vote.next_deadline())
@@ -254,6 +254,7 @@ impl EventProtocol {
 
     /// Delivers the coalesced events that are due, sends waiting requests, and ends queries that have timed out.
     pub fn tick(&mut self, ctx: &mut EventContext) {
+        self.release_waiting_joins(ctx.now, ctx);
         for events in self.member_coalescer.tick(ctx.now) {
             self.emit_member_events(events, ctx);
         }
@@ -276,6 +277,7 @@ impl EventProtocol {
 
     /// Delivers all events that wait to be coalesced, because the agent is about to stop.
     pub fn flush_events(&mut self, ctx: &mut EventContext) {
+        self.release_waiting_joins(Moment::NEVER, ctx);
         for events in self.member_coalescer.flush() {
             self.emit_member_events(events, ctx);
         }
@@ -285,72 +287,6 @@ impl EventProtocol {
         self.skipped.flush();
         self.store_history(ctx);
         self.record_cluster(ctx);
-    }
-
-    // ---- members -----------------------------------------------------------------------
-
-    /// Handles the events from the outbox of the membership table, in order. `claimant` is the address of another
-    /// process that claims the name of this agent.
-    pub fn handle_member_events(
-        &mut self,
-        events: impl IntoIterator<Item = MemberEvent>,
-        claimant: Option<SocketAddr>,
-        ctx: &mut EventContext,
-    ) {
-        // Write the cluster record before any member. Earlier releases write no such record, so a snapshot with members
-        // but without the record would be mistaken for one of theirs.
-        self.record_cluster(ctx);
-        ctx.output.snapshot_lines.push(Line::Completeness(ctx.members.completeness(ctx.now)));
-        ctx.output.snapshot_lines.push(Line::Date(ctx.members.snapshot_time(ctx.now)));
-        if let Some(claimant) = claimant {
-            self.name_vote.handle_conflict(claimant, ctx.members, ctx.now);
-        }
-        for DepartureEvent { kind, member } in std::mem::take(&mut self.restored_departures) {
-            self.coalesce_member_event(MemberEvent { kind, member }, ctx);
-        }
-        for event in events {
-            if event.kind == MemberEventKind::Join {
-                ctx.output.hashicorp_joined |= !event.member.versions.supports_native_dialect();
-            } else if event.kind.is_departure() {
-                let finished = self.queries.handle_member_gone(&event.member.name);
-                self.finish_queries(finished, ctx);
-                // This line comes first, so that a torn write cannot record the departure without it.
-                if self.is_left_to_scripts(event.kind) && event.member.name != *ctx.members.local_name() {
-                    let departure = DepartureEvent { kind: event.kind, member: event.member.clone() };
-                    ctx.output.snapshot_lines.push(Line::Unhandled(Box::new(departure)));
-                }
-            }
-            record_member_event(&event, ctx);
-            self.coalesce_member_event(event, ctx);
-        }
-    }
-
-    fn coalesce_member_event(&mut self, event: MemberEvent, ctx: &mut EventContext) {
-        for events in self.member_coalescer.coalesce(event, ctx.now) {
-            self.emit_member_events(events, ctx);
-        }
-    }
-
-    fn emit_member_events(&self, events: MemberEvents, ctx: &mut EventContext) {
-        // The snapshot may have these departures for a handler that has been removed since.
-        if events.kind.is_departure() && !self.is_left_to_scripts(events.kind) {
-            let lines = DepartureEvent::split(&events).map(|departure| Line::Settled(Box::new(departure)));
-            ctx.output.snapshot_lines.extend(lines);
-        }
-        emit_event(Event::Members(events), ctx);
-    }
-
-    /// Returns whether the script executor reports when the handlers have started for a departure of this kind.
-    fn is_left_to_scripts(&self, kind: MemberEventKind) -> bool {
-        let matches =
-            |filter: &EventFilter| *filter == EventFilter::All || *filter == EventFilter::Member(kind);
-        self.recorder == EventRecorder::Scripts && self.handlers.iter().any(matches)
-    }
-
-    /// Updates the snapshot for members whose entries have changed without a member event. Call this after
-    /// [`EventProtocol::handle_member_events`].
-    pub fn handle_relisted_members(&self, names: impl IntoIterator<Item = NodeName>, ctx: &mut EventContext) {
-        names.into_iter().for_each(|name| record_listing(&name, ctx));
     }
 
     // ---- inputs ------------------------------------------------------------------------
@@ -510,41 +446,6 @@ impl EventProtocol {
             ctx.output.datagram_inputs.push(DatagramInput::MergedEvents(new_events));
         }
     }
-}
-
-/// Passes a member event to the snapshot.
-fn record_member_event(event: &MemberEvent, ctx: &mut EventContext) {
-    let member = &event.member;
-    let line = match event.kind {
-        _ if member.name == *ctx.members.local_name() => Some(Line::from_event(event)),
-        MemberEventKind::Join | MemberEventKind::Update => {
-            let ltime = ctx.members.row(&member.name).map(|row| row.status_ltime).unwrap_or_default();
-            let description = Description { meta: member.meta.clone(), versions: member.versions, ltime };
-            Some(Line::Active(member.name.clone(), member.addr, description))
-        }
-        MemberEventKind::Leave | MemberEventKind::Failed => Some(Line::from_event(event)),
-        // Keep a reaped member's address in the snapshot. If this agent has not reached the member since its own
-        // restart, the fault may lie with this host's network. The agent then still needs the address to rejoin.
-        MemberEventKind::Reap => None,
-    };
-    ctx.output.snapshot_lines.extend(line);
-    if event.kind.is_departure() {
-        record_listing(&member.name, ctx);
-    }
-}
-
-/// Adds a snapshot line with the member's current state in the table: active, failed or left, or no longer listed.
-fn record_listing(name: &NodeName, ctx: &mut EventContext) {
-    let line = ctx.members.snapshot_entry(name, ctx.now).map(|listing| match listing {
-        SnapshotEntry::Active(row) => {
-            let description =
-                Description { meta: row.meta.clone(), versions: row.versions, ltime: row.status_ltime };
-            Line::Active(name.clone(), row.addr, description)
-        }
-        SnapshotEntry::Departed(departure) => Line::Departed(Box::new(departure)),
-        SnapshotEntry::Absent => Line::Unlisted(name.clone()),
-    });
-    ctx.output.snapshot_lines.extend(line);
 }
 
 /// Requests a broadcast to all members.

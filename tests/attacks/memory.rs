@@ -1,5 +1,5 @@
 //! Attacks that fill the memory of an agent: messages with many tiny parts, messages that never end, and responses that
-//! are not read. The agent may use up to 73 MiB for all of them together, see `serf help limits`.
+//! are not read. The agent may use up to 74 MiB for all of them together, see `serf help limits`.
 
 use super::attack_time;
 use super::cluster::{ACCEPT_UNENCRYPTED, Cluster};

@@ -47,7 +47,7 @@ fn event(kind: MemberEventKind, who: &str, host: u8) -> MemberEvent {
         versions: Versions::OURS,
         incarnation: crate::model::Incarnation::FIRST,
     };
-    MemberEvent { kind, member }
+    MemberEvent::new(kind, member)
 }
 
 /// Returns a membership table that contains only this agent. Its Lamport clock is at `ltime`.

@@ -57,7 +57,7 @@ impl MemberGroups {
         let mut groups: Vec<(Place, MemberEvents)> = Vec::new();
         for ((_, event), wave) in events.into_iter().zip(waves) {
             let place = order.place(&event, wave);
-            let MemberEvent { kind, member } = event;
+            let MemberEvent { kind, member, .. } = event;
             match groups.binary_search_by_key(&place, |(place, _)| *place) {
                 Ok(at) => groups[at].1.members.push(member),
                 Err(at) => groups.insert(at, (place, MemberEvents { kind, members: vec![member] })),
@@ -151,7 +151,7 @@ struct DeliveryOrder {
 impl DeliveryOrder {
     /// Assigns the earliest possible delivery position to an event. The event must follow all earlier events about the
     /// same name or address. A join or an update must also follow all earlier departures.
-    fn place(&mut self, MemberEvent { kind, member }: &MemberEvent, wave: usize) -> Place {
+    fn place(&mut self, MemberEvent { kind, member, .. }: &MemberEvent, wave: usize) -> Place {
         let by_name = self.by_name.entry(member.name.clone()).or_default();
         let by_addr = self.by_addr.entry(member.addr).or_default();
         let mut earliest = Place { wave, ..Place::default() }.max(*by_name).max(*by_addr);

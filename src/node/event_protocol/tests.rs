@@ -8,7 +8,7 @@ use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
 use crate::messaging::{QueryParams, QueryProgress};
 use crate::model::{HistoryStorage, MemberHistory};
-use crate::model::{MemberEventKind, decode_utf8_lossy};
+use crate::model::{MemberEvent, MemberEventKind, decode_utf8_lossy};
 use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
 use crate::runs::RunParams;
 use crate::runs::history::payload::decode_file;
@@ -17,6 +17,7 @@ use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind, Sour
 use crate::wire::seal::{Key, Keyring};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -440,7 +441,7 @@ fn query_does_not_wait_for_failed_member() {
         agent.start_query(QueryParams { name: "load".into(), request_ack: true, ..QueryParams::default() });
     assert!(describe(&started).contains(&"started true".to_string()));
     let member = agent.member.members.row("a").unwrap().to_member();
-    let failed = MemberEvent { kind: MemberEventKind::Failed, member };
+    let failed = MemberEvent::new(MemberEventKind::Failed, member);
     let finished = agent.run(|c, ctx| c.handle_member_events([failed], None, ctx));
     assert!(describe(&finished).ends_with(&["done".into()]));
 }

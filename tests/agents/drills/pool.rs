@@ -138,6 +138,11 @@ fn pools_equal_the_alive_servers_after_each_operation() {
         site.assert_pools(operation);
     }
 
+    // The new member joins before the failure of the old one is detected.
+    site.servers.remove(0).kill();
+    site.start_servers(&[("heir", 14)]);
+    site.assert_pools("replacement");
+
     site.servers.pop().unwrap().kill();
     site.assert_pools("crash");
 

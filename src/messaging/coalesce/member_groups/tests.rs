@@ -18,10 +18,7 @@ pub(in crate::messaging::coalesce) fn parse_event(text: &str) -> MemberEvent {
         versions: Versions::OURS,
         incarnation: if text.ends_with('!') { Incarnation::default() } else { Incarnation(1) },
     };
-    MemberEvent {
-        kind: MemberEventKind::from_name(format!("member-{}", words[0]).as_bytes()).unwrap(),
-        member,
-    }
+    MemberEvent::new(MemberEventKind::from_name(format!("member-{}", words[0]).as_bytes()).unwrap(), member)
 }
 
 /// Describes groups in the notation of [`parse_event`], as in `leave a@1 b@2, join c@3`.
@@ -127,7 +124,7 @@ fn pools_by_name_and_by_address_end_as_without_coalescing() {
         let initial = before.iter().map(|(number, port)| parse_event(&format!("join m{number}@{port}")));
         let final_pool = |events: Vec<MemberEvent>| {
             let mut pool = BTreeMap::new();
-            for MemberEvent { kind, member } in initial.clone().chain(events) {
+            for MemberEvent { kind, member, .. } in initial.clone().chain(events) {
                 if kind.is_departure() {
                     pool.remove(&key(&member));
                 } else {
@@ -137,7 +134,7 @@ fn pools_by_name_and_by_address_end_as_without_coalescing() {
             pool
         };
         let delivered = combine(events.clone()).into_iter().flat_map(|MemberEvents { kind, members }| {
-            members.into_iter().map(move |member| MemberEvent { kind, member })
+            members.into_iter().map(move |member| MemberEvent::new(kind, member))
         });
         assert_eq!(final_pool(delivered.collect()), final_pool(events), "seed {seed}");
     }

@@ -53,7 +53,7 @@ impl TestMember {
 
     /// Returns the events except reaps, as in `leave a@old`.
     fn events_with_addresses(&self) -> String {
-        let describe = |MemberEvent { kind, member }: &MemberEvent| {
+        let describe = |MemberEvent { kind, member, .. }: &MemberEvent| {
             let at = ["old", "other", "new", "me"].into_iter().find(|at| addr(at) == member.addr).unwrap();
             format!("{} {}@{at}", kind.as_str().replace("member-", ""), member.name)
         };
