@@ -61,7 +61,12 @@ impl Members {
             return;
         }
         self.restoration.lacks_departures = true;
+        let mut leaves = Vec::new();
         for DatedDeparture { departure, date } in departed {
+            // No later report will confirm the departure of a member that was removed while it was still active.
+            if matches!(departure.fate, Fate::Pruned | Fate::Reaped) {
+                leaves.extend(unreported.take_event(&departure.node, MemberEventKind::Leave));
+            }
             effects.relisted.push(departure.node.clone());
             self.merge_departure(departure, today.saturating_sub(date), now, effects);
         }
@@ -72,7 +77,7 @@ impl Members {
         // If this agent now has the address of another member from the snapshot, emit a leave event for that member
         // first. Event handlers must see the old member leave before they see this agent join at the same address.
         let own_join = MemberEvent::new(MemberEventKind::Join, self.local_row().to_member());
-        let leaves = unreported.settle(&own_join);
+        leaves.extend(unreported.settle(&own_join));
         let later_events = std::mem::take(&mut effects.events);
         leaves.into_iter().for_each(|leave| Members::queue_event(leave, effects));
         effects.events.extend(later_events);

@@ -34,7 +34,7 @@ pub struct SnapshotState {
     pub(super) unhandled: UnhandledDepartures,
     /// Whether the members are kept after a leave, because the agent is configured to rejoin (`rejoin_after_leave`).
     rejoin: bool,
-    /// Whether this agent has left the cluster. Later changes of members and clocks are ignored.
+    /// Whether this agent has left the cluster. Later departures and changes of the clocks are ignored.
     left: bool,
 }
 
@@ -162,9 +162,9 @@ impl SnapshotState {
     /// Applies a new change, and returns whether to append its line to the file. Returns false if the change is already
     /// recorded or outdated, or if the line cannot be encoded.
     ///
-    /// After a leave, changes of members and Lamport clocks are ignored. Event handlers keep running until the process
-    /// exits, however. If the agent will rejoin, their events are still recorded, so that the next process does not
-    /// deliver them again.
+    /// After a leave, departures and Lamport clocks are ignored. Event handlers keep running until the process exits,
+    /// however. If the agent will rejoin, their user events are still recorded, so that the next process does not deliver
+    /// them again. So are joins, so that the next process can report the departures of these members.
     pub fn record_change(&mut self, line: &Line) -> bool {
         let has_changed = match line {
             Line::Unhandled(departure) => self.unhandled.insert(departure),
@@ -177,18 +177,18 @@ impl SnapshotState {
             Line::Completeness(completeness) => {
                 self.completeness.replace(*completeness) != Some(*completeness)
             }
-            _ if self.left || self.members.lacks_room_for(line) => false,
+            _ if self.members.lacks_room_for(line) => false,
+            Line::Active(..) => self.apply_member_line(line),
+            _ if self.left => false,
             // Do not set the event clock directly. Mark all events up to `time` as handled, which advances the clock
             // too. The next process would take a clock that is ahead of the handled events as a sign that an older
             // release wrote the file.
             Line::Clock(ClockKind::Event, time) => {
                 *time > self.clocks.event && self.handled.raise_floor(time.next())
             }
-            Line::Alive(..)
-            | Line::Active(..)
-            | Line::NotAlive(_)
-            | Line::Departed(_)
-            | Line::Unlisted(_) => self.apply_member_line(line),
+            Line::Alive(..) | Line::NotAlive(_) | Line::Departed(_) | Line::Unlisted(_) => {
+                self.apply_member_line(line)
+            }
             Line::Clock(kind, time) => {
                 let latest = self.clocks.time_mut(*kind);
                 let is_later = time > latest;

@@ -16,7 +16,8 @@ pub(super) struct StoredMembers {
     /// order, which leaves the nodes of the B-tree half empty.
     alive: BTreeMap<NodeName, Box<AliveMember>>,
     /// Members that have failed, left or been removed. A member that has never responded since this agent restarted is
-    /// listed here, but also stays in `alive`. This keeps its address available for a rejoin.
+    /// listed here, but also stays in `alive`. This keeps its address available for a rejoin. So does a member that was
+    /// removed while it was still active, whose departure the event handlers have yet to receive.
     departed: BTreeMap<NodeName, Box<DatedDeparture>>,
 }
 
@@ -45,10 +46,9 @@ impl StoredMembers {
             let member = LastKnown { addr: member.addr, meta, versions, incarnation };
             Some((name.clone(), ActiveMember { member, ltime }))
         });
-        let active = active.collect_map();
+        let mut active: BTreeMap<NodeName, ActiveMember> = active.collect_map();
         // Find the members that are only assumed to have failed, because they never responded after this agent
-        // restarted. Only these members are in both `alive` and `departed`; an observed failure or leave removes a
-        // member from `alive`.
+        // restarted. They are still in `alive`, from which an observed failure or leave removes a member.
         let assumed_failed = self.alive.keys().filter_map(|name| {
             let Departure { ltime, fate, .. } = &self.departed.get(name)?.departure;
             let member = fate.last_known().filter(|_| fate.is_assumed_failure())?.clone();
@@ -58,6 +58,7 @@ impl StoredMembers {
         for (name, member) in active.clone().into_iter().chain(assumed_failed) {
             unreported.insert(name, member);
         }
+        active.retain(|name, _| !self.departed.contains_key(name));
         let departed = self.departed.values().map(|departure| DatedDeparture::clone(departure)).collect();
         PreviousMembers { active, departed, unreported, ..PreviousMembers::default() }
     }
@@ -91,7 +92,9 @@ impl StoredMembers {
             Line::NotAlive(name) => self.alive.remove(name).is_some(),
             Line::Departed(dated) => {
                 let name = &dated.departure.node;
-                self.remove_description(name);
+                if dated.departure.fate.last_known().is_some() {
+                    self.remove_description(name);
+                }
                 self.departed.insert(name.clone(), dated.clone()).as_ref() != Some(dated)
             }
             Line::Unlisted(name) => {

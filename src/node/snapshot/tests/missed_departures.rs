@@ -165,3 +165,32 @@ fn leave_of_the_previous_holder_of_the_own_address_precedes_the_own_join() {
     me.members.restore(previous, ClusterAttachment::Resumed, me.now, &mut me.effects);
     assert_eq!(me.events_with_addresses(), "leave a@me, join me@me");
 }
+
+#[test]
+fn member_that_was_removed_while_it_was_active_is_reported_at_the_start() {
+    for (has_departed, expected) in [(false, "leave a@old"), (true, "")] {
+        let mut state = snapshot(&[("a", "old")]);
+        let prune =
+            DatedDeparture { departure: departure(|_| Fate::Pruned, JOINED + 1, 0), date: Duration::ZERO };
+        state.record_change(&Line::Departed(Box::new(prune)));
+        if has_departed {
+            state.record_change(&Line::NotAlive(name("a")));
+        }
+        let mut me = restart(&super::read(&state.to_bytes(), true).state);
+        me.advance_table(RESTORATION_TIMEOUT);
+        assert_eq!(me.events_with_addresses(), expected);
+        assert!(me.members.row(name("a")).is_none());
+    }
+}
+
+#[test]
+fn member_that_joins_during_the_own_leave_is_reported_when_it_has_gone() {
+    let mut state = snapshot(&[]);
+    state.record_change(&Line::Leave);
+    let description =
+        Description { meta: no_tags().into(), versions: Versions::OURS, ltime: LamportTime(JOINED) };
+    state.record_change(&Line::Active(name("a"), addr("old"), description));
+    let mut me = restart(&state);
+    me.learn(Fate::Left, JOINED + 1, 3);
+    assert_eq!(me.events_with_addresses(), "leave a@old");
+}
