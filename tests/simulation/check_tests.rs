@@ -35,7 +35,7 @@ fn event(kind: MemberEventKind, status: Status) -> MemberEvent {
     let addr = addr(1);
     let meta = Meta::from(&b"\xff\x80"[..]);
     let member = Member { name, addr, meta, status, versions: Versions::OURS, incarnation: Incarnation(1) };
-    MemberEvent { kind, member }
+    MemberEvent::new(kind, member)
 }
 
 /// Returns an event whose member has the matching status.
@@ -315,8 +315,7 @@ fn simulation_detects_datagram_to_unknown_address() {
 fn report_failure(world: &mut World) {
     world.with_node(0, |node, _, out| {
         let member = node.members().row("b").expect("the two know each other").to_member();
-        out.member_events
-            .push(MemberEvent { kind: Failed, member: Member { status: Status::Failed, ..member } });
+        out.member_events.push(MemberEvent::new(Failed, Member { status: Status::Failed, ..member }));
     });
 }
 

@@ -5,7 +5,7 @@ use crate::chronicle::Entry;
 use crate::host::{CHECK, Fact, Host, HostId};
 use crate::node::Node;
 use crate::pool::Pool;
-use crate::process::Pid;
+use crate::process::{Pid, Process};
 use crate::shortage::SlowLaunch;
 use crate::world::{Event, Start, World};
 use serf::messaging::event_filter::EventFilter;
@@ -93,6 +93,9 @@ impl World {
             self.take_first_step(at);
         }
         self.reload(at, |_| ());
+        if self.hosts[at].pool.is_some() {
+            self.restore_events(at);
+        }
         match self.hosts[at].seeds.clone() {
             seeds if seeds.is_empty() => self.join_somewhere(pid),
             seeds => self.start_retry_join(pid, seeds),
@@ -170,26 +173,37 @@ impl World {
     /// Gives a process that has just started a handler for all user events, and queues the events that its snapshot
     /// has.
     pub(crate) fn add_user_event_handler(&mut self, pid: Pid, takes: Duration) {
-        let waiting = self.processes[pid].replay_snapshot().stored_events();
-        self.tally.add("events that have waited in a snapshot", waiting.events.len() as u64);
         let at = self.ensure_host(pid);
-        self.with_node(pid, |node, _, _| node.event_protocol.let_scripts_record_events());
         self.processes[pid].has_user_event_handler = true;
         self.reload(at, |host| {
             host.handler =
                 Some(EventScript { filters: vec![EventFilter::User(None)], script: "deploy".into() });
             host.handler_takes = takes;
         });
-        let now = self.processes[pid].clock.local(self.now);
-        let name = self.processes[pid].name.clone();
-        self.hosts[at].daemon.as_mut().expect("the agent runs").scripts.restore_events(name, waiting, now);
+        self.restore_events(at);
+    }
+
+    /// Lets the scripts of a new agent record events in its snapshot, and queues the user events that the snapshot has.
+    fn restore_events(&mut self, at: HostId) {
+        let pid = self.hosts[at].pid;
+        let stored = self.processes[pid].replay_snapshot().stored_events();
+        self.tally.add("events that have waited in a snapshot", stored.events.len() as u64);
+        self.tally.add(
+            "departures that have waited in a snapshot",
+            self.processes[pid].observer.unhandled.len() as u64,
+        );
+        self.with_node(pid, |node, _, _| node.event_protocol.let_scripts_record_events());
+        let Process { name, clock, .. } = &self.processes[pid];
+        let scripts = &mut self.hosts[at].daemon.as_mut().expect("the agent runs").scripts;
+        scripts.restore_events(name.clone(), stored, clock.local(self.now));
         self.advance_scripts(at);
     }
 
-    /// Completes the snapshot of a process that is about to exit. It keeps the user events that wait for a handler.
+    /// Completes the snapshot of a process that is about to exit. It keeps the events that wait for a handler.
     pub(crate) fn finish_snapshot(&mut self, pid: Pid) {
         let process = &self.processes[pid];
-        if let Some(at) = process.host.filter(|_| process.has_user_event_handler)
+        if let Some(at) =
+            process.host.filter(|at| process.has_user_event_handler || self.hosts[*at].pool.is_some())
             && let Some(mut daemon) = self.hosts[at].daemon.take()
         {
             self.step_scripts(at, &mut daemon);

@@ -241,13 +241,14 @@ impl Host {
         AddressResult::Done
     }
 
-    /// Records the end of the agent. Only the scripts of jobs and the `stop` script go on.
+    /// Records the end of the agent. Only the scripts of jobs and of a pool, and the `stop` script, go on.
     pub(crate) fn end_agent(&mut self) {
         self.daemon = None;
         self.is_unattended = true;
-        self.pool.iter_mut().for_each(Pool::abort_scripts);
-        let goes_on =
-            |run: &Execution| run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
+        let has_pool = self.pool.is_some();
+        let goes_on = |run: &Execution| {
+            has_pool || run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop))
+        };
         self.runs.retain(|run| run.record.is_some() || goes_on(run) && !run.has_ended);
         self.runs.iter_mut().for_each(|run| run.owner = None);
     }

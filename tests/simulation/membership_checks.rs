@@ -118,6 +118,10 @@ pub(crate) struct Observer {
     /// Members that the snapshot had as alive, and about which the process has reported nothing. The first event about
     /// such a member can be a departure that the process has missed.
     pub unreported: BTreeSet<NodeName>,
+    /// Members whose join may be delivered once more, because another member has departed from their address.
+    survivors: BTreeMap<NodeName, usize>,
+    /// Members with a departure that the previous process has left to this one. It can precede a missed departure.
+    pub unhandled: BTreeSet<NodeName>,
     /// Number of observed state changes.
     pub seen: Seen,
 }
@@ -140,6 +144,9 @@ impl Observer {
         let before = self.known.get(&subject).map(|k| k.reported);
         let is_missed = self.is_missed_departure(event);
         self.unreported.remove(&subject);
+        if let Some(survivor) = event.address_sharer.clone().filter(|_| kind.is_departure()) {
+            *self.survivors.entry(survivor).or_default() += 1;
+        }
         if !is_missed && matches!(kind, Leave | Reap) && self.is_unannounced(&subject) {
             return Ok(());
         }
@@ -187,14 +194,14 @@ impl Observer {
             && self.unreported.contains(&event.member.name)
     }
 
-    /// Returns whether the member has had a secondhand row or a missed departure, and has no other row now.
+    /// Returns whether the member has had a secondhand row, or a missed or unhandled departure, and has no other row now.
     pub(crate) fn is_unannounced(&self, name: &NodeName) -> bool {
-        self.secondhand.contains(name) && !self.known.contains_key(name)
+        (self.secondhand.contains(name) || self.unhandled.contains(name)) && !self.known.contains_key(name)
     }
 
     /// Checks the events that are delivered to handlers after coalescing.
     pub(crate) fn check_delivery(&mut self, events: &MemberEvents) -> Result<(), MembershipViolation> {
-        use MemberEventKind::{Leave, Reap, Update};
+        use MemberEventKind::{Join, Leave, Reap, Update};
         let kind = events.kind;
         for member in &events.members {
             let subject = member.name.clone();
@@ -203,7 +210,16 @@ impl Observer {
                 Reap => self.delivered.remove(&subject),
                 _ => self.delivered.insert(subject.clone(), kind),
             };
-            if before == Some(kind) && !(kind == Leave && self.secondhand_failures.contains(&subject)) {
+            if before != Some(kind) {
+                continue;
+            }
+            let may_repeat = if kind == Join {
+                self.survivors.get_mut(&subject).filter(|left| **left > 0).map(|left| *left -= 1).is_some()
+            } else {
+                self.unhandled.contains(&subject)
+                    || kind == Leave && self.secondhand_failures.contains(&subject)
+            };
+            if !may_repeat {
                 return Err(MembershipViolation::DeliveredTwice { subject, kind });
             }
         }

@@ -33,7 +33,9 @@ pub(crate) enum Style {
 impl Style {
     pub(crate) const ALL: [Style; 6] =
         [Style::ByName, Style::ByAddress, Style::ByTags, Style::Dispatch, Style::Rebuild, Style::TwoSteps];
-    pub(crate) const FOR_DRAINS: [Style; 3] = [Style::ByTags, Style::Dispatch, Style::Rebuild];
+    /// Styles that follow the tags, and can therefore notice a drain.
+    pub(crate) const FOR_DRAINS: [Style; 4] =
+        [Style::ByTags, Style::Dispatch, Style::Rebuild, Style::TwoSteps];
 
     /// Returns the key and the line of a member, or `None` if it is no web server.
     fn line(self, member: &Member) -> Option<(String, String)> {
@@ -74,11 +76,11 @@ pub(crate) struct Pool {
     /// Maximum run time of the scripts that keep the pool.
     max_script_time: Duration,
     max_alert_time: Duration,
+    /// Whether the handler for alerts is listed before the others, or after them.
+    pub is_alert_first: bool,
     pub lines: Lines,
     draft: Lines,
     writes: Vec<(ScriptId, Write)>,
-    /// Whether two scripts have overlapped since the judge has last read the pool.
-    pub has_overlap: bool,
 }
 
 impl Pool {
@@ -87,14 +89,14 @@ impl Pool {
             style,
             max_script_time,
             max_alert_time,
+            is_alert_first: true,
             lines: Lines::new(),
             draft: Lines::new(),
             writes: Vec::new(),
-            has_overlap: false,
         }
     }
 
-    /// Returns the handlers of the style, after one for alerts, which only takes time.
+    /// Returns the handlers of the style, and one for alerts, which only takes time.
     pub(crate) fn handlers(&self) -> Vec<EventScript> {
         use MemberEventKind::{Failed, Join, Leave, Update};
         let handler = |kinds: &[MemberEventKind], script: &str| EventScript {
@@ -102,8 +104,7 @@ impl Pool {
             script: script.into(),
         };
         let changes = &[Join, Leave, Failed, Update];
-        let mut handlers = vec![handler(&[Leave, Failed, Update], "alert")];
-        handlers.extend(match self.style {
+        let mut handlers = match self.style {
             Style::ByName | Style::ByAddress => {
                 vec![handler(&[Join], "edit"), handler(&[Leave, Failed], "edit")]
             }
@@ -111,7 +112,9 @@ impl Pool {
             Style::Dispatch => vec![handler(changes, "edit")],
             Style::Rebuild => vec![handler(changes, "rebuild")],
             Style::TwoSteps => vec![handler(changes, "draft"), handler(changes, "activate")],
-        });
+        };
+        let at = if self.is_alert_first { 0 } else { handlers.len() };
+        handlers.insert(at, handler(&[Leave, Failed, Update], "alert"));
         handlers
     }
 
@@ -133,7 +136,6 @@ impl Pool {
             b"activate" => Write::Pool(self.draft.clone()),
             _ => return,
         };
-        self.has_overlap |= !self.writes.is_empty();
         self.writes.push((id.clone(), write));
     }
 
@@ -157,10 +159,5 @@ impl Pool {
                 Write::Draft(lines) => self.draft = lines,
             }
         }
-    }
-
-    /// Discards the results of the scripts that have ended with their agent.
-    pub(crate) fn abort_scripts(&mut self) {
-        self.writes.clear();
     }
 }

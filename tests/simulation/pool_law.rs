@@ -1,13 +1,10 @@
 //! The law of pools: once the cluster is quiet, the pool of each balancer equals the web servers that are alive.
 //!
-//! The judge has one excuse: two handlers can overlap when a drain has used up its time for waiting
-//! (`serf help slow scripts`). This may spoil at most one pool in [`POOLS_PER_SPOILED`], rounded up. The schedules avoid
-//! the rest of what `serf help handler differences` lists:
+//! The judge has no excuse. The schedules avoid what `serf help handler differences` lists:
 //!
 //! * Each script takes less than 30 s.
-//! * Servers are drained only where one handler keeps the pool, or two very quick ones.
-//! * An address is reused only after all running balancers have seen the leave of its previous holder.
-//! * Balancers restart briefly, with idle handlers, outside partitions, and after the new servers have joined
+//! * A balancer that has stopped starts again when its last script has ended.
+//! * Balancers restart briefly, outside partitions, and after the new servers have joined
 //!   (`serf help missed departures`).
 
 use crate::agreement::settling_bound;
@@ -42,7 +39,6 @@ const NUM_SERVERS: usize = 4;
 const SEED: Pid = 0;
 /// Maximum time for which the handlers of one round may run.
 const MAX_BACKLOG: Duration = Duration::from_hours(1);
-const POOLS_PER_SPOILED: u64 = 10_000;
 
 /// Way in which a server stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,13 +79,12 @@ impl Site {
         let styles = if has_drains { &Style::FOR_DRAINS[..] } else { &Style::ALL };
         for at in BALANCERS {
             let style = styles[rng.usize(..styles.len())];
-            let [mut max_script_time, max_alert_time] =
+            let [max_script_time, max_alert_time] =
                 [(); 2].map(|()| [MS(50), S(3), MS(29_999)][rng.usize(..3)]);
-            if has_drains && style == Style::ByTags {
-                max_script_time = MS(20);
-            }
+            let mut pool = Pool::new(style, max_script_time, max_alert_time);
+            pool.is_alert_first = rng.bool();
             world.add_host(&format!("balancer{at}"), |host| {
-                host.pool = Some(Pool::new(style, max_script_time, max_alert_time));
+                host.pool = Some(pool);
                 host.has_snapshot = true;
                 host.rejoins_after_leave = true;
                 host.seeds = seeds.clone();
@@ -137,10 +132,6 @@ impl Site {
     /// Stops some servers, and starts successors.
     fn replace_servers(&mut self, how: Stop, heritage: Heritage) {
         let mixes_addrs = matches!(heritage, Heritage::NameAndAnyAddress | Heritage::AnyAddress);
-        if mixes_addrs {
-            // A server that has not finished its join would leave unnoticed.
-            self.wait_for_agreement();
-        }
         let count = self.rng.usize(1..=NUM_SERVERS);
         let stopped = self.stop_servers(count, how);
         let mut addrs: Vec<SocketAddr> = stopped.iter().map(|pid| self.world.processes[*pid].addr).collect();
@@ -160,10 +151,6 @@ impl Site {
             let keeps_name = !matches!(heritage, Heritage::AnyAddress | Heritage::Nothing);
             let keeps_addr = !matches!(heritage, Heritage::Name | Heritage::Nothing);
             self.start_server(keeps_name.then_some(name), keeps_addr.then_some(addr));
-        }
-        if mixes_addrs && !self.world.has_agent(BALANCERS.start) {
-            // A balancer that started now could still receive old gossip, and list a previous holder as alive.
-            self.world.run_for(S(5));
         }
     }
 
@@ -194,8 +181,8 @@ impl Site {
             }
             3 => self.replace_servers(how, Heritage::NameAndAddress),
             4 => self.replace_servers(how, Heritage::Name),
-            5 => self.replace_servers(Stop::Leave, Heritage::AnyAddress),
-            6 => self.replace_servers(Stop::Leave, Heritage::NameAndAnyAddress),
+            5 => self.replace_servers(how, Heritage::AnyAddress),
+            6 => self.replace_servers(how, Heritage::NameAndAnyAddress),
             7 => self.replace_servers(how, Heritage::Nothing),
             _ => self.change_tags(),
         }
@@ -220,9 +207,10 @@ impl Site {
 
     fn stop_balancers(&mut self) {
         for at in BALANCERS {
-            self.world.signal(at, if self.rng.bool() { Signal::Interrupt } else { Signal::Terminate });
+            self.world.signal(at, [Signal::Interrupt, Signal::Terminate, Signal::Kill][self.rng.usize(..3)]);
         }
-        while BALANCERS.into_iter().any(|at| self.world.has_agent(at)) {
+        let runs_script = |world: &World, at: HostId| world.hosts[at].runs.iter().any(|run| !run.has_ended);
+        while BALANCERS.into_iter().any(|at| self.world.has_agent(at) || runs_script(&self.world, at)) {
             self.world.run_for(MS(20));
         }
     }
@@ -238,6 +226,10 @@ impl Site {
 
     fn operate_without_balancers(&mut self) {
         self.world.tally.count("absences");
+        if self.rng.bool() {
+            // The handlers are still busy when the balancers stop.
+            self.operate_repeatedly();
+        }
         self.stop_balancers();
         self.operate_repeatedly();
         self.wait_for_joins();
@@ -260,8 +252,7 @@ impl Site {
         match kind {
             0 | 1 => return self.operate_without_balancers(),
             2 => self.isolate_balancer(length),
-            // A drain waits for at most a second, also during a shortage.
-            3 if !self.has_drains => {
+            3 => {
                 let at = self.rng.usize(BALANCERS);
                 self.world.set_shortage(at, Some(Shortage::NoProcess));
                 self.world.calendar.enter(self.world.now + length, Event::ShortageEnds(at));
@@ -307,13 +298,9 @@ impl Site {
         self.servers.retain(|pid| self.world.processes[*pid].is_active());
         let alive: Vec<_> =
             self.servers.iter().map(|pid| self.world.node(*pid).members().local_row().to_member()).collect();
-        for host in &mut self.world.hosts {
-            let Pool { style, lines, has_overlap, .. } = host.pool.as_mut().expect("all hosts are balancers");
+        for host in &self.world.hosts {
+            let Pool { style, lines, .. } = host.pool.as_ref().expect("all hosts are balancers");
             let expected = style.lines(alive.clone());
-            if std::mem::take(has_overlap) && self.has_drains && *lines != expected {
-                self.world.tally.count("pools that a drain has spoiled");
-                lines.clone_from(&expected);
-            }
             assert_eq!(*lines, expected, "at {}, {} ({style:?})", self.world.now, host.name);
         }
         self.world.tally.add("pools judged", BALANCERS.len() as u64);
@@ -335,8 +322,10 @@ fn pools_equal_the_alive_members_once_the_cluster_is_quiet() {
     let expected = [
         "absences",
         "cuts",
+        "departures that have waited in a snapshot",
         "drains",
         "full process tables",
+        "joins at the address of an active member",
         "member-failed",
         "member-update",
         "missed departures",
@@ -347,9 +336,7 @@ fn pools_equal_the_alive_members_once_the_cluster_is_quiet() {
         "restarts",
         "swaps",
     ];
-    let tally = run("pool_law::pools_equal", 0..runs(by_effort(20, 2000)), &expected, check_schedule);
-    let allowed = tally.get("pools judged").div_ceil(POOLS_PER_SPOILED);
-    assert!(tally.get("pools that a drain has spoiled") <= allowed, "{tally}");
+    run("pool_law::pools_equal", 0..runs(by_effort(20, 2000)), &expected, check_schedule);
 }
 
 /// `serf help missed departures` states this limit. The balancer concludes that it has been moved to another cluster,

@@ -69,6 +69,8 @@ pub(crate) struct ProcessRecord {
     /// List of members that results from the delivered member events.
     list: BTreeMap<NodeName, (Status, SocketAddr, Vec<u8>)>,
     pub last_member_event: Moment,
+    /// Time until which a join may wait for the departure of another member at its address.
+    pub joins_wait_until: Moment,
 }
 
 impl ProcessRecord {
@@ -262,12 +264,11 @@ impl World {
         });
     }
 
-    /// Checks law 4, unless member events may be waiting to be coalesced.
+    /// Checks law 4, unless member events may be waiting for their delivery.
     pub(crate) fn check_member_list(&self, pid: Pid) {
         let process = &self.processes[pid];
-        if process.paused
-            || self.now <= process.record.last_member_event.max(process.runs_since) + COALESCE_PERIOD
-        {
+        let last_event = process.record.last_member_event.max(process.record.joins_wait_until);
+        if process.paused || self.now <= last_event.max(process.runs_since) + COALESCE_PERIOD {
             return;
         }
         let members = self.node(pid).members();

@@ -232,6 +232,8 @@ impl World {
         let known = process.replay_snapshot();
         process.listener.resume(known.clocks());
         process.record.restored_query_time = known.clocks().query;
+        process.observer.unhandled =
+            known.unhandled_departures().into_iter().map(|it| it.member.name).collect();
         process.observer.unreported = known.alive_members().map(|(name, _)| name.clone()).collect();
         let settings = self.settings(&process, known);
         let me = SelfDescription { name: name.clone(), addr, tags: start.tags };

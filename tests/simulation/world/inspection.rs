@@ -4,8 +4,8 @@ use super::World;
 use crate::delivery_checks::check_event_history;
 use crate::membership_checks;
 use crate::process::Pid;
-use serf::messaging::BroadcastKind;
-use serf::model::MemberEvent;
+use serf::messaging::{BroadcastKind, reused_addresses};
+use serf::model::{MemberEvent, MemberEventKind};
 
 /// Number of inspections between two full checks, which recompute the table indexes and the size of the event history.
 /// Errors in them persist, so later checks find them as well.
@@ -25,6 +25,10 @@ impl World {
         }
         let process = &mut self.processes[pid];
         process.record.last_member_event = self.now;
+        if event.kind == MemberEventKind::Join && event.address_sharer.is_some() {
+            process.record.joins_wait_until = self.now + reused_addresses::MAX_WAIT;
+            self.tally.count("joins at the address of an active member");
+        }
         if event.member.name != process.name {
             process.meets_others_at = process.meets_others_at.min(self.now);
         }
