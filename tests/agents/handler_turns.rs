@@ -92,14 +92,15 @@ fn rollout_waits_for_the_handlers_of_other_members_and_names_one_that_hangs() {
     let deploy = |timeout| balancer.ctl(&["run", "-node=web", "-check=web", "-drain=2s", timeout, "deploy"]);
 
     files.file("delay", "4");
-    let output = deploy("-timeout=30s").expect_success();
-    assert!(output.starts_with("web: ok\n"), "{output}");
+    let output = deploy("-timeout=30s");
+    assert!(output.expect_success().starts_with("web: ok\n"), "{output}");
     assert_eq!(balancer.logged("waiting for the handlers of 'lb' to finish with the drain of 'web'"), Ok(()));
 
     files.file("delay", "20");
     files.file("out", "");
-    let output = deploy("-timeout=5s").expect_success();
-    assert!(output.starts_with("web: ok (the handlers of 'lb' took too long with the drain"), "{output}");
+    let output = deploy("-timeout=5s");
+    let expected = "web: ok (the handlers of 'lb' took too long with the drain";
+    assert!(output.expect_success().starts_with(expected), "{output}");
     assert_eq!(web.logged("no longer waits for the handlers of 'lb'"), Ok(()));
 }
 
@@ -128,6 +129,30 @@ fn missed_departures_are_reported_if_an_agent_of_either_program_has_witnessed_th
         wait_until(within(60), "the handler has both departures", || {
             check_recorded(&files, "member-failed victim\nmember-leave leaver\n")
         });
+    }
+}
+
+#[test]
+fn departure_that_waits_for_a_handler_outlasts_a_restart() {
+    let network = Network::claim();
+    for (first, signal) in [(1, Signal::Interrupt), (11, Signal::Terminate)] {
+        let files = Scratch::new("unhandled");
+        let folder = files.path().display();
+        let balancer =
+            network.agent("lb", first).flag(format!("-snapshot={folder}/snapshot")).flag("-rejoin");
+        let busy = with_hanging_handler(balancer.clone(), &files);
+        let mut agent = with_recorder(busy, "member-leave", &files).start();
+        let mut web = network.agent("web", first + 1).join(agent.gossip()).start();
+        wait_until(soon(), "the server has joined", || check_statuses(&[&agent], &[("web", "alive")]));
+        web.stop(Signal::Interrupt);
+        agent.wait_logged(1, "Received event: member-leave");
+        agent.stop(signal);
+        let log = fs::read_to_string(files.path().join("log")).unwrap();
+        assert!(!log.contains("web"), "{log}");
+
+        // No other member runs that could confirm the departure.
+        let _agent = with_recorder(balancer, "member-leave", &files).start();
+        wait_until(soon(), "the handler has the departure", || check_recorded(&files, "member-leave web\n"));
     }
 }
 

@@ -140,6 +140,23 @@ fn waiting_events_run_once_after_a_kill() {
     });
 }
 
+#[test]
+fn handler_that_is_edited_before_a_restart_inherits_the_waiting_events() {
+    let net = Network::claim();
+    let files = Files::new();
+    let plain = net.agent("n1", 1).flag(format!("-snapshot={}", files.snapshot().display())).flag("-rejoin");
+    let mut agent = plain.clone().flag(files.busy_handler()).start();
+    for payload in ["a", "b", "c"] {
+        client(&agent).event("note", payload.as_bytes(), false).expect("the agent accepts the event");
+    }
+    wait_until(soon(), "the handler runs", || files.check_busy_handler_got(&["a"]));
+    agent.stop(Signal::Terminate);
+
+    let edited = format!("-event-handler=user=sed s/^/new-/ >> {}/busy", files.0.path().display());
+    let _agent = plain.flag(edited).start();
+    wait_until(soon(), "the new command runs", || files.check_busy_handler_got(&["a", "new-b", "new-c"]));
+}
+
 /// The next event waits behind the handler, and the handler waits for the reply to `serf leave`.
 #[test]
 fn handler_that_stops_its_agent_gets_the_reply_and_does_not_run_again() {
