@@ -123,7 +123,7 @@ pub(super) const DRAIN: Flag<Duration> = option(
     SettingKind::Duration,
     "--drain",
     "Take each member out of the tag of -check, and wait this long before its script starts, for example '5s'. \
-     The member returns when the check passes. After a failure, it stays out.",
+     Slow event handlers extend the wait. The member returns when the check passes. After a failure, it stays out.",
 )
 .into_flag();
 
