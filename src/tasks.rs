@@ -407,9 +407,7 @@ impl Scripts {
     /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
     pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
         let mut actions = std::mem::take(&mut self.actions);
-        // Tick the handlers first, because that removes expired queries, which would block a job. Ticking the jobs can
-        // in turn unblock events, so the handlers are ticked again at the end of this function.
-        self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
+        // Tick the jobs before the handlers, because a job that ends can unblock events.
         self.jobs.tick(&self.handlers, now, &mut actions);
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
         // Report the state of the checks before the results of the jobs that waited for them. A rollout's caller sends

@@ -229,21 +229,11 @@ impl HandlerQueues {
 
     /// Starts the handler at `index`, if it may run its next event now.
     fn start_if_due(&mut self, index: usize, first_job: u64, now: Moment, actions: &mut Vec<Action>) {
-        if let Activity::AwaitingRetry(retry_at) = self.queues[index].activity {
-            // The first event can block the queue indefinitely, so also remove the expired queries behind it.
-            while let Some(query) = self.queues[index].remove_late_query(now) {
-                self.drop_late_query(index, &query, now, actions);
-            }
-            if now >= retry_at {
-                self.queues[index].activity = Activity::Idle;
-            }
+        if matches!(self.queues[index].activity, Activity::AwaitingRetry(retry_at) if now >= retry_at) {
+            self.queues[index].activity = Activity::Idle;
         }
-        while let Some(queued) = self.take_due_event(index, first_job, now) {
-            if queued.deadline() <= now {
-                self.drop_late_query(index, &queued, now, actions);
-            } else {
-                self.queues[index].launch(queued, self.timeout, now, actions);
-            }
+        if let Some(queued) = self.take_due_event(index, first_job, now) {
+            self.queues[index].launch(queued, self.timeout, now, actions);
         }
         self.queues[index].update_occupation(first_job, now);
     }
@@ -269,19 +259,6 @@ impl HandlerQueues {
             }
         }
         self.queues[index].remove(0)
-    }
-
-    fn drop_late_query(&mut self, index: usize, query: &QueuedEvent, now: Moment, actions: &mut Vec<Action>) {
-        let queue = &self.queues[index];
-        self.dropped += 1;
-        self.responses.record(query.position, queue.id, None, actions);
-        if let Some(passed) = self.warning_limit.allow(queue.id, "late", now) {
-            log::warn!(
-                target: "agent",
-                "Script '{}' does not get a query: it waited until after the deadline{passed}",
-                queue.script.script
-            );
-        }
     }
 
     pub(super) fn next_deadline(&self) -> Moment {

@@ -121,24 +121,18 @@ fn repeated_datagram_does_not_run_a_query_after_a_restart() {
 }
 
 #[test]
-fn query_that_ends_in_the_queue_of_a_handler_does_not_start_it() {
+fn query_that_ends_in_the_queue_of_a_handler_still_runs() {
     let net = Network::claim();
     let scratch = Scratch::new("queue");
     let directory = scratch.path().display();
-    let script =
-        format!("touch {directory}/$SERF_QUERY_NAME; until [ -e {directory}/go ]; do sleep 0.1; done");
-    let spec = net.agent("n1", 1).flag(format!("-event-handler=query={script}"));
-    let n1 = spec.settings(&scratch, r#"{"handler_timeout": "60s"}"#).start();
-    // On a busy machine, the query can end before its handler has started.
-    wait_until(soon(), "the first handler runs", || {
-        n1.ctl(&["query", "-timeout=2s", "slow"]);
-        scratch.path().join("slow").exists().then_some(()).ok_or_else(|| n1.log())
-    });
-    n1.ctl(&["query", "-timeout=200ms", "reboot"]);
+    let script = format!("cd {directory}; until [ -e go ]; do sleep 0.1; done; echo $SERF_QUERY_NAME >> log");
+    let n1 = net.agent("n1", 1).flag(format!("-event-handler=query={script}")).start();
+    for name in ["stop", "start"] {
+        n1.ctl(&["query", "-timeout=2s", name]).expect_success();
+    }
     scratch.file("go", "");
     n1.ctl(&["query", "-timeout=30s", "next"]).expect_success();
-    let has_run = ["slow", "reboot", "next"].map(|name| scratch.path().join(name).exists());
-    assert_eq!(has_run, [true, false, true]);
+    assert_eq!(std::fs::read_to_string(scratch.path().join("log")).unwrap(), "stop\nstart\nnext\n");
 }
 
 #[test]

@@ -243,9 +243,6 @@ fn first_configured_script_with_output_responds_to_query() {
     bench.ask("both");
     // Both responses are reported in order. The second is a fallback in case the first is too large to send.
     assert_eq!([bench.next_response(), bench.next_response()], [payload("first\n"), payload("second\n")]);
-    bench.send(query("a", Moment::ZERO));
-    assert_eq!(bench.next_response(), None, "the deadline has already passed");
-    wait("each of the four scripts has missed it", || bench.dropped() == 4);
     assert!(bench.responses.try_recv().is_err(), "each query must be reported only once");
 }
 

@@ -48,11 +48,6 @@ impl QueuedEvent {
     pub(super) fn is_query(&self) -> bool {
         matches!(*self.event, Event::Query(_))
     }
-
-    /// Returns the deadline after which no handler is started for the event. Only queries have a deadline.
-    pub(super) fn deadline(&self) -> Moment {
-        if let Event::Query(query) = &*self.event { query.deadline } else { Moment::NEVER }
-    }
 }
 
 /// State of the script of one event handler. `since` is the time at which the launch of the script began.
@@ -168,11 +163,6 @@ impl Queue {
 
     pub(super) fn remove_first_query(&mut self) -> Option<QueuedEvent> {
         self.remove(self.waiting.iter().position(QueuedEvent::is_query)?)
-    }
-
-    /// Removes a query whose deadline has passed from any place in the queue.
-    pub(super) fn remove_late_query(&mut self, now: Moment) -> Option<QueuedEvent> {
-        self.remove(self.waiting.iter().position(|queued| queued.deadline() <= now)?)
     }
 
     /// Removes and returns all queued events for which `is_removed` returns true.
@@ -300,11 +290,9 @@ impl Queue {
         self.unstarted_event(position).map_or(Moment::ZERO, |queued| queued.arrived + MAX_REPORT_DELAY)
     }
 
-    /// Returns the time at which the health changes or, after a failed launch, the time of the retry or the deadline of
-    /// a queued query if that comes first.
+    /// Returns the time at which the health changes, or a failed launch is retried.
     pub(super) fn next_deadline(&self) -> Moment {
-        let health_changes = self.health.next_deadline(self.waiting_since());
-        let Activity::AwaitingRetry(retry_at) = self.activity else { return health_changes };
-        self.waiting.iter().map(QueuedEvent::deadline).fold(retry_at.min(health_changes), Moment::min)
+        let retry_at = if let Activity::AwaitingRetry(at) = self.activity { at } else { Moment::NEVER };
+        self.health.next_deadline(self.waiting_since()).min(retry_at)
     }
 }

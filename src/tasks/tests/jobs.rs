@@ -159,8 +159,9 @@ fn notices_restart_the_drain_time_up_to_a_limit() {
         (5_000, 50, 100_000, (15_000, Some("lb"))),
     ] {
         let mut bench = Bench::with_deploy();
-        bench.reload(add_check);
         bench.send("first", 0);
+        bench.tick();
+        bench.reload(add_check);
         bench.request(4, JobOptions { check: Some("web".into()), drain: MS(drain), ..JobOptions::default() });
         bench.now += S(queued);
         bench.exit(0);

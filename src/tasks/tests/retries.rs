@@ -70,14 +70,12 @@ fn query_is_not_tried_again() {
 }
 
 #[test]
-fn query_behind_a_waiting_event_ends_at_its_deadline() {
+fn query_behind_a_waiting_event_runs_after_its_deadline() {
     let mut bench = Bench::awaiting_retry();
     bench.ask(MS(600));
     assert_eq!(bench.wait(), "", "only the margin for responses has begun");
-    assert!(bench.declines_query_next());
-    assert_eq!(bench.now, Moment::ZERO + MS(600));
     assert_eq!(bench.wait(), "a");
-    assert_eq!(bench.finish(Passing), "");
+    assert_eq!(bench.finish(Passing), "true");
 }
 
 #[test]

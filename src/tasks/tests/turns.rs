@@ -193,6 +193,8 @@ fn handlers_of_one_event_run_in_the_order_of_the_configuration() {
 fn queries_and_different_user_events_wait_for_no_other_handler() {
     assert_stories(&[
         ["query:q=a 5; query:q=b 5", "0 query:q", "0 a q, 0 b q"],
+        // A query that waits beyond its deadline still runs, because its sender has received an ack.
+        ["*=all 150", "0 query:stop, 1 query:start", "0 all stop, 150 all start"],
         ["user:x=a 5; user:y=b 5; join=c 5", "0 user:x, 1 user:y, 2 join", "0 a x, 1 b y, 2 c join"],
         // A handler that is waiting for another handler still responds to queries. Its other events and its jobs wait.
         [
