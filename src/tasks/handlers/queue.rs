@@ -143,6 +143,10 @@ impl Queue {
         dropped
     }
 
+    pub(super) fn is_half_full(&self) -> bool {
+        self.waiting.len() >= MAX_QUEUED_EVENTS / 2 || self.bytes >= MAX_QUEUED_BYTES / 2
+    }
+
     fn remove_least_needed(&mut self) -> Option<QueuedEvent> {
         self.remove_first_query()
             .or_else(|| self.remove(self.waiting.iter().position(QueuedEvent::is_user_event).unwrap_or(0)))

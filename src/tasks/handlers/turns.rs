@@ -11,7 +11,7 @@
 //! * An event waits at most [`MAX_HOLD`] in total while another handler is occupied with user events, queries and jobs.
 //! * A departure waits at most [`MAX_HOLD`] for updates about other members. It does not overlap with their scripts, so
 //!   it takes the last turn that is expected to begin in time.
-//! * A handler with [`MAX_BACKLOG`] queued events holds up no user event.
+//! * A handler whose queue is half full holds up no user event, because the other queues would overflow with its own.
 //!
 //! Waits cannot form a cycle: a handler waits only for a running script, for an earlier event, or for the same event in
 //! a handler that is listed before it.
@@ -23,10 +23,6 @@ use std::time::Duration;
 
 /// Maximum time for which one script, or one kind of backlog, may hold up other handlers.
 const MAX_HOLD: Duration = Duration::from_secs(30);
-
-/// Number of queued events from which a handler no longer holds up the other handlers of its user events. Their queues
-/// would otherwise overflow together with its own.
-const MAX_BACKLOG: usize = 64;
 
 /// Maximum time for which handlers wait for each other once the agent begins to exit. This is half of the time that
 /// handlers get at shutdown, which leaves the other half for handling this member's own leave event.
@@ -56,7 +52,7 @@ impl fmt::Display for Release {
         match self {
             Release::SlowScript => write!(f, "it has been busy for more than {} s", MAX_HOLD.as_secs()),
             Release::Updates => f.write_str("its backlog of updates would delay a departure"),
-            Release::Backlog => write!(f, "{MAX_BACKLOG} or more events wait for it"),
+            Release::Backlog => f.write_str("its queue is half full"),
             Release::Exit => f.write_str("the agent stops"),
         }
     }
@@ -140,7 +136,7 @@ fn find_hold(holder: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Optio
         None => None,
     };
     let hold = hold_by_script(holder, next).max(by_queue)?;
-    if next.is_user_event() && holder.waiting().len() >= MAX_BACKLOG {
+    if next.is_user_event() && holder.is_half_full() {
         return Some(Hold { until: Moment::ZERO, release: Release::Backlog });
     }
     Some(hold)

@@ -295,7 +295,7 @@ fn departure_waits_thirty_seconds_for_updates_about_other_members() {
 
 #[test]
 fn handler_with_a_long_backlog_holds_up_no_user_event() {
-    for (num_events, expected) in [(64, "2 audit x"), (65, "0 audit x")] {
+    for (num_events, expected) in [(512, "2 audit x"), (513, "0 audit x")] {
         let story = Story::play("user:x=work 2; user:x=audit 0", &vec!["0 user:x"; num_events].join(", "));
         assert_eq!(story.log.iter().find(|line| line.contains("audit")).unwrap(), expected);
     }
