@@ -83,6 +83,12 @@ impl Responses {
         }
     }
 
+    /// Expects a response from the queue `to` instead of the queue `from`. Does nothing if the event is not a query.
+    pub(super) fn reassign(&mut self, position: u64, from: usize, to: usize) {
+        let handlers = self.0.get_mut(&position).into_iter().flat_map(|pending| &mut pending.handlers);
+        handlers.filter(|(id, _)| *id == from).for_each(|(id, _)| *id = to);
+    }
+
     pub(super) fn next_deadline(&self) -> Moment {
         self.0.values().filter_map(|pending| pending.respond_by).min().unwrap_or(Moment::NEVER)
     }

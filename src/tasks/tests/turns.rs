@@ -21,6 +21,8 @@ struct Story {
     notices: Vec<String>,
     /// Departures that were reported to the snapshot as handled, each as `TIME MEMBER`.
     settled: Vec<String>,
+    /// Number of queries that were answered or declined.
+    num_responses: usize,
 }
 
 pub(super) fn parse_handlers(text: &str) -> Vec<EventScript> {
@@ -64,6 +66,7 @@ impl Story {
             log: Vec::new(),
             notices: Vec::new(),
             settled: Vec::new(),
+            num_responses: 0,
         };
         for (time, step) in steps.split(", ").map(|step| step.split_once(' ').unwrap()) {
             story.run_until(Moment::ZERO + Duration::from_secs_f64(time.parse().unwrap()));
@@ -107,6 +110,7 @@ impl Story {
             for action in scripts.tick(&[], *now, &mut Rng::with_seed(1)) {
                 match action {
                     Action::Start(launch) => self.start(launch),
+                    Action::Respond(..) => self.num_responses += 1,
                     Action::Report(JobUpdate::UnhandledDrains(members)) => {
                         let time = self.bench.now.since_start().as_secs_f64();
                         self.notices.extend(members.iter().map(|member| format!("{time:.1} {member}")));
@@ -171,7 +175,10 @@ fn member_events_run_one_at_a_time_and_in_order() {
         ["join=add 1; leave,query:q=rm 5", "0 run:q, 1 leave, 2 join", "0 rm q, 5 rm leave, 10 add join"],
         // A reload replaces a handler whose script runs.
         ["leave=old 5", "0 leave, 1 reload:leave=new 1, 2 leave", "0 old leave, 5 new leave"],
-        ["user:x=old 50", "0 user:x, 0 user:x, 1 reload:user:x=new 1", "0 old x, 50 new x"],
+        ["user:x=old 50", "0 user:x, 0 user:x, 1 reload:user:x=new 1", "0 old x, 30 new x"],
+        ["user:x=old 9", "0 user:x, 0 user:x, 1 reload:user:x=new 1", "0 old x, 9 new x"],
+        ["user:x=a 9", "0 user:x, 0 user:x, 1 reload:user:x=b 1, 2 reload:user:x=a 9", "0 a x, 9 a x"],
+        ["user:x=a 50", "0 user:x, 1 reload:join=b 1, 2 reload:user:x=a 50, 3 user:x", "0 a x, 50 a x"],
         ["leave=old 5", "0 leave, 0 leave, 1 reload:leave=new 1", "0 old leave, 5 new leave"],
         // The order is preserved however long the host is unable to create processes.
         ["join=add 1; leave=rm 5", "0 shortage:50, 0.5 leave, 1 join", "50.5 rm leave, 55.5 add join"],
@@ -299,6 +306,12 @@ fn handler_with_a_long_backlog_holds_up_no_user_event() {
         let story = Story::play("user:x=work 2; user:x=audit 0", &vec!["0 user:x"; num_events].join(", "));
         assert_eq!(story.log.iter().find(|line| line.contains("audit")).unwrap(), expected);
     }
+}
+
+#[test]
+fn corrected_handler_responds_to_the_queries_behind_a_hanging_script() {
+    let story = Story::play("query:q=old 999", "0 query:q, 1 query:q, 2 reload:query:q=new 1");
+    assert_eq!((story.log.join(", ").as_str(), story.num_responses), ("0 old q, 2 new q", 1));
 }
 
 #[test]
