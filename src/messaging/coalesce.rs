@@ -3,8 +3,8 @@
 //!
 //! A burst ends when no event has arrived for [`QUIESCENT_PERIOD`], and at the latest [`COALESCE_PERIOD`] after its
 //! first event. Unlike in Serf, the first member event after a quiet period is delivered at once, and only the
-//! following events are delayed. A burst also ends at once when a rollout takes a member out of service (drains it).
-//! `member_groups` decides how the member events of a burst are combined.
+//! following events are delayed. A burst also ends [`DRAIN_PERIOD`] after a rollout has taken a member out of service
+//! (drained it). `member_groups` decides how the member events of a burst are combined.
 
 mod member_groups;
 
@@ -18,6 +18,9 @@ use std::time::Duration;
 pub const COALESCE_PERIOD: Duration = Duration::from_secs(3);
 /// Time without events after which a burst ends.
 pub const QUIESCENT_PERIOD: Duration = Duration::from_secs(1);
+/// Maximum time for which coalescing delays a drain. The drains of one batch of a rollout arrive within this time, so a
+/// slow handler runs once for them instead of once for each member.
+const DRAIN_PERIOD: Duration = Duration::from_millis(100);
 /// Maximum number of member events, or of distinct user event names, in one burst. A larger burst is delivered early.
 /// The limit bounds peak memory use, which matters because the process does not release that memory after the burst.
 pub const MAX_PENDING: usize = 1_000;
@@ -47,6 +50,8 @@ pub struct MemberCoalescer {
     pending: MemberGroups,
     burst: Burst,
     last_event: Option<Moment>,
+    /// Time of the first drain in the burst.
+    first_drain: Option<Moment>,
 }
 
 impl MemberCoalescer {
@@ -57,7 +62,10 @@ impl MemberCoalescer {
         // empty pool.
         let is_quiet = self.last_event.is_some_and(|last| now.since(last) >= QUIESCENT_PERIOD);
         self.last_event = Some(now);
-        let is_due = is_quiet && self.pending.num_events() == 0 || event.is_drain();
+        let is_due = is_quiet && self.pending.num_events() == 0;
+        if event.is_drain() {
+            self.first_drain.get_or_insert(now);
+        }
         self.pending.add(event);
         self.burst.extend(now);
         if is_due || self.pending.num_events() >= MAX_PENDING { self.flush() } else { Vec::new() }
@@ -65,7 +73,7 @@ impl MemberCoalescer {
 
     /// Returns when [`MemberCoalescer::tick`] has to be called next.
     pub fn next_deadline(&self) -> Moment {
-        self.burst.deadline()
+        self.burst.deadline().min(self.first_drain.map_or(Moment::NEVER, |at| at + DRAIN_PERIOD))
     }
 
     /// Returns the events of the burst if it has ended.
@@ -76,6 +84,7 @@ impl MemberCoalescer {
     /// Removes and returns all pending events, in the order of their delivery.
     pub fn flush(&mut self) -> Vec<MemberEvents> {
         self.burst = Burst::default();
+        self.first_drain = None;
         std::mem::take(&mut self.pending).into_events()
     }
 }
@@ -185,10 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn drained_member_ends_the_burst() {
+    fn drains_of_a_batch_end_the_burst_together() {
         let mut c = MemberCoalescer::default();
         assert_eq!((c.add("join b@2", 10), c.add("update a@1/no", 20)), (String::new(), String::new()));
-        assert_eq!(c.add("update a@1/drained", 30), "join b@2, update a@1/drained");
+        assert_eq!(c.add("update a@1/drained", 30) + &c.add("update c@3/drained", 90), "");
+        assert_eq!(c.next_deadline(), at(130));
+        assert_eq!(describe(&c.tick(at(130))), "join b@2, update a@1/drained c@3/drained");
+        assert_eq!(c.next_deadline(), Moment::NEVER);
     }
 
     #[test]

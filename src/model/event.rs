@@ -85,7 +85,7 @@ impl MemberEvent {
     }
 
     /// Returns whether the event reports that a rollout has taken the member out of service (drained it). Such an event
-    /// must not be delayed: the member stops its service after a fixed time, and handlers need to react before then.
+    /// has to reach the handlers quickly, because the member soon stops its service unless they are busy with it.
     pub fn is_drain(&self) -> bool {
         self.kind == MemberEventKind::Update && is_drained(&self.member)
     }
@@ -110,10 +110,9 @@ impl MemberEvents {
         self.members.binary_search_by(|member| member.name.cmp(name)).is_ok()
     }
 
-    /// Returns the members that a rollout has taken out of service, if this is an update (see
-    /// [`MemberEvent::is_drain`]).
+    /// Returns the members that a rollout has taken out of service, if this is a join or an update.
     pub fn drained_members(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| self.kind == MemberEventKind::Update && is_drained(member))
+        self.members.iter().filter(|member| !self.kind.is_departure() && is_drained(member))
     }
 }
 

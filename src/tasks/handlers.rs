@@ -223,8 +223,12 @@ impl HandlerQueues {
             self.start_if_due(index, first_job(&self.queues[index].script), now, actions);
         }
         self.turns.plan_release(&self.queues, now);
-        self.drain_notices.tick(&self.queues, now, actions);
         self.responses.tick(now, actions);
+    }
+
+    /// Requests the drain notices that are due. Call this after [`HandlerQueues::tick`].
+    pub(super) fn tick_drain_notices(&mut self, is_drained: bool, now: Moment, actions: &mut Vec<Action>) {
+        self.drain_notices.tick(&self.queues, is_drained, now, actions);
     }
 
     /// Starts the handler at `index`, if it may run its next event now.

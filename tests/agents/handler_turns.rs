@@ -104,6 +104,18 @@ fn rollout_waits_for_the_handlers_of_other_members_and_names_one_that_hangs() {
     assert_eq!(web.logged("no longer waits for the handlers of 'lb'"), Ok(()));
 }
 
+/// The event about the drain waits in the same queue as the run, and behind it.
+#[test]
+fn drained_host_does_not_wait_for_its_own_handler() {
+    let network = Network::claim();
+    let files = Scratch::new("drain");
+    let config =
+        r#"{"checks": {"web": {"script": "true"}}, "event_handlers": ["member-update,query:deploy=true"]}"#;
+    let web = network.agent("web", 1).settings(&files, config).start();
+    let output = web.ctl(&["run", "-check=web", "-drain=2s", "-timeout=15s", "deploy"]);
+    assert!(output.expect_success().starts_with("web: ok\n"), "{output}");
+}
+
 #[test]
 fn missed_departures_are_reported_if_an_agent_of_either_program_has_witnessed_them() {
     let network = Network::claim();

@@ -47,8 +47,14 @@ impl DrainNotices {
         if self.events.is_empty() { Moment::NEVER } else { self.due }
     }
 
-    /// Requests the notices that are due.
-    pub(super) fn tick(&mut self, queues: &[Queue], now: Moment, actions: &mut Vec<Action>) {
+    /// Requests the notices that are due. `is_drained` is true if a rollout has drained the local host.
+    pub(super) fn tick(
+        &mut self,
+        queues: &[Queue],
+        is_drained: bool,
+        now: Moment,
+        actions: &mut Vec<Action>,
+    ) {
         if now < self.next_deadline() {
             return;
         }
@@ -57,11 +63,11 @@ impl DrainNotices {
             now < event.arrived + MAX_NOTICE_TIME
                 && queues.iter().any(|queue| queue.has_unfinished(event.position))
         });
-        // A job that is ahead of the event may itself be waiting for the drain. Notices would then hold up both.
+        // On a drained host, a job that is ahead of the event belongs to the rollout. Notices would hold up that job.
         let is_behind_job = |event: &DrainEvent| {
             queues.iter().any(|queue| queue.is_held_by_job && queue.index_of(event.position).is_some())
         };
-        let events = self.events.iter().filter(|event| !is_behind_job(event));
+        let events = self.events.iter().filter(|event| !(is_drained && is_behind_job(event)));
         let mut members: Vec<NodeName> = events.flat_map(|event| event.members.iter().cloned()).collect();
         compact::sort_by(&mut members, NodeName::cmp);
         members.dedup();

@@ -93,6 +93,7 @@ impl Story {
             }
             ("user", name) => user_event(name, 0),
             ("query", name) => Event::Query(query(name)),
+            ("drained-join", about) => member_event(MemberEventKind::Join, about, "web=drained"),
             ("drain", about) => member_event(MemberEventKind::Update, about, "web=drained"),
             (kind, about) => member_event(member_event_kind(kind), about, "web=passing"),
         };
@@ -333,8 +334,9 @@ fn drained_member_gets_notices_until_all_handlers_have_finished() {
         ("update=pool 1", "0 update, 5 drain:b", "5.4 b, 5.8 b"),
         ("join=add 0.5; update=pool 0.5", "0 join, 0 drain", "0.4 a, 0.8 a"),
         ("update=pool 0.5", "0 drain:a, 0 drain:b, 0 drain:b", "0.4 a, 0.4 b, 0.8 b, 1.2 b"),
-        // No notice is sent while the event waits for a job, which may be the one that has drained the member.
-        ("update,query:q=all 0.9; update=pool 0.1", "0 run:q, 0 drain", "1.2 a, 1.6 a"),
+        ("update,query:q=all 0.7; update=pool 0.1", "0 run:q, 0 drain", "0.4 a, 0.8 a, 1.2 a"),
+        // An agent that restarts during the drain learns of it by a join.
+        ("join=pool 0.5", "0 drained-join", "0.4 a"),
     ] {
         assert_eq!(Story::play(handlers, steps).notices.join(", "), expected, "{handlers}: {steps}");
     }
