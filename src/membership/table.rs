@@ -188,8 +188,14 @@ impl Members {
         effects: &mut Effects,
         f: impl FnOnce(&mut Row) -> Option<MemberEventKind>,
     ) -> Option<MemberEventKind> {
-        let event =
-            self.change_row(name, |row| f(row).map(|kind| MemberEvent::new(kind, row.to_member())))??;
+        let mut was_active = false;
+        let mut event = self.change_row(name, |row| {
+            was_active = row.is_active();
+            f(row).map(|kind| MemberEvent::new(kind, row.to_member()))
+        })??;
+        if event.kind == MemberEventKind::Join || was_active && event.kind.is_departure() {
+            event.address_sharer = self.find_address_sharer(&event.member);
+        }
         let kind = event.kind;
         self.emit_event(event, effects);
         Some(kind)
@@ -197,7 +203,8 @@ impl Members {
 
     /// Adds an active member to the table, and emits its join event. Replaces any secondhand row for the member.
     pub(super) fn insert(&mut self, row: Row, effects: &mut Effects) {
-        let event = MemberEvent::new(MemberEventKind::Join, row.to_member());
+        let mut event = MemberEvent::new(MemberEventKind::Join, row.to_member());
+        event.address_sharer = self.find_address_sharer(&event.member);
         self.remove_silently(&row.name);
         self.has_joined |= row.name != self.me;
         self.insert_silently(row);
@@ -241,16 +248,17 @@ impl Members {
         Some(row)
     }
 
+    /// Returns another member that is active at the address of `member`.
+    fn find_address_sharer(&self, member: &Member) -> Option<NodeName> {
+        let sharer = self.rows_at(member.addr).find(|row| row.is_active() && row.name != member.name);
+        sharer.map(|row| row.name.clone())
+    }
+
     /// Emits an event about the latest change of the table. If the event implies that a member left while this agent
     /// was stopped, the leave event is emitted first.
-    pub(super) fn emit_event(&mut self, mut event: MemberEvent, effects: &mut Effects) {
+    pub(super) fn emit_event(&mut self, event: MemberEvent, effects: &mut Effects) {
         for leave in self.restoration.unreported.settle(&event) {
             Members::queue_event(leave, effects);
-        }
-        if !matches!(event.kind, MemberEventKind::Update | MemberEventKind::Reap) {
-            let is_sharer = |row: &&Row| row.is_active() && row.name != event.member.name;
-            event.address_sharer =
-                self.rows_at(event.member.addr).find(is_sharer).map(|row| row.name.clone());
         }
         Members::queue_event(event, effects);
     }

@@ -1,10 +1,12 @@
 //! Orders the events about members that have the same address, as after a container was killed and replaced under a new
 //! name. A script that removes the address for the late failure of the old member would remove the new one.
 //!
-//! **A join at the address of an active member waits for that member's departure, for at most [`MAX_WAIT`]. If a member
-//! departs from an address after the join of another one there has been delivered, that join is repeated.**
+//! **A join at the address of an active member waits for that member's departure, for at most [`MAX_WAIT`]. If the
+//! departure comes after the join has been delivered, the join is repeated.**
 //!
-//! The second rule is needed because an agent can learn of the new member first, for example in its first sync.
+//! The second rule is needed because an agent can learn of the new member first, for example in its first sync. A
+//! repeated join makes a script that only appends write a second line. So it is kept rare: it never follows the leave or
+//! the reap of a member that has failed before, and the agent's own join is never repeated.
 
 use crate::membership::Members;
 use crate::model::{MemberEvent, MemberEventKind, Moment, NodeName};
@@ -68,6 +70,7 @@ impl WaitingJoins {
             return self.release(at);
         }
         let row = members.row(name).filter(|row| row.is_active() && row.addr == departure.member.addr);
+        let row = row.filter(|row| row.name != *members.local_name());
         Vec::from_iter(row.map(|row| MemberEvent::new(MemberEventKind::Join, row.to_member())))
     }
 
@@ -99,7 +102,7 @@ mod tests {
     use crate::wire::message::Dead;
 
     /// Applies steps to a table in which `old` is alive, and returns the events that each step delivers. All members
-    /// except `other` have the address of `old`.
+    /// except `other` and `predecessor` have the address of `old`.
     fn play(steps: &str) -> String {
         let mut me = TestMember::with(&["old"]);
         me.effects.events.clear();
@@ -107,7 +110,9 @@ mod tests {
         let mut log = Vec::new();
         for (step, who) in steps.split(", ").map(|step| step.split_once(' ').unwrap()) {
             match step {
-                "join" => me.alive_at(who, 1, addr(if who == "other" { who } else { "old" })),
+                "join" if who == "other" => me.alive_at(who, 1, addr(who)),
+                "join" if who == "predecessor" => me.alive_at(who, 1, me.members.local_row().addr),
+                "join" => me.alive_at(who, 1, addr("old")),
                 "update" => me.apply_rule(|members, now, effects| {
                     let mut alive = members.row(name(who)).unwrap().alive_message();
                     alive.incarnation = alive.incarnation.next();
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn last_event_about_an_address_is_the_join_of_the_member_that_stays() {
+    fn join_follows_the_departure_of_the_previous_member_at_its_address() {
         for (steps, expected) in [
             ("fail old, join new", "failed old|join new"),
             ("join new, join other, fail old", "|join other|failed old, join new"),
@@ -144,7 +149,9 @@ mod tests {
             ("join stale, fail stale", "|join stale, failed stale, join old"),
             ("join a, join b, fail old, fail a", "||failed old, join a|failed a, join b"),
             // An operator removes the old member later.
-            ("fail old, join new, prune old", "failed old|join new|leave old, join new"),
+            ("fail old, join new, prune old", "failed old|join new|leave old"),
+            // This agent has itself taken the address of a member that others still list as alive.
+            ("join predecessor, fail predecessor", "|join predecessor, failed predecessor"),
         ] {
             assert_eq!(play(steps), expected, "{steps}");
         }
