@@ -22,8 +22,8 @@ use super::row::{ProbeRecord, Row};
 use super::row_store::Rows;
 use super::vivaldi::Vivaldi;
 use crate::model::{
-    Incarnation, LamportClock, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, Tags, TagsError,
-    Versions,
+    Incarnation, LamportClock, LamportTime, Member, MemberEvent, MemberEventKind, Moment, NodeName, Tags,
+    TagsError, Versions,
 };
 use crate::telemetry::{RateLimit, counters};
 use index::{Index, IndexedRow};

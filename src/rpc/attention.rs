@@ -348,12 +348,12 @@ impl Concerns {
         }
         for handler in agent.failed_handlers() {
             let message = format!("The last run of the handler for {handler} has failed");
-            let advice = "Correct the error that the agent has logged, and run 'sudo serf reload'. If the script has \
-                          done its work, end it with: exit 0";
+            let advice = "Correct the error that the agent has logged, and run 'sudo serf reload'. To bring a pool up \
+                          to date, restart the agent instead. If the script has done its work, end it with: exit 0";
             self.add(ConcernKind::BrokenHandler, message, advice);
         }
         for handler in agent.overdue_handlers() {
-            let message = format!("Events have waited for the handler for {handler} for over a minute");
+            let message = format!("The handler for {handler} has kept events waiting for over a minute");
             let advice =
                 "Its script hangs, is too slow, or waits for another one. See: serf help debug a handler";
             self.add(ConcernKind::OverdueHandler, message, advice);

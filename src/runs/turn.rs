@@ -595,7 +595,7 @@ impl Turn {
         }
         let busy_note = self.overtaken_member.as_ref().map(|member| {
             Text::from(format!(
-                "the handlers of '{member}' took too long with the drain; run 'serf status' there"
+                "the handlers of '{member}' took too long with the drain; see 'serf help slow scripts'"
             ))
         });
         let notes = busy_note.iter().chain(&self.notes).chain([&outcome.message]).map(Text::as_bytes);

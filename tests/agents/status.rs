@@ -320,7 +320,7 @@ fn hanging_handler_is_a_concern_while_events_wait_for_it() {
     agent.ctl(&["event", "waits"]).expect_success();
     wait_until(within(90), "the handler is reported", || {
         let report = agent.ctl(&["status"]).stdout;
-        if report.contains("Events have waited for the handler for query,user") {
+        if report.contains("The handler for query,user has kept events waiting") {
             Ok(())
         } else {
             Err(report)

@@ -3,6 +3,7 @@
 //! The judge has no excuse. The schedules avoid what `serf help handler differences` lists:
 //!
 //! * Each script takes less than 30 s.
+//! * No member is forced to leave after another one has taken its address.
 //! * A balancer that has stopped starts again when its last script has ended.
 //! * Balancers restart briefly, outside partitions, and after the new servers have joined
 //!   (`serf help missed departures`).

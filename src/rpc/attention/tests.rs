@@ -155,7 +155,7 @@ fn statistics_of_the_agent_add_its_own_concerns() {
         ),
         ("broken_handlers.user:,query:a=x", "The handler for user,query:a could not find or start a program"),
         ("failed_handlers.member-join:=x", "The last run of the handler for member-join has failed"),
-        ("overdue_handlers.user:a=x", "Events have waited for the handler for user:a for over a minute"),
+        ("overdue_handlers.user:a=x", "The handler for user:a has kept events waiting for over a minute"),
         ("broken_handlers.*:=x", "The handler for * could not find or start a program"),
         ("broken_handlers.user:,#2=x", "The handler for user (2) could not find or start a program"),
         (

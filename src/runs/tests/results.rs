@@ -143,7 +143,7 @@ fn result_names_the_member_whose_handlers_the_script_has_overtaken() {
         successor: None,
         busy_member: busy_member.map(Into::into),
     };
-    let note = "the handlers of 'lb' took too long with the drain; run 'serf status' there";
+    let note = "the handlers of 'lb' took too long with the drain; see 'serf help slow scripts'";
     for (states, expected) in [
         (vec![busy(false), ended(None)], "a: ok".to_string()),
         (vec![running(true), busy(false), ended(None)], "a: ok".to_string()),

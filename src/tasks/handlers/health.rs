@@ -50,12 +50,12 @@ impl Health {
         self.failure = match event {
             _ if end.has_not_started || outcome.result == JobResult::Lost => return,
             _ if end.lacks_program() => return self.record_missing_program(),
-            _ if outcome.result == JobResult::Ok => None,
-            // A query handler fails to decline a query, and `serf run` reports its failures itself.
+            // A query handler fails to decline a query, and `serf run` reports its failures itself. Their success does not
+            // show that the script works for other events.
             Some(Event::Query(_)) | None => {
                 self.failure.filter(|(trouble, _)| *trouble == HandlerTrouble::Failed)
             }
-            _ if had_nothing_to_do => None,
+            _ if outcome.result == JobResult::Ok || had_nothing_to_do => None,
             Some(Event::Members(_)) => Some((HandlerTrouble::Failed, Moment::NEVER)),
             Some(Event::User(_)) => Some((HandlerTrouble::Failed, now + USER_EVENT_FAILURE_TIME)),
         };

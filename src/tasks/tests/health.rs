@@ -52,6 +52,7 @@ fn last_run_decides_whether_a_handler_is_a_concern() {
         ("member 2, member 0", None, None),
         ("member 2, member 1", None, None),
         ("member 2, query 1", Some(Failed), Some(Failed)),
+        ("member 2, query 0", Some(Failed), Some(Failed)),
         ("member 2, member lost", Some(Failed), Some(Failed)),
         ("query 127, query 1", None, None),
     ] {
