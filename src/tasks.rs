@@ -407,6 +407,7 @@ impl Scripts {
     /// [`Scripts::candidacies`] to `Elections::set_candidacies`.
     pub fn tick(&mut self, election_results: &[ElectionResult], now: Moment, rng: &mut Rng) -> Vec<Action> {
         let mut actions = std::mem::take(&mut self.actions);
+        self.handlers.pass_replaced_scripts(now);
         // Tick the jobs before the handlers, because a job that ends can unblock events.
         self.jobs.tick(&self.handlers, now, &mut actions);
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);

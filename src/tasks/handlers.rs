@@ -274,6 +274,7 @@ impl HandlerQueues {
             self.drop_log.next_deadline(),
             self.next_report_time(),
             self.turns.next_release(),
+            self.next_pass_time(),
             self.drain_notices.next_deadline(),
         ];
         self.queues.iter().map(Queue::next_deadline).chain(deadlines).fold(Moment::NEVER, Moment::min)
@@ -343,7 +344,9 @@ impl HandlerQueues {
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == id)
             && let Activity::Running { queued, .. } = queue.end_activity(now)
         {
-            queue.health.record_end(Some(&queued.event), &end, now);
+            if queue.replaced_command.is_none() {
+                queue.health.record_end(Some(&queued.event), &end, now);
+            }
             let outcome = end.outcome;
             let response =
                 Some(outcome.output).filter(|output| outcome.result == JobResult::Ok && !output.is_empty());

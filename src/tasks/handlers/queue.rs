@@ -2,7 +2,7 @@
 
 use super::health::Health;
 use super::stopwatch::Stopwatch;
-use crate::model::{Event, Footprint, HandlerIdentity, MemberEvents, Moment};
+use crate::model::{Event, Footprint, HandlerIdentity, MemberEvents, Moment, Text};
 use crate::tasks::drop_log::{DropLog, DropReason};
 use crate::tasks::event_script::EventScript;
 use crate::tasks::execution::{Action, Launch, ScriptId};
@@ -80,6 +80,8 @@ pub(super) struct Queue {
     /// Memory size of the queued events in bytes. If several scripts share an event, it counts for each of them.
     bytes: usize,
     pub(super) activity: Activity,
+    /// Command of the current script, if a reload has given the handler another one since.
+    pub(super) replaced_command: Option<Text>,
     /// Whether a job of `serf run` has to end before the handler can start its next event.
     pub(super) is_held_by_job: bool,
     /// Total time in which the handler has been occupied with user events, queries and jobs, including the waits for
@@ -104,6 +106,7 @@ impl Queue {
             waiting: VecDeque::new(),
             bytes: 0,
             activity: Activity::Idle,
+            replaced_command: None,
             is_held_by_job: false,
             detour: Stopwatch::default(),
             last_run_time: Duration::ZERO,
@@ -250,6 +253,7 @@ impl Queue {
         let launch = Launch::new(ScriptId::Handler(self.id), self.script.script.clone(), deadline);
         actions.push(Action::Start(Launch { event: Some(Arc::clone(&queued.event)), ..launch }));
         self.activity = Activity::Launching { queued, since: now };
+        self.replaced_command = None;
     }
 
     /// Abandons the launch of the script, if there is one, and returns its event to the queue.

@@ -2,8 +2,9 @@
 
 use super::HandlerQueues;
 use super::queue::{Activity, Queue, QueuedEvent};
+use super::turns::MAX_HOLD;
 use crate::messaging::event_filter::{EventFilter, any_matches};
-use crate::model::{EventProgress, HandlerIdentity, find_predecessors};
+use crate::model::{EventProgress, HandlerIdentity, Moment, find_predecessors};
 use crate::tasks::drop_log::DropReason;
 use crate::tasks::event_names::EventNames;
 use crate::tasks::event_script::{EventScript, identify};
@@ -29,8 +30,9 @@ impl HandlerQueues {
             let mut queue = inherited
                 .or_else(revived)
                 .unwrap_or_else(|| Queue::new(self.next_id(), identity, script.clone()));
-            if queue.script.script != script.script && matches!(queue.activity, Activity::Running { .. }) {
-                removed.push(self.split_off_script(&mut queue));
+            if queue.current_event().is_some() {
+                let running = queue.replaced_command.take().unwrap_or_else(|| queue.script.script.clone());
+                queue.replaced_command = Some(running).filter(|running| *running != script.script);
             }
             queue.identity = identity;
             queue.script = script.clone();
@@ -52,14 +54,29 @@ impl HandlerQueues {
         }
     }
 
-    /// Moves the running script of an edited handler into a queue of its own, and returns that queue. The old command
-    /// may hang, and must not block the corrected one for good.
-    fn split_off_script(&mut self, queue: &mut Queue) -> Queue {
-        let mut old = Queue::new(queue.id, queue.identity, queue.script.clone());
-        old.activity = std::mem::replace(&mut queue.activity, Activity::Idle);
-        queue.id = self.next_id();
-        queue.waiting().iter().for_each(|queued| self.responses.reassign(queued.position, old.id, queue.id));
-        old
+    /// Returns the time at which [`HandlerQueues::pass_replaced_scripts`] has to be called next.
+    pub(super) fn next_pass_time(&self) -> Moment {
+        self.queues.iter().map(pass_time).fold(Moment::NEVER, Moment::min)
+    }
+
+    /// Lets each edited handler go on whose old command has run for [`MAX_HOLD`]. That command may hang, and must not
+    /// block the corrected one for good. Its script moves into a queue of its own, which selects nothing.
+    pub(in crate::tasks) fn pass_replaced_scripts(&mut self, now: Moment) {
+        while let Some(at) = self.queues.iter().position(|queue| pass_time(queue) <= now) {
+            let new_id = self.next_id();
+            let queue = &mut self.queues[at];
+            let script = queue.replaced_command.take().unwrap_or_default();
+            log::warn!(target: "agent", "An edited handler no longer waits for its old script '{script}'");
+            let mut old = Queue::new(queue.id, queue.identity, EventScript { filters: Vec::new(), script });
+            old.activity = std::mem::replace(&mut queue.activity, Activity::Idle);
+            old.is_removed = true;
+            queue.id = new_id;
+            queue
+                .waiting()
+                .iter()
+                .for_each(|queued| self.responses.reassign(queued.position, old.id, new_id));
+            self.queues.push(old);
+        }
     }
 
     fn next_id(&mut self) -> usize {
@@ -73,5 +90,13 @@ impl HandlerQueues {
             !queue.is_removed && queue.script.filters.iter().any(EventFilter::may_match_user_events)
         };
         self.queues.iter().filter(selects_user_events).map(|queue| queue.identity).collect()
+    }
+}
+
+/// Returns the time from which a handler no longer waits for a script that a reload has replaced.
+fn pass_time(queue: &Queue) -> Moment {
+    match queue.activity {
+        Activity::Running { since, .. } if queue.replaced_command.is_some() => since + MAX_HOLD,
+        _ => Moment::NEVER,
     }
 }

@@ -22,7 +22,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// Maximum time for which one script, or one kind of backlog, may hold up other handlers.
-const MAX_HOLD: Duration = Duration::from_secs(30);
+pub(super) const MAX_HOLD: Duration = Duration::from_secs(30);
 
 /// Maximum time for which handlers wait for each other once the agent begins to exit. This is half of the time that
 /// handlers get at shutdown, which leaves the other half for handling this member's own leave event.
@@ -107,8 +107,7 @@ impl Turns {
     fn longest_hold<'a>(&self, queues: &'a [Queue], index: usize) -> Option<(&'a Queue, Hold)> {
         let next = queues[index].waiting().front().filter(|next| !next.is_query())?;
         let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
-        let holds = others
-            .filter_map(|(at, holder)| Some((holder, find_hold(holder, &queues[index], next, at < index)?)));
+        let holds = others.filter_map(|(at, holder)| Some((holder, find_hold(holder, next, at < index)?)));
         let (holder, hold) = holds.max_by_key(|(_, hold)| *hold)?;
         Some((holder, hold.min(Hold { until: self.end, release: Release::Exit })))
     }
@@ -128,15 +127,15 @@ impl Hold {
     }
 }
 
-/// Returns how long the event `next` of the handler `waiter` has to wait for the handler `holder`, or `None` if it need
-/// not wait. `is_listed_first` is true if `holder` comes before `waiter` in the configuration.
-fn find_hold(holder: &Queue, waiter: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Hold> {
+/// Returns how long the event `next` has to wait for the handler `holder`, or `None` if it need not wait.
+/// `is_listed_first` is true if `holder` comes before the handler of `next` in the configuration.
+fn find_hold(holder: &Queue, next: &QueuedEvent, is_listed_first: bool) -> Option<Hold> {
     let by_queue = match next.member_events() {
         Some(events) => hold_of_member_event(holder, next, events, is_listed_first),
         None if is_listed_first => hold_of_user_event(holder, next),
         None => None,
     };
-    let hold = hold_by_script(holder, waiter, next).max(by_queue)?;
+    let hold = hold_by_script(holder, next).max(by_queue)?;
     if next.is_user_event() && holder.is_half_full() {
         return Some(Hold { until: Moment::ZERO, release: Release::Backlog });
     }
@@ -144,12 +143,10 @@ fn find_hold(holder: &Queue, waiter: &Queue, next: &QueuedEvent, is_listed_first
 }
 
 /// Returns the wait for the script that `holder` is running, if that script must not overlap with the one for `next`.
-fn hold_by_script(holder: &Queue, waiter: &Queue, next: &QueuedEvent) -> Option<Hold> {
+fn hold_by_script(holder: &Queue, next: &QueuedEvent) -> Option<Hold> {
     let (queued, since) = holder.current_event()?;
-    let is_predecessor = holder.is_removed && holder.identity.filters == waiter.identity.filters;
-    let must_not_overlap = is_predecessor
-        || queued.position == next.position
-        || queued.is_member_event() && next.is_member_event();
+    let must_not_overlap =
+        queued.position == next.position || queued.is_member_event() && next.is_member_event();
     must_not_overlap.then(|| Hold::by_slow_script(since + MAX_HOLD))
 }
 

@@ -177,8 +177,10 @@ fn member_events_run_one_at_a_time_and_in_order() {
         // A reload replaces a handler whose script runs.
         ["leave=old 5", "0 leave, 1 reload:leave=new 1, 2 leave", "0 old leave, 5 new leave"],
         ["user:x=old 50", "0 user:x, 0 user:x, 1 reload:user:x=new 1", "0 old x, 30 new x"],
+        ["query:q=old 999", "0 query:q, 1 reload:query:q=new 1, 2 run:q", "0 old q, 30 new q"],
+        ["query:q=old 9", "0 query:q, 1 reload:query:q=new 1, 2 query:q", "0 old q, 9 new q"],
         ["user:x=old 9", "0 user:x, 0 user:x, 1 reload:user:x=new 1", "0 old x, 9 new x"],
-        ["user:x=a 9", "0 user:x, 0 user:x, 1 reload:user:x=b 1, 2 reload:user:x=a 9", "0 a x, 9 a x"],
+        ["user:x=a 50", "0 user:x, 0 user:x, 1 reload:user:x=b 1, 2 reload:user:x=a 50", "0 a x, 50 a x"],
         ["user:x=a 50", "0 user:x, 1 reload:join=b 1, 2 reload:user:x=a 50, 3 user:x", "0 a x, 50 a x"],
         ["leave=old 5", "0 leave, 0 leave, 1 reload:leave=new 1", "0 old leave, 5 new leave"],
         // The order is preserved however long the host is unable to create processes.
@@ -312,7 +314,7 @@ fn handler_with_a_long_backlog_holds_up_no_user_event() {
 #[test]
 fn corrected_handler_responds_to_the_queries_behind_a_hanging_script() {
     let story = Story::play("query:q=old 999", "0 query:q, 1 query:q, 2 reload:query:q=new 1");
-    assert_eq!((story.log.join(", ").as_str(), story.num_responses), ("0 old q, 2 new q", 1));
+    assert_eq!((story.log.join(", ").as_str(), story.num_responses), ("0 old q, 30 new q", 1));
 }
 
 #[test]
