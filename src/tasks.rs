@@ -453,7 +453,7 @@ impl Scripts {
             !check.has_ended()
         });
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
-        self.handlers.tick_drain_notices(!self.jobs.drains().is_empty(), now, &mut actions);
+        self.handlers.tick_drain_notices(self.jobs.has_draining_job(), now, &mut actions);
         self.handlers.drop_log.tick(now);
         actions
     }

@@ -128,6 +128,13 @@ impl ScriptJobs {
         self.drains.is_in_effect(check)
     }
 
+    /// Returns whether a job that has drained this host is still waiting or running.
+    pub(super) fn has_draining_job(&self) -> bool {
+        self.drains()
+            .keys()
+            .any(|check| self.drains.is_drained_by_unfinished_job(check, &self.unfinished_jobs()))
+    }
+
     pub(super) fn belongs_to_rollout(&self, id: JobId) -> bool {
         self.running.iter().any(|job| job.record.id == id && job.record.is_rollout)
     }

@@ -47,7 +47,8 @@ impl DrainNotices {
         if self.events.is_empty() { Moment::NEVER } else { self.due }
     }
 
-    /// Requests the notices that are due. `is_drained` is true if a rollout has drained the local host.
+    /// Requests the notices that are due. `is_drained` is true while a job that has drained the local host has not
+    /// ended.
     pub(super) fn tick(
         &mut self,
         queues: &[Queue],
