@@ -348,8 +348,8 @@ impl Concerns {
         }
         for handler in agent.failed_handlers() {
             let message = format!("The last run of the handler for {handler} has failed");
-            let advice = "Correct the error that the agent has logged, and run 'sudo serf reload'. To bring a pool up \
-                          to date, restart the agent instead. If the script has done its work, end it with: exit 0";
+            let advice = "Correct the error that the agent has logged, and run 'sudo serf reload'. Failed runs are \
+                          not repeated, so also check the files that the script keeps. If the script has done its work, end it with: exit 0";
             self.add(ConcernKind::BrokenHandler, message, advice);
         }
         for handler in agent.overdue_handlers() {
