@@ -290,7 +290,7 @@ impl<T> Mailbox<T> {
         self.sender.try_send(message).map_err(TrySendError::into_inner)
     }
 
-    /// Sends a message that is more important than those that have filled the channel. Such messages may fill it to
+    /// Sends an important message even if ordinary messages have filled the channel. Important messages may fill it to
     /// twice its limits. Returns whether the message was sent.
     pub(crate) fn send_into_reserve(&self, message: T) -> bool {
         let sent = self.sender.try_send_within(2, message).is_ok();

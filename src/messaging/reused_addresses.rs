@@ -4,7 +4,7 @@
 //! **A join at the address of an active member waits for that member's departure, for at most [`MAX_WAIT`]. If the
 //! departure comes after the join has been delivered, the join is repeated.**
 //!
-//! The second rule is needed because an agent can learn of the new member first, for example in its first sync. A
+//! The second rule is needed because the new member can become known first, for example in an agent's first sync. A
 //! repeated join makes a script that only appends write a second line. So it is kept rare: it never follows the leave or
 //! the reap of a member that has failed before, and the agent's own join is never repeated.
 

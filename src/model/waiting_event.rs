@@ -74,8 +74,8 @@ pub enum EventProgress {
     Queued(WaitingEvent),
     /// The event has left a queue, because the handler has started or the event was dropped.
     Dequeued(WaitingEvent),
-    /// These departures have left the queues of all handlers.
+    /// Departures that have left the queues of all handlers.
     Settled(MemberEvents),
-    /// These are the handlers of user events from now on.
+    /// The handlers of user events, after a start or a reload.
     Configured(Vec<HandlerIdentity>),
 }

@@ -1,5 +1,5 @@
-//! Departures for which an event handler has not started yet. A restarted agent delivers them again, because nothing
-//! else would tell its handlers that these members are gone. Joins need no record, because they are all repeated.
+//! Departures for which an event handler has not started yet. A restarted agent delivers them again, because no other
+//! event would remove these members from a pool. Joins need no record, because they are all repeated.
 //!
 //! ```text
 //! # unhandled: member-failed ZGItMQ== 3 10.0.0.8:7946     kind, name, incarnation and address

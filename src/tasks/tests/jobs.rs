@@ -147,7 +147,7 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
 }
 
 /// Each row has the drain time, the seconds for which the job has waited in its queue, and the time of the last notice.
-/// It expects the start of the script, and the member that the job names then. All other times are in milliseconds.
+/// The last column has the script's start, and the member that the job names then. Other times are in milliseconds.
 #[test]
 fn notices_restart_the_drain_time_up_to_a_limit() {
     for (drain, queued, last_notice, expected) in [

@@ -337,7 +337,7 @@ fn drained_member_gets_notices_until_all_handlers_have_finished() {
         ("join=add 0.5; update=pool 0.5", "0 join, 0 drain", "0.4 a, 0.8 a"),
         ("update=pool 0.5", "0 drain:a, 0 drain:b, 0 drain:b", "0.4 a, 0.4 b, 0.8 b, 1.2 b"),
         ("update,query:q=all 0.7; update=pool 0.1", "0 run:q, 0 drain", "0.4 a, 0.8 a, 1.2 a"),
-        // An agent that restarts during the drain learns of it by a join.
+        // After a restart during the drain, the drained member arrives as a join.
         ("join=pool 0.5", "0 drained-join", "0.4 a"),
     ] {
         assert_eq!(Story::play(handlers, steps).notices.join(", "), expected, "{handlers}: {steps}");
