@@ -9,7 +9,7 @@ use super::effects::Effects;
 use super::removed_members::{RecentIntent, Removal, RemovalCause};
 use super::row::State;
 use super::table::{LeavePurpose, LocalStatus, Members};
-use crate::model::{LamportTime, MemberEventKind, Moment, NodeName};
+use crate::model::{LamportTime, MemberEvent, MemberEventKind, Moment, NodeName};
 use crate::telemetry::counters;
 use crate::wire::message::{Dead, JoinIntent, LeaveIntent, Message};
 use std::net::SocketAddr;
@@ -105,18 +105,22 @@ impl Members {
         if row.status_ltime >= msg.ltime {
             return false;
         }
-        self.change_row_and_emit(&msg.node, effects, |row| {
+        let leave = self.change_row(&msg.node, |row| {
             row.status_ltime = msg.ltime;
             row.leaving = true;
             match row.state {
                 State::Failed => {
                     row.state = State::Left;
                     row.state_since = now;
-                    Some(MemberEventKind::Leave)
+                    Some(MemberEvent::new(MemberEventKind::Leave, row.to_member()))
                 }
                 State::Alive | State::Suspect(_) | State::Left => None,
             }
         });
+        if let Some(leave) = leave.flatten() {
+            // The event has no `address_sharer`, so that `serf force-leave` repeats no join (`reused_addresses`).
+            self.emit_event(leave, effects);
+        }
         true
     }
 

@@ -188,12 +188,9 @@ impl Members {
         effects: &mut Effects,
         f: impl FnOnce(&mut Row) -> Option<MemberEventKind>,
     ) -> Option<MemberEventKind> {
-        let mut was_active = false;
-        let mut event = self.change_row(name, |row| {
-            was_active = row.is_active();
-            f(row).map(|kind| MemberEvent::new(kind, row.to_member()))
-        })??;
-        if event.kind == MemberEventKind::Join || was_active && event.kind.is_departure() {
+        let mut event =
+            self.change_row(name, |row| f(row).map(|kind| MemberEvent::new(kind, row.to_member())))??;
+        if event.kind != MemberEventKind::Update {
             event.address_sharer = self.find_address_sharer(&event.member);
         }
         let kind = event.kind;

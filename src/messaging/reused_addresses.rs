@@ -5,8 +5,8 @@
 //! departure comes after the join has been delivered, the join is repeated.**
 //!
 //! The second rule is needed because the new member can become known first, for example in an agent's first sync. A
-//! repeated join makes a script that only appends write a second line. So it is kept rare: it never follows the leave or
-//! the reap of a member that has failed before, and the agent's own join is never repeated.
+//! repeated join makes a script that only appends write a second line. So it is kept rare: it follows neither
+//! `serf force-leave` for a failed member nor a reap, and the agent's own join is never repeated.
 
 use crate::membership::Members;
 use crate::model::{MemberEvent, MemberEventKind, Moment, NodeName};
@@ -97,9 +97,9 @@ impl WaitingJoins {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::tests::{TestMember, addr, name};
+    use crate::membership::tests::{TestMember, addr, name, peer_row};
     use crate::model::Incarnation;
-    use crate::wire::message::Dead;
+    use crate::wire::message::{Dead, PeerState};
 
     /// Applies steps to a table in which `old` is alive, and returns the events that each step delivers. All members
     /// except `other` and `predecessor` have the address of `old`.
@@ -124,6 +124,8 @@ mod tests {
                     members.mark_failed_or_left(&dead, now, effects);
                 }),
                 "prune" => me.prune(who, 9),
+                "force" => me.leave(who, 9),
+                "sync-left" => me.merge(vec![peer_row(who, 9, PeerState::Left)]),
                 _ => me.now += Duration::from_secs(who.parse().unwrap()),
             }
             let mut events = joins.take_due(me.now);
@@ -150,6 +152,9 @@ mod tests {
             ("join a, join b, fail old, fail a", "||failed old, join a|failed a, join b"),
             // An operator removes the old member later.
             ("fail old, join new, prune old", "failed old|join new|leave old"),
+            ("fail old, join new, force old", "failed old|join new|leave old"),
+            // This agent was cut off while the old member left, and a later sync corrects the failure.
+            ("join new, fail old, sync-left old", "|failed old, join new|leave old, join new"),
             // This agent has itself taken the address of a member that others still list as alive.
             ("join predecessor, fail predecessor", "|join predecessor, failed predecessor"),
         ] {

@@ -75,7 +75,7 @@ impl fmt::Display for MemberEventKind {
 pub struct MemberEvent {
     pub kind: MemberEventKind,
     pub member: Member,
-    /// For a join, or the departure of an active member: another member that is active at the same address.
+    /// For a join, a failure or a leave that is not forced: another member that is active at the same address.
     pub address_sharer: Option<NodeName>,
 }
 
