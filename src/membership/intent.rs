@@ -119,7 +119,7 @@ impl Members {
         });
         if let Some(leave) = leave.flatten() {
             // The event has no `address_sharer`, so that `serf force-leave` repeats no join (`reused_addresses`).
-            self.emit_event(leave, effects);
+            self.emit_event_unchanged(leave, effects);
         }
         true
     }

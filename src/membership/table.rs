@@ -22,8 +22,8 @@ use super::row::{ProbeRecord, Row};
 use super::row_store::Rows;
 use super::vivaldi::Vivaldi;
 use crate::model::{
-    Incarnation, LamportClock, LamportTime, Member, MemberEvent, MemberEventKind, Moment, NodeName, Tags,
-    TagsError, Versions,
+    Incarnation, LamportClock, LamportTime, MemberEvent, MemberEventKind, Moment, NodeName, Tags, TagsError,
+    Versions,
 };
 use crate::telemetry::{RateLimit, counters};
 use index::{Index, IndexedRow};
@@ -188,11 +188,8 @@ impl Members {
         effects: &mut Effects,
         f: impl FnOnce(&mut Row) -> Option<MemberEventKind>,
     ) -> Option<MemberEventKind> {
-        let mut event =
+        let event =
             self.change_row(name, |row| f(row).map(|kind| MemberEvent::new(kind, row.to_member())))??;
-        if event.kind != MemberEventKind::Update {
-            event.address_sharer = self.find_address_sharer(&event.member);
-        }
         let kind = event.kind;
         self.emit_event(event, effects);
         Some(kind)
@@ -200,8 +197,7 @@ impl Members {
 
     /// Adds an active member to the table, and emits its join event. Replaces any secondhand row for the member.
     pub(super) fn insert(&mut self, row: Row, effects: &mut Effects) {
-        let mut event = MemberEvent::new(MemberEventKind::Join, row.to_member());
-        event.address_sharer = self.find_address_sharer(&event.member);
+        let event = MemberEvent::new(MemberEventKind::Join, row.to_member());
         self.remove_silently(&row.name);
         self.has_joined |= row.name != self.me;
         self.insert_silently(row);
@@ -245,15 +241,19 @@ impl Members {
         Some(row)
     }
 
-    /// Returns another member that is active at the address of `member`.
-    fn find_address_sharer(&self, member: &Member) -> Option<NodeName> {
-        let sharer = self.rows_at(member.addr).find(|row| row.is_active() && row.name != member.name);
-        sharer.map(|row| row.name.clone())
+    /// Emits an event about the latest change of the table, and fills in its [`MemberEvent::address_sharer`].
+    pub(super) fn emit_event(&mut self, mut event: MemberEvent, effects: &mut Effects) {
+        if !matches!(event.kind, MemberEventKind::Update | MemberEventKind::Reap) {
+            let is_sharer = |row: &&Row| row.is_active() && row.name != event.member.name;
+            event.address_sharer =
+                self.rows_at(event.member.addr).find(is_sharer).map(|row| row.name.clone());
+        }
+        self.emit_event_unchanged(event, effects);
     }
 
-    /// Emits an event about the latest change of the table. If the event implies that a member left while this agent
-    /// was stopped, the leave event is emitted first.
-    pub(super) fn emit_event(&mut self, event: MemberEvent, effects: &mut Effects) {
+    /// Emits an event as it is. If it implies that a member left while this agent was stopped, the leave event is
+    /// emitted first.
+    pub(super) fn emit_event_unchanged(&mut self, event: MemberEvent, effects: &mut Effects) {
         for leave in self.restoration.unreported.settle(&event) {
             Members::queue_event(leave, effects);
         }

@@ -3,7 +3,8 @@
 //! The judge has no excuse. The schedules avoid what `serf help handler differences` lists:
 //!
 //! * Each script takes less than 30 s.
-//! * No member is forced to leave after another one has taken its address.
+//! * No failed member is forced to leave after another one has taken its address. A server that leaves before its move to
+//!   a new address is accepted would send the same message, so it is killed instead.
 //! * A balancer that has stopped starts again when its last script has ended.
 //! * Balancers restart briefly, outside partitions, and after the new servers have joined
 //!   (`serf help missed departures`).
@@ -114,14 +115,22 @@ impl Site {
         self.servers.push(pid);
     }
 
+    /// Returns whether the seed still lists a server at its previous address, which another server has taken.
+    fn is_move_pending(&self, pid: Pid) -> bool {
+        let Process { name, addr, .. } = &self.world.processes[pid];
+        let is_taken = |addr| self.servers.iter().any(|other| self.world.processes[*other].addr == addr);
+        let listed = self.world.node(SEED).members().row(name);
+        listed.is_some_and(|row| row.addr != *addr && is_taken(row.addr))
+    }
+
     /// Stops up to `count` servers at once, and returns them when they have exited.
     fn stop_servers(&mut self, count: usize, how: Stop) -> Vec<Pid> {
         self.rng.shuffle(&mut self.servers);
         let stopped = self.servers.split_off(self.servers.len().saturating_sub(count));
         for pid in &stopped {
             match how {
-                Stop::Leave => drop(self.world.with_node(*pid, Node::leave)),
-                Stop::Kill => self.world.crash(*pid),
+                Stop::Leave if !self.is_move_pending(*pid) => drop(self.world.with_node(*pid, Node::leave)),
+                Stop::Leave | Stop::Kill => self.world.crash(*pid),
             }
         }
         while !self.world.no_member_is_leaving() {

@@ -188,6 +188,20 @@ fn restored(attachment: ClusterAttachment, stopped_at: impl FnOnce(Duration) -> 
     me
 }
 
+/// The agent has stopped while it listed both members at one address, and the join of `new` was waiting.
+#[test]
+fn missed_departure_names_the_member_that_stays_at_its_address() {
+    let mut me = TestMember::alone();
+    let active = ActiveMember { member: last_known("old"), ltime: LamportTime(5) };
+    for who in ["old", "new"] {
+        me.members.restoration.unreported.insert(name(who), active.clone());
+    }
+    me.alive_at("new", 1, addr("old"));
+    me.members.merge_departure(departure("old", 5, Fate::Failed), S(1), me.now, &mut me.effects);
+    let event = me.effects.events.last().unwrap();
+    assert_eq!((&event.member.name, &event.address_sharer), (&name("old"), &Some(name("new"))));
+}
+
 #[test]
 fn ages_continue_across_a_restart_whatever_the_wall_clock_shows() {
     let ages = |mut me: TestMember| {
