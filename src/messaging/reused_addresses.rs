@@ -5,8 +5,9 @@
 //! departure comes after the join has been delivered, the join is repeated.**
 //!
 //! The second rule is needed because the new member can become known first, for example in an agent's first sync. A
-//! repeated join makes a script that only appends write a second line. So it is kept rare: it follows neither
-//! `serf force-leave` for a failed member nor a reap, and the agent's own join is never repeated.
+//! repeated join makes a script that only appends write a second line. So it is kept rare: it follows neither the
+//! broadcast of `serf force-leave` for a failed member nor a reap, and the agent's own join is never repeated. It does
+//! follow a leave that a sync brings, because a sync does not show whether that leave was forced.
 
 use crate::membership::Members;
 use crate::model::{MemberEvent, MemberEventKind, Moment, NodeName};

@@ -75,7 +75,8 @@ impl fmt::Display for MemberEventKind {
 pub struct MemberEvent {
     pub kind: MemberEventKind,
     pub member: Member,
-    /// For a join, a failure or a leave that is not forced: another member that is active at the same address.
+    /// For a join, a failure or a leave: another member that is active at the same address. It is not set if a leave
+    /// intent has changed a failed member to left.
     pub address_sharer: Option<NodeName>,
 }
 
