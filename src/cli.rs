@@ -9,6 +9,7 @@
 //! | `help`, `man` | `help WORDS` prints a command's help, or a topic or section of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `pager` | shows long pages of `help` in the user's pager |
+//! | `repeated_flags` | refuses a flag whose first value would be dropped, or warns about it |
 //! | `connection` | connects client commands to an agent |
 //! | `check_config`, `service_check` | check a configuration for users, and before a start or a restart of the service |
 //! | `survey` | asks all members, for `jobs` and `version -all` |
@@ -60,6 +61,7 @@ mod query;
 mod reachability;
 mod ready;
 mod reload;
+mod repeated_flags;
 mod rtt;
 mod run;
 mod run_command;
@@ -292,6 +294,7 @@ fn parse_and_run_command(
         console.format = output_format(command.spec, &flags)?;
     }
     warn_about_ignored_arguments(command.spec, &flags, console);
+    repeated_flags::check(command.spec, &flags, console)?;
     match command.action {
         Action::Agent(run) | Action::Client(run) => run(&flags, console),
         Action::Describe(run) => run(program, &flags, console),

@@ -111,13 +111,6 @@ const CHANGES: [(&Flag<Text>, KeyAction, &str, &str); 3] = [
 ];
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
-    // Reject a flag that is repeated with different keys. Only the last value would be used, so `-remove A -remove B`
-    // would report success while key A stays valid.
-    if CHANGES.iter().any(|change| flags.has_conflicting_values(change.0)) {
-        return Err(Failure::Message(
-            "Only one key can be changed at a time. Run the command for each key.".into(),
-        ));
-    }
     let key = |flag| flags.text_value(flag).filter(|key| !key.is_empty()).map(Text::to_string);
     let changes = CHANGES.iter().filter_map(|change| Some((change, key(change.0)?)));
     let changes: Vec<_> = changes.collect();

@@ -420,3 +420,34 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn flag_whose_first_value_would_be_dropped_is_refused_unless_hashicorps_program_has_it() {
+    const REFUSAL: &str = "has two different values. Give only one of them.";
+    const WARNING: &str = "and only the last value counts";
+    const NEITHER: &str = "Error connecting";
+    for (line, expected) in [
+        ("run -check=a -check=b deploy", REFUSAL),
+        ("run -batch=1 -batch=5 deploy", REFUSAL),
+        ("run -check=a -check=a -node=a -node=b deploy", NEITHER),
+        ("run -tag=a=1 -tag=a=2 deploy", "-tag has the same key twice. For either value"),
+        ("jobs -tag=a=1 -tag=a=2", "-tag has the same key twice. For either value"),
+        ("status -watch -run=a -run=b", REFUSAL),
+        ("members -output=a -output=b", REFUSAL),
+        ("keys -remove=A -remove=B", REFUSAL),
+        ("members -status=alive -status=failed", WARNING),
+        ("members -tag=a=1 -tag=a=2", WARNING),
+        ("members -tag=a=1 -tag=b=2", NEITHER),
+        ("query -timeout=1s -timeout=2s load", WARNING),
+        ("tags -set=a=1 -set=a=2", WARNING),
+        ("tags -delete=a -delete=b", NEITHER),
+        ("leader -rpc-auth=secret1 -rpc-auth=secret2", WARNING),
+    ] {
+        let mut arguments: Vec<&str> = line.split(' ').collect();
+        arguments.insert(1, UNREACHABLE_AGENT);
+        let err = serf(&arguments).err;
+        assert!(err.lines().next().is_some_and(|first| first.contains(expected)), "{line}: {err}");
+        assert_eq!(err.contains(NEITHER), [WARNING, NEITHER].contains(&expected), "{line}: {err}");
+        assert!(!err.contains("secret"), "{err}");
+    }
+}

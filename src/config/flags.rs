@@ -8,9 +8,10 @@ use super::error_text::redact_keys;
 use super::nearest::suggest_flag;
 use super::options::{CommandSpec, DefaultValue, Flag, Operands, OptionSpec, SettingKind, Syntax};
 use crate::model::{
-    Problem, Text, decode_utf8_lossy, describe_lookalike, parse_duration, parse_number, problem,
+    Problem, Text, decode_utf8_lossy, describe_lookalike, parse_duration, parse_number, problem, split_pair,
 };
 use crate::wire::key_text::KeyText;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
@@ -59,12 +60,17 @@ impl Flags {
         self.all_values(&[flag.spec.name()])
     }
 
-    /// Returns whether a flag was repeated with different values, as in `-remove A -remove B`. An earlier empty value,
-    /// as in `-remove= -remove B`, is ignored.
-    pub(crate) fn has_conflicting_values(&self, flag: &Flag<Text>) -> bool {
-        self.all_values(&[flag.spec.name()])
-            .iter()
-            .any(|it| !it.is_empty() && Some(it) != self.text_value(flag))
+    /// Returns whether a later value of a flag replaces a different one, as in `-remove A -remove B` or `-tag a=1 -tag
+    /// a=2`. An earlier empty value, as in `-remove= -remove B`, is ignored.
+    pub(crate) fn has_overridden_value(&self, flag: &OptionSpec) -> bool {
+        let values = self.all_values(&[flag.name()]);
+        if !flag.repeatable {
+            return values.iter().any(|value| !value.is_empty() && Some(value) != values.last());
+        }
+        let mut latest = BTreeMap::new();
+        let mut pairs = values.iter().filter_map(|value| split_pair(value.as_bytes()));
+        flag.takes_pairs()
+            && pairs.any(|(key, value)| latest.insert(key, value).is_some_and(|old| old != value))
     }
 
     /// Returns the value of a boolean flag, or its default.

@@ -196,6 +196,11 @@ impl OptionSpec {
         }
     }
 
+    /// Returns whether the values have the form `key=value`. A filter does too, although its kind is `Text`.
+    pub(crate) fn takes_pairs(&self) -> bool {
+        self.kind.syntax() == Syntax::Pair || self.placeholder.starts_with("key=")
+    }
+
     /// Parses a duration. Negative durations are normally an error. For compatibility with HashiCorp's Serf, a setting
     /// with a minimum accepts them: this function returns 1 ns, and the caller raises that to the minimum.
     pub(crate) fn parse_duration(&self, text: &str) -> Result<Duration, Problem> {

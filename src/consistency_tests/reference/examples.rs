@@ -47,7 +47,7 @@ fn run_without_agent(command: &[String]) -> CommandOutput {
     // Set the timeout of `serf ready` to zero, so that it does not wait for an agent that never starts.
     let rest = rest.map(|word| if name == "ready" && word.starts_with("-wait=") { "-wait=0s" } else { word });
     // Add a dummy flag to `serf agent`. If `-check-config` were the only flag, it would read the real `/etc/serf`.
-    let rest = (name == "agent").then_some("-node=n").into_iter().chain(rest);
+    let rest = (name == "agent").then_some("-tag=dummy=1").into_iter().chain(rest);
     let takes_flag = !["keygen", "help", "version", "completion"].contains(&name.as_str());
     serf(&[name.as_str()].into_iter().chain(takes_flag.then_some(flag)).chain(rest).collect::<Vec<_>>())
 }
