@@ -58,7 +58,7 @@ pub(crate) use join_token::hide_token;
 pub(crate) use join_token::{TOKEN_PREFIX, contains_token};
 pub use label::Label;
 pub(crate) use lock::Lock;
-pub use member::{Member, Status, Versions};
+pub use member::{LeaveKind, Member, Status, Versions};
 pub use moment::Moment;
 pub use name::{MAX_STRICT_NAME_LEN, NodeName};
 pub use network::{HardwareAddress, Network};

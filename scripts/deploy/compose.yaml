@@ -12,13 +12,13 @@ name: serf
 x-agent: &agent
   image: serf:busybox
   pull_policy: never
-  # The name of each member is the host name of its container.
+  # The name of each member is the host name of its container. With -rejoin, the other members would miss a container
+  # that you have removed.
   command:
     - -retry-join=serf-1
     - -retry-join=serf-2
     - -retry-join=serf-3
     - -snapshot=/var/lib/serf/snapshot
-    - -rejoin
     - -tags-file=/var/lib/serf/tags.json
     - -http-addr=0.0.0.0
     - -event-handler=query:uptime=uptime

@@ -12,7 +12,8 @@ kind: ConfigMap
 metadata:
   name: serf
 data:
-  # The seed `serf` is the service below.
+  # The seed `serf` is the service below. With rejoin_after_leave, the other members would miss a node that the cluster
+  # has removed.
   agent.json: |
     {
       "retry_join": ["serf"],
@@ -20,7 +21,6 @@ data:
       "rpc_users": [],
       "snapshot_path": "/var/lib/serf/snapshot",
       "tags_file": "/var/lib/serf/tags.json",
-      "rejoin_after_leave": true,
       "leave_on_terminate": true,
       "event_handlers": ["query:uptime=uptime"]
     }

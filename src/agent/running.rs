@@ -39,6 +39,13 @@ impl RunningMember {
         self.shared.change_members(|members, now, effects| members.announce_shutdown(now, rng, effects));
     }
 
+    /// Announces that this member will rejoin after the leave that follows.
+    #[cfg(feature = "programs")]
+    pub(crate) fn announce_return(&mut self) {
+        let rng = &mut self.rng;
+        self.shared.change_members(|members, now, effects| members.announce_return(now, rng, effects));
+    }
+
     /// Stops all threads but `serf-snapshot`, and frees the ports. The network threads stop before `serf-events`, so that
     /// no received message is lost.
     pub(crate) fn stop_protocols(&mut self) {

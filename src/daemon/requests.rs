@@ -74,6 +74,16 @@ impl AgentExecutor {
         selection.select(members.into_iter().map(|(member, _)| member))
     }
 
+    fn plan_run(&self, RunRequest { params, selection }: RunRequest) -> Result<RunParams, Problem> {
+        // Filters would select only this host, and its success would pass for that of the whole cluster.
+        if !selection.has_names() && self.handle.first_join().is_pending() {
+            let why = "this agent has not joined its cluster yet; to run the script on this host alone, select it \
+                       with -node";
+            return Err(why.into());
+        }
+        Ok(RunParams { targets: self.select_members(selection)?, ..params })
+    }
+
     fn plan_survey(&self, jobs: JobsRequest) -> Result<SurveyParams, Problem> {
         let selected = self.select_members(jobs.selection)?;
         if selected.is_empty() {
@@ -172,16 +182,10 @@ impl RequestExecutor for AgentExecutor {
             AgentRequest::Respond(query, payload) => {
                 reply_if_refused(self.handle.respond_to_query(query, payload, self.requester_for(call_id)))
             }
-            AgentRequest::Run(request) => {
-                let RunRequest { params, selection } = *request;
-                match self.select_members(selection) {
-                    Ok(targets) => {
-                        let params = RunParams { targets, ..params };
-                        self.submit_to_member(EventRequest::StartRun(Box::new(params)), call_id)
-                    }
-                    Err(why) => Some(RpcReply::from_error(why)),
-                }
-            }
+            AgentRequest::Run(request) => match self.plan_run(*request) {
+                Ok(params) => self.submit_to_member(EventRequest::StartRun(Box::new(params)), call_id),
+                Err(why) => Some(RpcReply::from_error(why)),
+            },
             AgentRequest::Jobs(jobs) => match self.plan_survey(*jobs) {
                 Ok(params) => self.submit_to_member(EventRequest::StartSurvey(Box::new(params)), call_id),
                 Err(why) => Some(RpcReply::from_error(why)),

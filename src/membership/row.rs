@@ -227,6 +227,11 @@ impl Row {
         self.is_active() && !self.probes.has_responded() && !self.probes.has_pinged
     }
 
+    /// Returns whether the member should be running, because it has not left for good.
+    pub fn is_expected(&self) -> bool {
+        self.versions.leave_kind().is_member_expected(self.status())
+    }
+
     /// Returns whether the member is alive and not suspected.
     pub fn is_alive(&self) -> bool {
         matches!(self.state, State::Alive)

@@ -30,4 +30,4 @@ pub(crate) use exchange::RpcReply;
 pub use exchange::{AgentRequest, JobsRequest, Request};
 pub(crate) use member_list::{ListBudget, MemberList};
 pub(crate) use run_request::RunRequest;
-pub(crate) use selection::Selection;
+pub use selection::Selection;

@@ -217,6 +217,7 @@ const FLAGS: &[OptionSpec] = &[
         Switch,
         "--rejoin",
         "With -snapshot, rejoin the cluster when the agent starts, even if it left before it stopped. \
+         The other members then expect its return after a shutdown. \
          Without this flag, it rejoins by itself only after it stopped without leaving, for example after a \
          crash. This flag needs -snapshot, because that file contains the addresses of the other members.",
     )
