@@ -21,6 +21,14 @@ groups:
           summary: "{{ $value }} members have failed."
           description: "`serf members -status=failed` lists them. Run `serf force-leave` if one will not return."
 
+      - alert: SerfMemberShutDown
+        # The metric counts only members that have been shut down for ten minutes, so a reboot causes no alert.
+        expr: max(serf_concerns{kind="stopped-member"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A member has been shut down for more than ten minutes."
+          description: "`serf status` names it. Run `serf force-leave -prune` if it will not return."
+
       - alert: SerfClusterDivided
         expr: max(serf_members_alive) - min(serf_members_alive) > 0.1 * max(serf_members_alive)
         for: 5m
@@ -126,7 +134,7 @@ groups:
         # All concerns of `serf status`, except for a maintenance and for the kinds that have a rule above.
         expr: >
           count by (kind)
-          (serf_concerns{kind!~"maintenance|failed-member|warning-check|critical-check|leader|drain"} > 0)
+          (serf_concerns{kind!~"maintenance|failed-member|stopped-member|warning-check|critical-check|leader|drain"} > 0)
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -110,3 +110,12 @@ tests:
             exp_annotations:
               summary: "A rollout has left 'web' on b out of service."
               description: "`serf jobs` shows whether it still runs. After a failure, repair the host first."
+
+  - name: a host that stays shut down gives one alert at once, because the metric has already waited
+    interval: 1m
+    input_series:
+      - { series: 'serf_concerns{instance="a",kind="stopped-member"}', values: 0 1x10 }
+      - { series: 'serf_concerns{instance="b",kind="stopped-member"}', values: 0 1x10 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 1m, exp_samples: [{ value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [{ value: 1 }] }

@@ -31,8 +31,8 @@ pub(super) const DEFAULT_FOR: Duration = Duration::from_secs(30);
 pub(super) const EXPECT: Flag<i64> = option(
     SettingKind::Number,
     "--expect",
-    "Report a concern if fewer than this many members are alive. Without this flag, a member that has left is no \
-     concern.",
+    "Report a concern if fewer than this many members are alive. Without this flag, a member that has left for \
+     good or was removed is no concern.",
 )
 .into_flag();
 
@@ -67,7 +67,7 @@ pub(super) const RUN: Flag<Text> = option(
 const TAG: Flag<Vec<Text>> = option(
     SettingKind::Text,
     "--tag",
-    "Count only members with this tag for failures and for -expect, for example to leave out laptops. The text after \
+    "Count only members with this tag for failures, shutdowns and -expect, for example to leave out laptops. The text after \
      '=' is a regular expression, which has to match the whole value. With several tags, all expressions must match.",
 )
 .with_placeholder("key=regexp")
@@ -78,6 +78,7 @@ pub(super) const WATCH: Flag<bool> = option(
     SettingKind::Switch,
     "--watch",
     "Print the report, and then a new one whenever the concerns have changed, until you press Ctrl-C. An agent that \
-     does not respond is a concern too. With -format=json, each report is one line.",
+     does not respond is a concern too. A member that is shut down is one only after ten minutes. With \
+     -format=json, each report is one line.",
 )
 .into_flag();

@@ -241,11 +241,10 @@ impl Overview {
             self.left.iter().map(Text::to_string).collect(),
             MAX_LISTED_LEFT,
         ));
-        let checks = self.checks.iter().map(|(name, CheckCount { passing, members })| {
-            format!(
-                "{name} passes on {passing} of {members} {}",
-                if *members == 1 { "member" } else { "members" }
-            )
+        let checks = self.checks.iter().map(|(name, CheckCount { passing, members })| match members {
+            0 => format!("{name} has no running member"),
+            1 => format!("{name} passes on {passing} of 1 member"),
+            _ => format!("{name} passes on {passing} of {members} members"),
         });
         lines.extend(list_items("Checks:   ", checks.collect(), MAX_LISTED));
         let elections = self.elections.iter().map(|(name, leader)| match leader {
@@ -296,7 +295,8 @@ mod tests {
         assert!(lines.len() < 24, "{lines:#?}");
         assert_eq!(
             lines[4],
-            "  1429 members have failed: m0, m7, m14, and 1426 more. See: serf members -status=failed"
+            "  1429 members have failed: m0, m7, m14, and 1426 more, and no member provides check-0, check-1, \
+             check-10, and 47 more. See: serf members -status=failed"
         );
         assert_eq!(lines.last().unwrap(), "  And 41 more. See: serf status -format=json");
     }

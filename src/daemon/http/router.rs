@@ -12,7 +12,7 @@ use crate::membership::{Contact, LocalStatus};
 use crate::model::compact::CollectMap;
 use crate::model::compressed::compressed_text;
 use crate::model::{Problem, Text};
-use crate::rpc::attention::{ClusterSummary, TableCopy, find_concerns};
+use crate::rpc::attention::{ClusterSummary, Expectation, REBOOT_TIME, TableCopy, find_concerns};
 use crate::rpc::codec::decode;
 use crate::rpc::record::{AgentInfo, MembersFilteredCall, Stats};
 use crate::rpc::server::filter::MemberFilter;
@@ -154,7 +154,10 @@ impl Router {
         let agent = self.agent_info(&Access::Restricted);
         // Work on a copy of the member list, so that the membership table is not locked during the analysis.
         let members = self.handle.matching_members(|_| true);
-        let cluster = ClusterSummary::new(&TableCopy { members: &members, now: self.handle.now() }, &agent);
+        // An alert rule cannot wait for each member by itself. During a rolling reboot, some member is always shut down.
+        let expectation = Expectation { allowed_shutdown: REBOOT_TIME, ..Expectation::default() };
+        let table = TableCopy { members: &members, now: self.handle.now() };
+        let cluster = ClusterSummary::with_expectation(&table, &agent, &expectation);
         let concerns = find_concerns(&cluster, &agent);
         gauges::update_prometheus_gauges(&self.handle, &agent, &concerns);
         Response::with_body("text/plain; version=0.0.4", report::format_prometheus())

@@ -1,13 +1,13 @@
 //! Abstraction over the member lists that are searched for problems: an RPC reply, or a copy of the agent's membership
 //! table.
 
-use crate::model::{Member, Moment, Status};
+use crate::model::{LeaveKind, Member, Moment, Status};
 use crate::rpc::record::MemberInfo;
 
 pub(crate) trait MemberSource {
     fn for_each_member(&self, visit: &mut dyn FnMut(&MemberInfo));
 
-    /// Calls `visit` with the name and value of every tag of every member that has not left.
+    /// Calls `visit` with the name and value of every tag of every member that has not left, or is only shut down.
     fn for_each_present_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8]));
 }
 
@@ -17,7 +17,9 @@ impl MemberSource for &[MemberInfo] {
     }
 
     fn for_each_present_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
-        for member in self.iter().filter(|member| member.status != Status::Left.as_str()) {
+        for member in
+            self.iter().filter(|member| member.status != Status::Left.as_str() || member.is_shut_down())
+        {
             member.tags.iter().for_each(|(name, value)| visit(name.as_bytes(), value.as_bytes()));
         }
     }
@@ -39,7 +41,9 @@ impl MemberSource for TableCopy<'_> {
     }
 
     fn for_each_present_tag(&self, visit: &mut dyn FnMut(&[u8], &[u8])) {
-        for (member, _) in self.members.iter().filter(|(member, _)| member.status != Status::Left) {
+        let is_present =
+            |it: &Member| it.status != Status::Left || it.versions.leave_kind() == LeaveKind::Temporary;
+        for (member, _) in self.members.iter().filter(|(member, _)| is_present(member)) {
             member.meta.for_each_tag(visit);
         }
     }

@@ -8,12 +8,19 @@ fn concerns(members: &[MemberInfo], entries: &str) -> Vec<Concern> {
 }
 
 /// Creates one member per word of `values`. A word has the form `value` or `value:status`, where `value` is the value
-/// of the tag `x`. The default status is `alive`.
+/// of the tag `x`. The default status is `alive`, and `off` stands for a member that is shut down.
 fn members(values: &str) -> Vec<MemberInfo> {
     let member = |(index, word): (usize, &str)| {
         let (value, status) = word.split_once(':').unwrap_or((word, "alive"));
         let tags = [("x".into(), value.into())].into();
-        MemberInfo { name: format!("m{index}").into(), status: status.into(), tags, ..MemberInfo::default() }
+        let (status, protocol_min) = if status == "off" { ("left", 2) } else { (status, 1) };
+        MemberInfo {
+            name: format!("m{index}").into(),
+            status: status.into(),
+            protocol_min,
+            tags,
+            ..MemberInfo::default()
+        }
     };
     values.split(' ').enumerate().map(member).collect()
 }
@@ -43,6 +50,38 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
         ("failed", "x has no leader, x cannot be led on m0"),
     ] {
         assert_eq!(messages(values, ""), expected, "{values}");
+    }
+}
+
+#[test]
+fn absent_member_is_named_with_the_service_that_is_lost() {
+    for (values, expected) in [
+        ("passing passing:off", "m1 is shut down"),
+        ("passing passing:left", ""),
+        ("passing:off", "m0 is shut down, and no member provides x"),
+        ("passing:failed", "m0 has failed, and no member provides x"),
+        ("critical passing:failed", "m1 has failed, and no member provides x, x is critical on m0"),
+        ("web:off", "m0 is shut down"),
+        (
+            "passing:off passing:off passing:off passing:off",
+            "4 members are shut down: m0, m1, m2, and 1 more, and no member provides x",
+        ),
+    ] {
+        assert_eq!(messages(values, ""), expected, "{values}");
+    }
+}
+
+#[test]
+fn alerts_allow_a_member_ten_minutes_for_a_reboot() {
+    let agent = AgentInfo::default();
+    let selector = TagSelector::compile(&[("x".into(), "web".into())].into()).unwrap();
+    let expectation = Expectation { selector, allowed_shutdown: REBOOT_TIME, ..Expectation::default() };
+    for (age, expected) in [(599, &[][..]), (600, &["m0 was shut down 10 minutes ago"])] {
+        let mut members = members("web:off laptop:off");
+        members.iter_mut().for_each(|member| member.status_age = Some(age));
+        let cluster = ClusterSummary::with_expectation(&members.as_slice(), &agent, &expectation);
+        let messages: Vec<_> = find_concerns(&cluster, &agent).into_iter().map(|it| it.message).collect();
+        assert_eq!(messages, expected);
     }
 }
 
@@ -185,7 +224,7 @@ fn only_selected_members_count_as_failed_or_expected() {
         let members = members(values);
         let agent = AgentInfo::default();
         let selector = TagSelector::compile(&[("x".into(), "web|db".into())].into()).unwrap();
-        let expectation = Expectation { selector, min_running: 2 };
+        let expectation = Expectation { selector, min_running: 2, ..Expectation::default() };
         let cluster = ClusterSummary::with_expectation(&members.as_slice(), &agent, &expectation);
         let found: Vec<_> = find_concerns(&cluster, &agent).into_iter().map(|it| it.message).collect();
         assert_eq!(found.join(", "), expected, "{values}");
@@ -217,6 +256,27 @@ fn election_without_a_spare_voter_or_candidate_is_a_concern() {
         ("isolated", "1/3", "x has no leader, x reaches no majority on m0"),
     ] {
         assert_eq!(messages(values, &format!("leader.x=any leader_voters.x={voters}")), expected, "{values}");
+    }
+}
+
+#[test]
+fn alerts_ignore_the_missing_spare_voter_only_during_a_reboot() {
+    use ConcernKind::{FailedMember, Leader, NoSpareVoter, StoppedMember};
+    let expectation = Expectation { allowed_shutdown: REBOOT_TIME, ..Expectation::default() };
+    for (values, entries, age, expected) in [
+        ("active standby -:off", "leader_voters.x=2/3", 599, &[][..]),
+        ("active -:off", "leader_pair_hosts.x=1", 599, &[]),
+        ("active standby -:off", "leader_voters.x=2/3", 600, &[StoppedMember, NoSpareVoter]),
+        ("active standby -:off", "leader_voters.x=2/2", 599, &[NoSpareVoter]),
+        ("active standby -:failed -:off", "leader_voters.x=2/3", 599, &[FailedMember, NoSpareVoter]),
+        ("standby -:off -:off", "leader_voters.x=1/3", 599, &[Leader]),
+    ] {
+        let agent = AgentInfo::from_entries(&format!("leader.x=any {entries}"));
+        let mut members = members(values);
+        members.iter_mut().for_each(|member| member.status_age = Some(age));
+        let cluster = ClusterSummary::with_expectation(&members.as_slice(), &agent, &expectation);
+        let kinds: Vec<_> = find_concerns(&cluster, &agent).into_iter().map(|it| it.kind).collect();
+        assert_eq!(kinds, expected, "{values}, {entries}");
     }
 }
 
