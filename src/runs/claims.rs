@@ -1,5 +1,5 @@
-//! Reservations of this member's handlers. A rollout reserves its handler on each target, so that two rollouts of the
-//! same handler cannot run at the same time.
+//! Reservations of this member's handlers. A rollout reserves its handler on each target, so that no other run of the
+//! same handler can start meanwhile.
 
 use crate::model::{JobId, Moment, Text};
 use std::collections::VecDeque;
@@ -95,8 +95,8 @@ impl Claims {
         self.0.back_mut()
     }
 
-    /// Records that `run` has reserved or started a handler that other rollouts had reserved. This can happen because a
-    /// run without batches ignores reservations, and because reservations expire.
+    /// Records that `run` has reserved or started a handler that other rollouts had reserved. This can happen because
+    /// reservations expire.
     ///
     /// The other rollouts must then stop, for two reasons. `run` may have taken hosts out of service, and the hosts
     /// would end up with a mix of the changes from both runs.
@@ -107,7 +107,7 @@ impl Claims {
     }
 }
 
-/// Returns the reason why a rollout cannot start or continue.
+/// Returns the reason why a run cannot start or continue.
 pub(super) fn describe_conflict(rival: &Text) -> String {
     format!("another run is in the way; it was started on '{rival:.128}'")
 }

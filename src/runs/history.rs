@@ -225,7 +225,7 @@ impl History {
             // incomplete.
             return;
         }
-        if params.batch_size().is_some() {
+        if params.batch.is_some() {
             // Write the list of targets immediately. It has to survive a crash, because the rollout may be resumed.
             self.schedule_write(Moment::ZERO);
         }

@@ -1,17 +1,25 @@
 //! Parameters, limits and progress reports of `serf run`.
 
-use crate::model::{Footprint, JobId, JobOutcome, NodeName, Problem, Text};
+use crate::model::{Footprint, JobId, JobOutcome, Moment, NodeName, Problem, Text};
 use std::time::Duration;
 
 /// Name of the internal query that carries the jobs of `serf run`.
 pub const RUN_QUERY: &str = "_serf_run";
-/// Maximum timeout of a batch.
+/// Maximum timeout of a batch, and maximum run time of a script if the run has the default timeout.
 pub const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 /// Grace period after a job's deadline, during which the job's output may still arrive over TCP.
-pub(crate) const OUTPUT_GRACE: Duration = Duration::from_secs(20);
+const OUTPUT_GRACE: Duration = Duration::from_secs(20);
+/// Maximum time to wait for a large output, which arrives over TCP after the script has ended. [`OUTPUT_GRACE`] is
+/// added to this time.
+const MAX_OUTPUT_DELAY: Duration = Duration::from_secs(60);
 /// Maximum time for which a rollout waits for a target's agent to restart. It applies only to targets with a snapshot.
 /// No batch starts during the wait.
 pub(super) const RESTART_TIME: Duration = Duration::from_secs(15);
+
+/// Returns the time until which the large output of a job may be sent, if the script ends now.
+pub(super) fn output_deadline(job_deadline: Moment, now: Moment) -> Moment {
+    job_deadline.clamp(now, now + MAX_OUTPUT_DELAY) + OUTPUT_GRACE
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchSize {
@@ -29,7 +37,8 @@ pub struct RunParams {
     pub payload: Vec<u8>,
     /// Targets, ordered by name.
     pub targets: Vec<NodeName>,
-    /// Size of the batches. `None` runs the script on all targets at once, even if some of them are down.
+    /// Size of the batches. `None` runs the script on all targets at once, even if some of them are down. A run
+    /// with `check`, `drain` or `reboot` always has a size.
     pub batch: Option<BatchSize>,
     /// Name of a health check that has to pass on each target after the script has run.
     pub check: Option<Text>,
@@ -37,8 +46,8 @@ pub struct RunParams {
     pub reboot: bool,
     /// Maximum time for each batch.
     pub timeout: Duration,
-    /// Whether `timeout` is the default. If so, a target may extend it when its health check must pass several times in
-    /// a row (setting `successes`).
+    /// Whether `timeout` is the default. If so, it limits only each wait and not the script. A target may also extend
+    /// it when its health check must pass several times in a row (setting `successes`).
     pub has_default_timeout: bool,
     /// Pause between two batches. The finished targets have to stay healthy during the pause.
     pub pause: Duration,
@@ -62,19 +71,6 @@ impl RunParams {
     /// Returns whether each target is drained (taken out of the check's service) before its script starts.
     pub(super) fn drains(&self) -> bool {
         !self.drain.is_zero()
-    }
-
-    /// Returns whether the run takes its targets out of service, so that another member has to take over their
-    /// elections first.
-    pub(super) fn needs_successors(&self) -> bool {
-        self.drains() || self.reboot
-    }
-
-    /// Returns the batch size, or `None` if the run is not a rollout (a run in batches). With `-drain` but no batch
-    /// size, the run is a rollout with a single batch. It needs a rollout's initial status queries, which verify that
-    /// all targets support draining.
-    pub(super) fn batch_size(&self) -> Option<BatchSize> {
-        self.batch.or(self.drains().then_some(BatchSize::Percent(100)))
     }
 }
 

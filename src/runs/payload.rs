@@ -90,8 +90,8 @@ pub struct JobRequest {
     pub user: Option<Text>,
     /// Whether the caller withdraws the job, so that its script must not start if it has not started yet.
     pub is_withdrawal: bool,
-    /// Whether the deadline comes from the default timeout. While waiting for a health check, the target may extend a
-    /// default deadline, but not one that the user has set.
+    /// Whether the deadline comes from the default timeout. Such a deadline does not limit the script, and the target
+    /// may extend it while waiting for a health check.
     pub has_default_timeout: bool,
     /// Whether the caller runs release 1.1.0, which expects [`JobState::Restarted`] after each restart of the target.
     pub is_legacy: bool,
@@ -202,7 +202,7 @@ pub enum OutputDelivery {
     Blocked,
 }
 
-fn read_duration(record: &Record, field: &str) -> Result<Duration, DecodeError> {
+pub(super) fn read_duration(record: &Record, field: &str) -> Result<Duration, DecodeError> {
     record.field(field).read_int().map(Duration::from_nanos)
 }
 
@@ -305,7 +305,7 @@ fn moment(moment: Moment) -> Value<'static> {
     number(Some(moment.as_nanos()))
 }
 
-fn duration(duration: Duration) -> Value<'static> {
+pub(super) fn duration(duration: Duration) -> Value<'static> {
     number(Some(Moment::from_start(duration).as_nanos()).filter(|nanos| *nanos > 0))
 }
 

@@ -373,7 +373,7 @@ fn only_a_rollout_reserves_handlers_and_a_dry_run_requests_no_job() {
 fn local_member_goes_last_if_its_script_can_end_the_run() {
     for (batch, reboot, expected) in [
         (None, false, "batch a me; a me: skipped (dry run)"),
-        (None, true, "batch a; batch me; a me: skipped (dry run)"),
+        (Some(BatchSize::Percent(100)), true, "batch a; batch me; a me: skipped (dry run)"),
         (Some(BatchSize::Percent(100)), false, "batch a; batch me; a me: skipped (dry run)"),
     ] {
         let mut caller = Caller::start("a me", |params| {
@@ -582,9 +582,12 @@ fn rollouts_of_two_handlers_overlap_unless_both_drain_one_check() {
 }
 
 #[test]
-fn run_without_batches_is_not_refused_but_ends_a_rollout_of_its_handler() {
+fn run_without_batches_is_refused_during_a_reservation_and_ends_the_rollout_after_it() {
     let mut target = Target::default();
     assert!(!target.has_rival(11, "x", false));
-    assert!(target.send_request(4, 4).1);
+    let (state, _) = target.send_request(4, 4);
+    assert!(matches!(state, Some(JobState::Ended { outcome, .. }) if outcome.result == JobResult::Skipped));
+    assert!(!target.has_rival(11, "x", false));
+    assert!(matches!(target.send_request(16, 2 * CLAIM_TIME.as_secs()), (None, true)));
     assert!(target.has_rival(11, "x", false));
 }

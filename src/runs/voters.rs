@@ -1,5 +1,4 @@
-//! Rules that keep a rollout from leaving an election without a leader. A target has to vote again before the next
-//! batch starts, and the script runs on a leader only if another member can take over.
+//! The state of a rollout's targets in their elections. A target has to vote again before the next batch starts.
 
 use super::payload::TargetFacts;
 use crate::membership::{Members, Row};
@@ -56,6 +55,10 @@ pub(super) fn is_up(row: &Row) -> bool {
     row.is_alive() && row.status() == Status::Alive && row.versions != Versions::STOPPED
 }
 
+pub(super) fn published_result(row: &Row, check: &Text) -> Option<ResultTag> {
+    ResultTag::parse(row.meta.tags().0.get(check)?)
+}
+
 pub(super) fn published_role(row: &Row, election: &Text) -> Option<Role> {
     ResultTag::parse_role(row.meta.tags().0.get(election)?)
 }
@@ -95,38 +98,17 @@ pub(super) fn find_missing_vote<'a>(
     voter_states.iter().find(is_missing).map(|voter_state| &voter_state.election)
 }
 
-/// Returns an election that would have no leader if the target `name` went out of service together with `batch`.
-pub(super) fn find_missing_successor<'a>(
-    name: &NodeName,
-    voter_states: &'a [VoterState],
-    batch: &[NodeName],
-    members: &Members,
-) -> Option<&'a Text> {
-    let mut led = voter_states.iter().filter(|voter_state| voter_state.role.claims_leadership());
-    led.find(|voter_state| !can_leader_be_replaced(name, voter_state, batch, members))
-        .map(|voter_state| &voter_state.election)
-}
-
-/// Returns whether the script may run on `leader`. It may if a member outside the batch is ready to take over
-/// (`standby`), or if the election has no other candidate to wait for.
-fn can_leader_be_replaced(
-    leader: &NodeName,
-    voter_state: &VoterState,
-    batch: &[NodeName],
-    members: &Members,
-) -> bool {
+/// Returns whether an election has a candidate other than `name`, in any state.
+pub(super) fn has_other_candidate(name: &NodeName, voter_state: &VoterState, members: &Members) -> bool {
     let mut witnesses = 0;
-    let mut has_candidate = false;
-    for row in members.rows().filter(|row| row.name != *leader && row.status() != Status::Left) {
+    for row in members.rows().filter(|row| row.name != *name && row.is_expected()) {
         match published_role(row, &voter_state.election) {
-            Some(Role::Standby) if is_up(row) && !batch.contains(&row.name) => return true,
             Some(Role::Witness) => witnesses += 1,
-            Some(_) => has_candidate = true,
+            Some(_) => return true,
             None => {}
         }
     }
-    // No candidate is on standby. Proceed only if the election has no other candidate at all. A stopped candidate has
-    // no tag, so the loop cannot see it. The setting `voters` reveals it: the setting is then larger than the leader
-    // plus the witnesses (members that only vote).
-    !has_candidate && voter_state.voters.is_none_or(|voters| voters <= 1 + witnesses)
+    // A stopped candidate has no tag, so the loop cannot see it. The setting `voters` reveals it: the setting is then
+    // larger than this candidate plus the witnesses (members that only vote).
+    voter_state.voters.is_some_and(|voters| voters > 1 + witnesses)
 }

@@ -10,7 +10,8 @@ record! {
     /// Request of `run`. Start with `RunCall::default()`, and set the fields that you need.
     #[non_exhaustive]
     pub RunCall {
-        /// Number or percentage of targets per batch, such as `2` or `25%`. If empty, all targets form one batch.
+        /// Number or percentage of targets per batch, such as `2` or `25%`. If empty, the size is 1 with `Check` or
+        /// `Reboot`, and otherwise all targets run at once.
         "Batch" batch: String,
         /// Name of the check that has to pass on each target after the script has run, or empty for no check.
         "Check" check: Text,
@@ -23,7 +24,7 @@ record! {
         "Expect" expect: u64,
         /// Names of the targets, or empty for all members.
         "FilterNodes" filter_nodes: Vec<Text>,
-        /// Regular expression for the status of the targets, or empty for alive and failed members.
+        /// Regular expression for the status of the targets, or empty for all members that have not left for good.
         "FilterStatus" filter_status: Text,
         /// Regular expressions for tag values, keyed by tag name. An expression has to match the whole value.
         "FilterTags" filter_tags: BTreeMap<Text, Text>,
@@ -42,9 +43,20 @@ record! {
         /// `ID` of an interrupted rollout to resume. A rollout is interrupted when its script restarts the agent that
         /// coordinates it. The resumed rollout first reports the result of that script.
         "Resume" resume: Option<u32>,
-        /// Timeout for each batch, in nanoseconds. 0 selects the default: one minute, plus the time that the health
-        /// check needs to reach its configured number of `successes`.
+        /// Timeout for each batch, in nanoseconds. 0 selects the default: a day for the script, and one minute for each
+        /// wait, plus the time that the health check needs to reach its configured number of `successes`.
         "Timeout" timeout: i64,
+    }
+}
+
+impl RunCall {
+    /// Sets the batch size to 1 if the request has none, but shows that its script interrupts a service. A drain always
+    /// comes with a check.
+    #[cfg(feature = "programs")]
+    pub(crate) fn add_implied_batch(&mut self) {
+        if self.batch.is_empty() && (self.reboot || !self.check.is_empty()) {
+            self.batch = "1".into();
+        }
     }
 }
 

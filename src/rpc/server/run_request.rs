@@ -17,7 +17,8 @@ pub struct RunRequest {
 
 impl RunRequest {
     /// Validates a `run` request. `user` is the name of the client's local user, if known.
-    pub(super) fn new(call: RunCall, user: Option<Text>) -> Result<RunRequest, Problem> {
+    pub(super) fn new(mut call: RunCall, user: Option<Text>) -> Result<RunRequest, Problem> {
+        call.add_implied_batch();
         if call.name.is_empty() || call.name.starts_with("_serf_") || call.name.as_bytes().contains(&0) {
             return Err(problem!("{:?} cannot be the name of a handler", call.name));
         }

@@ -88,7 +88,13 @@ impl Story {
             ("reload", handlers) => return self.bench.reload(|it| it.handlers = parse_handlers(handlers)),
             ("run", name) => {
                 let options = JobOptions::default();
-                let job = Job { query: query(name), time: S(100), caller: "a".into(), options };
+                let job = Job {
+                    query: query(name),
+                    time: S(100),
+                    script_time: S(100),
+                    caller: "a".into(),
+                    options,
+                };
                 return self.bench.scripts.handle_input(ScriptInput::Job(JobEvent::Run(Box::new(job))), now);
             }
             ("user", name) => user_event(name, 0),
