@@ -46,7 +46,7 @@ pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};
 pub use history::{
     Audience, CallerPart, DatedRun, HistoryEntry, HistoryRequest, HistoryStorage, MAX_LISTED_RUNS,
-    MemberHistory, OutlineGroup, ResultGroup, RunLabel, RunPart, RunRole, RunSelection, TargetPart,
+    MemberHistory, OutlineGroup, ResultGroup, RunFlags, RunLabel, RunPart, RunRole, RunSelection, TargetPart,
     TargetStep,
 };
 pub use job::{

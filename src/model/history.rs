@@ -102,11 +102,27 @@ pub enum TargetStep {
 /// targets that were down or skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallerPart {
+    /// `None` if a release up to 1.10.0 has recorded the run.
+    pub flags: Option<RunFlags>,
     pub results: Vec<ResultGroup>,
     /// Targets without a result.
     pub unfinished: BTreeSet<Text>,
     /// Reason why the run has failed as a whole.
     pub stop_reason: Option<Text>,
+}
+
+/// Flags of a run that say how its script runs, and not where. A retry takes them over.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunFlags {
+    /// Size of the batches, as in `-batch`. `None` if the script runs on all targets at once.
+    pub batch: Option<Text>,
+    pub check: Option<Text>,
+    pub drain: Duration,
+    pub pause: Duration,
+    pub max_failures: u64,
+    pub reboot: bool,
+    /// Zero for the default timeout.
+    pub timeout: Duration,
 }
 
 /// Group of targets that had the same outcome. The script output is not stored in `outcome`.

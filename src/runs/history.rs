@@ -229,7 +229,7 @@ impl History {
             // Write the list of targets immediately. It has to survive a crash, because the rollout may be resumed.
             self.schedule_write(Moment::ZERO);
         }
-        let mut part = CallerPart::default();
+        let mut part = CallerPart { flags: Some(params.flags()), ..CallerPart::default() };
         part.unfinished.extend(params.targets.iter().map(Text::from));
         let payload = params.payload.into();
         let label = RunLabel {

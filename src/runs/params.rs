@@ -1,6 +1,6 @@
 //! Parameters, limits and progress reports of `serf run`.
 
-use crate::model::{Footprint, JobId, JobOutcome, Moment, NodeName, Problem, Text};
+use crate::model::{Footprint, JobId, JobOutcome, Moment, NodeName, Problem, RunFlags, Text};
 use std::time::Duration;
 
 /// Name of the internal query that carries the jobs of `serf run`.
@@ -71,6 +71,22 @@ impl RunParams {
     /// Returns whether each target is drained (taken out of the check's service) before its script starts.
     pub(super) fn drains(&self) -> bool {
         !self.drain.is_zero()
+    }
+
+    pub(super) fn flags(&self) -> RunFlags {
+        let format_size = |size| match size {
+            BatchSize::Members(count) => count.to_string().into(),
+            BatchSize::Percent(percent) => format!("{percent}%").into(),
+        };
+        RunFlags {
+            batch: self.batch.map(format_size),
+            check: self.check.clone(),
+            drain: self.drain,
+            pause: self.pause,
+            max_failures: self.max_failures as u64,
+            reboot: self.reboot,
+            timeout: if self.has_default_timeout { Duration::ZERO } else { self.timeout },
+        }
     }
 }
 

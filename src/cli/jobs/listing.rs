@@ -254,7 +254,7 @@ impl Listing {
     fn print_json(&self, console: &mut Console<'_>) -> Result<(), Failure> {
         let no_outcome = JobOutcome::default();
         let mut runs = Vec::new();
-        for RunSummary { label, state, targets } in &self.runs {
+        for RunSummary { label, state, targets, .. } in &self.runs {
             let members = targets.iter().map(|target| {
                 let outcome = outcome_of(target).unwrap_or(&no_outcome);
                 let has_output = self.detail == Detail::Output && target.has_entry;

@@ -1,6 +1,6 @@
 //! Chooses the advice that `serf run` prints after a failed run.
 
-use super::flags::{BATCH, COMMAND, EXPECT, RETRY, TAG};
+use super::flags::{COMMAND, EXPECT, RETRY, TAG};
 use super::report::Report;
 use crate::cli::connection::{RPC_AUTH, connect};
 use crate::config::Flags;
@@ -8,10 +8,11 @@ use crate::config::options::SettingKind;
 use crate::model::{JobResult, Status, TagKind, TagTally, Text};
 use crate::rpc::record::{MemberInfo, RunCall};
 
-/// Advice to print if a selected member is down. It deliberately suggests no retry command. Retrying before the repair
-/// could take down more hosts, or leave an election without a quorum.
-const MEMBER_IS_DOWN: &str = "A selected member is down. Repair it first. Leave it out only if it is no voter of an \
-                              election, and this script has not brought it down (serf help rollouts retry).";
+/// Advice to print if a selected member is down. It deliberately suggests no retry command, because the script may have
+/// brought that member down, and would do the same to the next one.
+const MEMBER_IS_DOWN: &str = "A selected member is down. Repair or start it first. If it will not return, run 'sudo serf \
+                              force-leave -prune NAME'. To leave it out, add -status=alive, unless this script has \
+                              brought it down.";
 const SELECT_BY_NAME: &str = "After the repair, select the remaining members with -node.";
 
 /// State of the connection over which a run was started.
@@ -23,17 +24,15 @@ pub(super) enum Connection {
     Broken,
 }
 
-/// Returns the advice for a run that has failed. `id` is `None` if the agent reports no ids.
+/// Returns the advice for a run that has failed.
 pub(super) fn advise(
     flags: &Flags,
     call: &RunCall,
-    id: Option<u32>,
     report: &Report,
     connection: Connection,
 ) -> Option<String> {
     let results = report.results();
-    // Dry runs are not recorded, so the advice cannot refer to their id.
-    let Some(id) = id.filter(|_| !call.dry_run).map(|id| format!("{id:08x}")) else {
+    let Some(id) = &report.id else {
         return results.contains(&JobResult::Down).then(|| MEMBER_IS_DOWN.into());
     };
     let has_only = |wanted: [JobResult; 2]| results.iter().all(|result| wanted.contains(result));
@@ -66,7 +65,7 @@ pub(super) fn advise(
             "{failure} The roles in the election '{election}' can change. {SELECT_BY_NAME}"
         ));
     }
-    Some(format!("{failure} After the repair, try again with:\n    {}", format_retry(flags, call, id)))
+    Some(format!("{failure} After the repair, try again with:\n    {}", format_retry(flags, id)))
 }
 
 fn is_election(key: &Text, members: &[MemberInfo]) -> bool {
@@ -76,16 +75,13 @@ fn is_election(key: &Text, members: &[MemberInfo]) -> bool {
     tally.kind_for_report() == TagKind::Election
 }
 
-fn format_retry(flags: &Flags, call: &RunCall, id: String) -> String {
+fn format_retry(flags: &Flags, id: &str) -> String {
     // Copy the original flags, except those that would break the retry. `-expect` would fail, because a retry selects
     // fewer members. `-tag` could miss a failed member whose tag has changed to `drained`. Dropping `-tag` selects no
     // extra members, because `-retry` is limited to those of the original run.
     let omitted = [RPC_AUTH.spec.name(), RETRY.spec.name(), EXPECT.spec.name(), TAG.spec.name()];
     let mut options: Vec<(&str, Text)> =
         flags.given().filter(|(name, _)| !omitted.contains(name)).cloned().collect();
-    if flags.text_value(&BATCH).is_none() && !call.batch.is_empty() {
-        options.push((BATCH.spec.name(), call.batch.as_str().into()));
-    }
     options.push((RETRY.spec.name(), id.into()));
     format_command(&options, &flags.rest)
 }

@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub(super) struct Report {
+    /// Id under which `serf jobs` lists the run. `None` for a dry run, and if the agent reports no ids.
+    pub(super) id: Option<String>,
     /// Name of the handler.
     handler: Text,
     /// Time between two batches, from `-pause`.
@@ -46,8 +48,19 @@ struct JobOutput {
 #[derive(Serialize)]
 struct Document<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     batches: Option<&'a Vec<Vec<Text>>>,
     members: Vec<MemberResult<'a>>,
+}
+
+/// Line of `-format=jsonl`.
+#[derive(Serialize)]
+struct ResultLine<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a str>,
+    #[serde(flatten)]
+    member: MemberResult<'a>,
 }
 
 #[derive(Serialize)]
@@ -71,8 +84,9 @@ impl<'a> MemberResult<'a> {
 }
 
 impl Report {
-    pub(super) fn new(targets: &[Text], call: &RunCall) -> Report {
+    pub(super) fn new(id: Option<u32>, targets: &[Text], call: &RunCall) -> Report {
         Report {
+            id: id.filter(|_| !call.dry_run).map(|id| format!("{id:08x}")),
             handler: call.name.clone(),
             pause: Duration::from_nanos(call.pause.unsigned_abs()),
             waiting: targets.iter().cloned().collect(),
@@ -146,7 +160,8 @@ impl Report {
         outcome.output = output.bytes;
         outcome.is_truncated = output.is_truncated;
         if console.format == OutputFormat::JsonLines {
-            let printed = console.print_json_line(&MemberResult::new((&name, &outcome)));
+            let line = ResultLine { id: self.id.as_deref(), member: MemberResult::new((&name, &outcome)) };
+            let printed = console.print_json_line(&line);
             self.print_error = self.print_error.take().or(printed.err());
             outcome.output = Vec::new();
         }
@@ -206,13 +221,13 @@ impl Report {
             self.add_result(name, rest.clone(), console);
         }
         let succeeded = self.results.values().filter(|outcome| outcome.result == JobResult::Ok).count();
-        // A successful dry run prints the planned batches. If the dry run found a problem, the agent sends no batches,
-        // and the members' results are printed instead.
+        // A dry run prints the planned batches. If no batch could start, the members' results are printed instead.
         let planned = self.planned.as_ref().filter(|planned| self.has_ended && !planned.is_empty());
         let printed = match (console.format, planned) {
             (OutputFormat::Text, Some(planned)) => print_planned_batches(planned, console),
             (OutputFormat::Text, None) => self.print_grouped_results(succeeded, console),
             _ => console.print_json(&Document {
+                id: self.id.as_deref(),
                 batches: planned,
                 members: self.results.iter().map(MemberResult::new).collect(),
             }),
@@ -301,7 +316,7 @@ mod tests {
             (JobResult::Ok, "1 of 3 done; running: local", &["first", "local", "last"][..]),
             (JobResult::Failed, "1 of 3 done, 1 failed; running: local", &["local"]),
         ] {
-            let mut report = Report::new(&["last".into()], &call);
+            let mut report = Report::new(None, &["last".into()], &call);
             report.results.insert("first".into(), result.with_message(""));
             report.running.insert("local".into(), JobOutput::default());
             assert_eq!(report.progress_line(), progress);

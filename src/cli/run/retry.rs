@@ -1,17 +1,20 @@
 //! `serf run -retry`: selects the members on which an earlier run did not succeed, using the job history that
 //! `serf jobs` shows.
 
+use super::flags::{has_rollout_flag, inherit_flags};
 use crate::cli::connection::agent_query_error;
 use crate::cli::console::{Console, Failure};
 use crate::cli::survey::ask_for_histories;
+use crate::config::Flags;
 use crate::model::compact::CollectSet;
-use crate::model::{JobResult, Text};
+use crate::model::{JobResult, RunLabel, Text};
 use crate::rpc::Client;
 use crate::rpc::record::{JobsCall, RunCall};
-use crate::runs::{RunState, RunSummary, TargetState, summarize_runs};
+use crate::runs::{RunState, RunSummary, TargetState, TargetSummary, choose_runs, summarize_runs};
+use std::collections::BTreeSet;
 
 pub(super) enum Retry {
-    /// The earlier run succeeded, so there is nothing to retry.
+    /// The script has succeeded on all members of the earlier run, so there is nothing to retry.
     Unneeded,
     /// Request that reruns the handler. Its member filter is never empty, because an empty filter would select all
     /// members.
@@ -47,24 +50,30 @@ fn judge_result(result: JobResult) -> Verdict {
     }
 }
 
-/// Selects the members on which to retry run `id`. Prints a warning about members that did not succeed but are not
-/// retried.
+/// Selects the members on which to retry run `id`, and takes over its flags. Prints a warning about members that did not
+/// succeed but are not retried.
 pub(super) fn select_members(
     client: &mut Client,
     id: u32,
     call: &RunCall,
+    flags: &Flags,
     console: &mut Console<'_>,
 ) -> Result<Retry, Failure> {
     let run = fetch_run(client, id, call)?;
     if run.label.is_payload_cut {
         console.warn(b"the record has only the beginning of the payload, so the rest was not compared");
     }
-    let with_verdict = |verdict| -> Vec<&Text> {
-        run.targets.iter().filter(|it| judge(&it.state) == verdict).map(|it| &it.name).collect()
-    };
-    if run.state == RunState::Ended && with_verdict(Verdict::Succeeded).len() == run.targets.len() {
+    let mut open: Vec<_> = run.targets.iter().filter(|it| judge(&it.state) != Verdict::Succeeded).collect();
+    let repaired =
+        find_later_successes(client, &run.label, open.iter().map(|it| it.name.clone()).collect_set())?;
+    warn_of_omission("a later run has succeeded there", &repaired.iter().collect::<Vec<_>>(), console);
+    open.retain(|it| !repaired.contains(&it.name));
+    if run.state == RunState::Ended && open.is_empty() {
         return Ok(Retry::Unneeded);
     }
+    let with_verdict = |verdict| -> Vec<&Text> {
+        open.iter().filter(|it| judge(&it.state) == verdict).map(|it| &it.name).collect()
+    };
     warn_of_omission(
         "the result is lost, and the script may have run",
         &with_verdict(Verdict::Lost),
@@ -83,27 +92,59 @@ pub(super) fn select_members(
             "Nothing has run, because no member is left to try again. See: serf jobs {id:08x}"
         )));
     }
-    let filter_nodes = named.into_iter().cloned().collect();
-    Ok(Retry::Call(Box::new(RunCall {
-        filter_nodes,
-        batch: choose_batch(&run, call, console),
-        ..call.clone()
-    })))
+    let mut retry = RunCall { filter_nodes: named.into_iter().cloned().collect(), ..call.clone() };
+    match run.flags.clone() {
+        Some(earlier) => inherit_flags(&mut retry, earlier, flags),
+        None if has_rollout_flag(flags) => {}
+        None => {
+            return Err(Failure::Message(format!(
+                "Cannot retry the run {id:08x}: an earlier release has recorded it without its flags. Repeat them, such \
+                 as -batch, -check and -drain. For all members at once, add -batch=100%."
+            )));
+        }
+    }
+    Ok(Retry::Call(Box::new(retry)))
 }
 
-/// Returns the batch size for a retry. The history does not record whether the earlier run used `-batch`. If that run
-/// skipped members, it probably did, so the retry defaults to one member at a time.
-fn choose_batch(run: &RunSummary, call: &RunCall, console: &mut Console<'_>) -> String {
-    let is_skipped =
-        |state: &TargetState| matches!(state, TargetState::Ended(it) if it.result == JobResult::Skipped);
-    if !call.batch.is_empty() || !run.targets.iter().any(|it| is_skipped(&it.state)) {
-        return call.batch.clone();
+/// Returns the members among `open` whose latest run of the handler came after the run with `label`, had the same
+/// payload, and has succeeded. The runs are ordered as in `serf jobs`.
+fn find_later_successes(
+    client: &mut Client,
+    label: &RunLabel,
+    mut open: BTreeSet<Text>,
+) -> Result<BTreeSet<Text>, Failure> {
+    let mut repaired = BTreeSet::new();
+    let outlines = ask_for_histories(client, &JobsCall::default())?.histories;
+    for ids in choose_runs(&outlines, Some(&open), usize::MAX) {
+        let request = JobsCall { runs: ids.iter().map(|id| id.0).collect(), ..JobsCall::default() };
+        for run in summarize_runs(&ask_for_histories(client, &request)?.histories, Some(&open)) {
+            if run.label.date <= label.date {
+                return Ok(repaired);
+            }
+            let is_same_work = run.label.payload == label.payload && !run.label.is_payload_cut;
+            // A rollout can stop because a member has broken after its success.
+            let is_trusted = !matches!(run.state, RunState::Stopped(_));
+            for target in
+                run.targets.iter().filter(|it| run.label.handler == label.handler && may_have_run(it))
+            {
+                let is_latest = open.remove(&target.name);
+                if is_latest && is_same_work && is_trusted && judge(&target.state) == Verdict::Succeeded {
+                    repaired.insert(target.name.clone());
+                }
+            }
+        }
     }
-    console.warn(
-        b"the earlier run has skipped members, so this one uses -batch=1; for all at once, add -batch=100%. \
-          -check and -drain are not kept from the earlier run",
-    );
-    "1".into()
+    Ok(repaired)
+}
+
+fn may_have_run(target: &TargetSummary) -> bool {
+    match &target.state {
+        TargetState::Ended(outcome) => {
+            !matches!(outcome.result, JobResult::Skipped | JobResult::Down | JobResult::NoHandler)
+        }
+        TargetState::Running => true,
+        TargetState::Waiting => false,
+    }
 }
 
 /// Warns about members that should be retried, but that the agent has excluded because of `-tag` or `-status`. This is

@@ -5,7 +5,7 @@ use super::promise_file_path;
 use crate::consistency_tests::UPDATE;
 use crate::model::{
     Audience, CallerPart, DatedRun, HistoryEntry, HistoryRequest, HistoryStorage, JobId, JobOutcome,
-    JobResult, MemberHistory, OutlineGroup, ResultGroup, RunLabel, RunPart, RunRole, RunSelection,
+    JobResult, MemberHistory, OutlineGroup, ResultGroup, RunFlags, RunLabel, RunPart, RunRole, RunSelection,
     TargetPart, TargetStep,
 };
 use crate::runs::history::payload::{
@@ -27,6 +27,7 @@ fn sample_entries() -> Vec<HistoryEntry> {
     let failed =
         JobOutcome { exit_status: Some(3), signal: Some(9), ..JobResult::Failed.with_message("why") };
     let caller = CallerPart {
+        flags: None,
         results: vec![ResultGroup { outcome: failed.clone(), members: vec!["a".into(), "b".into()] }],
         unfinished: ["c".into()].into(),
         stop_reason: Some("'a' has left".into()),
@@ -49,9 +50,31 @@ fn sample_entries() -> Vec<HistoryEntry> {
 
 #[test]
 fn history_of_a_released_version_is_read_completely() {
-    let entries = sample_entries();
+    check_sample("samples/snapshot.history", sample_entries());
+}
+
+#[test]
+fn history_with_the_flags_of_runs_is_read_completely() {
+    let all = RunFlags {
+        batch: Some("25%".into()),
+        check: Some("web".into()),
+        drain: Duration::from_secs(5),
+        pause: Duration::from_millis(1),
+        max_failures: 2,
+        reboot: true,
+        timeout: Duration::from_hours(24),
+    };
+    let label = sample_entries().remove(0).label;
+    let entries = [all, RunFlags::default()].map(|flags| {
+        let part = RunPart::Caller(CallerPart { flags: Some(flags), ..CallerPart::default() });
+        HistoryEntry { label: label.clone(), is_running: false, part }
+    });
+    check_sample("samples/snapshot-with-flags.history", entries.into());
+}
+
+fn check_sample(name: &str, entries: Vec<HistoryEntry>) {
     let written = encode_file(&entries.iter().map(encode_entry).collect::<Vec<_>>(), Some(7));
-    let path = promise_file_path("samples/snapshot.history");
+    let path = promise_file_path(name);
     if std::env::var_os(UPDATE).is_some() && !path.exists() {
         std::fs::write(&path, &written).unwrap();
     }

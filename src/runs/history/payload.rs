@@ -5,11 +5,12 @@
 
 use crate::model::{
     Audience, CallerPart, DatedRun, FNV_START, HistoryEntry, HistoryRequest, HistoryStorage, JobId,
-    JobOutcome, MemberHistory, OutlineGroup, Problem, ResultGroup, RunLabel, RunPart, RunRole, RunSelection,
-    TargetPart, TargetStep, Text, fnv1a,
+    JobOutcome, MemberHistory, OutlineGroup, Problem, ResultGroup, RunFlags, RunLabel, RunPart, RunRole,
+    RunSelection, TargetPart, TargetStep, Text, fnv1a,
 };
 use crate::runs::payload::{
-    JobState, UNKNOWN_VALUE, Value, encode, number, optional_name, read_name, read_optional,
+    JobState, UNKNOWN_VALUE, Value, duration, encode, number, optional_name, read_duration, read_name,
+    read_optional,
 };
 use crate::wire::msgpack::{DecodeError, Reader, Record};
 use crate::wire::payload::read_payload;
@@ -23,6 +24,7 @@ const TARGET_ENTRY: u8 = 82;
 const CALLER_ENTRY: u8 = 83;
 const RESULT_GROUP: u8 = 84;
 const OUTLINE_GROUP: u8 = 85;
+const RUN_FLAGS: u8 = 86;
 
 /// Maximum number of list items to preallocate while decoding. The encoded length of a list cannot be trusted.
 const MAX_RESERVED_ITEMS: usize = 256;
@@ -84,11 +86,13 @@ pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
             ];
             encode(TARGET_ENTRY, &[&common[..], &own].concat())
         }
-        RunPart::Caller(CallerPart { results, unfinished, stop_reason }) => {
+        RunPart::Caller(CallerPart { flags, results, unfinished, stop_reason }) => {
+            let flags = flags.as_ref().map(encode_flags).unwrap_or_default();
             let groups: Vec<Vec<u8>> = results.iter().map(encode_group).collect();
             let groups: Vec<&[u8]> = groups.iter().map(Vec::as_slice).collect();
             let unfinished: Vec<&[u8]> = unfinished.iter().map(Text::as_bytes).collect();
             let own = [
+                ("Flags", Value::Bytes(&flags)),
                 ("Results", Value::List(&groups)),
                 ("Unfinished", Value::List(&unfinished)),
                 ("Stopped", Value::Switch(stop_reason.is_some())),
@@ -97,6 +101,21 @@ pub fn encode_entry(entry: &HistoryEntry) -> Vec<u8> {
             encode(CALLER_ENTRY, &[&common[..], &own].concat())
         }
     }
+}
+
+fn encode_flags(
+    RunFlags { batch, check, drain, pause, max_failures, reboot, timeout }: &RunFlags,
+) -> Vec<u8> {
+    let fields = [
+        ("Batch", optional_name(batch)),
+        ("Check", optional_name(check)),
+        ("Drain", duration(*drain)),
+        ("Pause", duration(*pause)),
+        ("Failures", number(Some(*max_failures).filter(|count| *count > 0))),
+        ("Reboot", Value::Switch(*reboot)),
+        ("Timeout", duration(*timeout)),
+    ];
+    encode(RUN_FLAGS, &fields)
 }
 
 fn encode_position(at: Option<usize>) -> Value<'static> {
@@ -261,8 +280,22 @@ fn read_entry(bytes: &[u8]) -> Result<HistoryEntry, DecodeError> {
     Ok(HistoryEntry { label, is_running: r.field("Running").read_bool()?, part })
 }
 
+fn read_flags(bytes: &[u8]) -> Result<RunFlags, DecodeError> {
+    let r = &Reader::new(bytes.strip_prefix(&[RUN_FLAGS]).ok_or(UNKNOWN_VALUE)?).read_record()?;
+    Ok(RunFlags {
+        batch: read_name(r, "Batch")?,
+        check: read_name(r, "Check")?,
+        drain: read_duration(r, "Drain")?,
+        pause: read_duration(r, "Pause")?,
+        max_failures: r.field("Failures").read_int()?,
+        reboot: r.field("Reboot").read_bool()?,
+        timeout: read_duration(r, "Timeout")?,
+    })
+}
+
 fn read_caller_part(r: &Record) -> Result<CallerPart, DecodeError> {
-    let mut part = CallerPart::default();
+    let flags = Some(r.field("Flags").read_bytes()?).filter(|bytes| !bytes.is_empty());
+    let mut part = CallerPart { flags: flags.map(read_flags).transpose()?, ..CallerPart::default() };
     for bytes in read_list(r, "Results")? {
         let group = Reader::new(bytes.strip_prefix(&[RESULT_GROUP]).ok_or(UNKNOWN_VALUE)?).read_record()?;
         let members = read_list(&group, "Members")?.into_iter().map(Text::from).collect();

@@ -5,8 +5,8 @@
 //! source has a result, the target is never reported as successful.
 
 use crate::model::{
-    HistoryEntry, JobOutcome, JobResult, MemberHistory, RunLabel, RunPart, TargetPart, TargetStep, Text,
-    compact,
+    HistoryEntry, JobOutcome, JobResult, MemberHistory, RunFlags, RunLabel, RunPart, TargetPart, TargetStep,
+    Text, compact,
 };
 use std::collections::BTreeSet;
 
@@ -21,6 +21,8 @@ pub struct ReceivedHistory {
 pub struct RunSummary {
     pub label: RunLabel,
     pub state: RunState,
+    /// `None` if the caller has not recorded its flags, or has sent no entry.
+    pub flags: Option<RunFlags>,
     /// Targets of the run that match the client's filters, ordered by name.
     pub targets: Vec<TargetSummary>,
 }
@@ -94,12 +96,14 @@ pub fn summarize_runs(histories: &[ReceivedHistory], selected: Option<&BTreeSet<
 fn summarize_run(sources: &[Source], selected: Option<&BTreeSet<Text>>) -> Option<RunSummary> {
     let label = &sources.first()?.entry.label;
     let mut state = RunState::Unknown;
+    let mut flags = None;
     // Reserve two mentions per entry, because each target usually appears in its own entry and in the caller's entry.
     let mut mentions: Vec<(&Text, Mention)> = Vec::with_capacity(2 * sources.len());
     for source in sources {
         match &source.entry.part {
             RunPart::Target(part) => mentions.push((&part.name, Mention::Own(*source, part))),
             RunPart::Caller(part) => {
+                flags.clone_from(&part.flags);
                 state = match &part.stop_reason {
                     Some(why) => RunState::Stopped(why.clone()),
                     None if source.entry.is_running => RunState::Running,
@@ -117,7 +121,7 @@ fn summarize_run(sources: &[Source], selected: Option<&BTreeSet<Text>>) -> Optio
     compact::sort_by_key(&mut mentions, |(name, _)| *name);
     let of_targets = mentions.chunk_by(|a, b| a.0 == b.0);
     let targets = of_targets.filter_map(|mentions| summarize_target(mentions, &state)).collect();
-    Some(RunSummary { label: label.clone(), state, targets })
+    Some(RunSummary { label: label.clone(), state, flags, targets })
 }
 
 fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<TargetSummary> {
