@@ -250,6 +250,11 @@ impl World {
         daemon.exit = Some(signal);
         daemon.drain_file.retry.make_due_now();
         self.trace(|| format!("{} gets {signal:?}", self.hosts[at].name));
+        let host = &mut self.hosts[at];
+        host.last_signal = Some(self.now);
+        if signal == Signal::Interrupt && host.has_snapshot && host.rejoins_after_leave {
+            self.with_node(self.hosts[at].pid, Node::announce_return);
+        }
         match signal {
             Signal::Kill => self.crash(self.hosts[at].pid),
             Signal::Interrupt | Signal::Terminate => self.reload(at, |_| ()),

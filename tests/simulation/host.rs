@@ -99,6 +99,10 @@ pub(crate) struct Host {
     /// The setting `retry_join`. Without it, the agent joins any other member.
     pub seeds: Vec<SocketAddr>,
     pub rejoins_after_leave: bool,
+    /// Time of the latest signal that has ended an agent of this host.
+    pub last_signal: Option<Moment>,
+    /// Whether an agent of this host has ever been paused.
+    pub has_been_paused: bool,
     pub drains: DrainMap,
     pub history_file: Option<Vec<u8>>,
     /// Whether the disk has no room for new drains, or for the records of jobs.
@@ -164,6 +168,8 @@ impl Host {
             is_disk_full: false,
             logged_jobs: Vec::new(),
             rejoins_after_leave: false,
+            last_signal: None,
+            has_been_paused: false,
             handler_takes: Duration::ZERO,
             handler_outcome: exit_with(0),
             is_service_down: false,

@@ -428,6 +428,13 @@ impl Node {
         self.execute_outgoing(outgoing, now, out);
     }
 
+    /// Announces that the leave which follows is temporary.
+    pub(crate) fn announce_return(&mut self, now: Moment, out: &mut Outbox) {
+        let rng = &mut self.rngs.gossip;
+        let outgoing = self.table.apply_change(|members, effects| members.announce_return(now, rng, effects));
+        self.execute_outgoing(outgoing, now, out);
+    }
+
     /// Marks a failed member as left, or removes it if `prune` is set.
     pub(crate) fn force_leave(&mut self, name: &NodeName, prune: bool, now: Moment, out: &mut Outbox) {
         let outgoing =

@@ -5,7 +5,10 @@
 mod failures;
 mod laws;
 mod listing;
+mod reserve;
+mod selection;
 mod situations;
+mod timeouts;
 pub(crate) mod trial;
 pub(crate) mod turns;
 
@@ -47,14 +50,17 @@ fn random_world(seed: u64) -> World {
 fn random_options(rng: &mut Rng) -> RunParams {
     let check = (rng.u8(..3) > 0).then(|| CHECK.into());
     let drain = if check.is_some() && rng.u8(..3) > 0 { S(rng.u64(1..5)) } else { Duration::ZERO };
-    let batch = (rng.u8(..4) > 0).then(|| BatchSize::Members(pick(rng, &[1, 1, 2, 3])));
+    let reboot = rng.u8(..3) == 0;
+    let all_at_once = (check.is_some() || reboot).then_some(BatchSize::Percent(100));
+    let batch = (rng.u8(..4) > 0).then(|| BatchSize::Members(pick(rng, &[1, 1, 2, 3]))).or(all_at_once);
     let max_failures = if batch.is_some() { pick(rng, &[0, 1, 2]) } else { 0 };
-    RunParams { batch, check, drain, max_failures, reboot: rng.u8(..3) == 0, ..RunParams::default() }
+    let has_default_timeout = rng.u8(..3) == 0;
+    RunParams { batch, check, drain, max_failures, reboot, has_default_timeout, ..RunParams::default() }
 }
 
 fn with_options(trial: &Trial, options: &RunParams) -> RunParams {
-    let RunParams { batch, check, drain, max_failures, reboot, .. } = options.clone();
-    RunParams { batch, check, drain, max_failures, reboot, ..trial.params() }
+    let RunParams { batch, check, drain, max_failures, reboot, has_default_timeout, .. } = options.clone();
+    RunParams { batch, check, drain, max_failures, reboot, has_default_timeout, ..trial.params() }
 }
 
 /// Returns a script that succeeds, with no, a small or a large output.
@@ -201,6 +207,7 @@ fn run_with_faults(seed: u64, resources: Resources) -> (Tally, Duration) {
     let delay = MS(pick(&mut rng, &[300, 5000]));
     let faults = NetworkFaults { loss, duplicate: 0.3, late: 0.2, delay, damage: 0.01, refusal: 0.01 };
     trial.world.inject_faults(faults, LONG);
+    trial.has_harsh_network = loss > 0.1 || delay > S(1);
     (0..n).filter(|_| rng.u8(..4) == 0).for_each(|at| keep_handler_busy(&mut trial, at));
 
     // Number of the step at which the second run starts.

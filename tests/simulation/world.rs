@@ -331,6 +331,9 @@ impl World {
     pub(crate) fn pause(&mut self, pid: Pid, length: Duration) {
         self.trace(|| format!("process {pid} is paused for {length:?}"));
         self.processes[pid].paused = true;
+        if let Some(at) = self.processes[pid].host {
+            self.hosts[at].has_been_paused = true;
+        }
         self.processes[pid].listener.is_paused(length);
         self.calendar.enter(self.now + length, Event::Resumes(pid));
         self.tally.count("pauses");

@@ -13,7 +13,7 @@ use crate::seeds::runs;
 use crate::setup::by_effort;
 use fastrand::Rng;
 use serf::election::Voters;
-use serf::model::JobResult::{self, Failed, Skipped, Timeout};
+use serf::model::JobResult::{self, Down, Failed, Skipped};
 use serf::runs::{BatchSize, RunParams};
 
 /// Returns a script that fails, and leaves the service down.
@@ -43,9 +43,7 @@ fn leader_keeps_its_majority_if_scripts_restart_their_agents_and_then_fail() {
 
 #[test]
 fn leader_is_spared_if_the_script_has_broken_its_only_standby() {
-    for (check, drain, result) in
-        [(None, S(0), Timeout), (Some(CHECK), S(0), Skipped), (Some(CHECK), S(1), Skipped)]
-    {
+    for (check, drain) in [(None, S(0)), (Some(CHECK), S(0)), (Some(CHECK), S(1))] {
         let mut trial = voters(break_service, make_last_a_witness);
         // The caller goes last.
         let params = RunParams {
@@ -55,7 +53,7 @@ fn leader_is_spared_if_the_script_has_broken_its_only_standby() {
             ..rollout(&trial, &[LEADER, 1])
         };
         trial.start_run(LEADER, params);
-        assert_eq!(trial.finish(0).results(), [result, Failed], "{drain:?}");
+        assert_eq!(trial.finish(0).results(), [Skipped, Failed], "{drain:?}");
         assert!(trial.world.hosts[LEADER].has_effect);
     }
 }
@@ -92,14 +90,15 @@ fn missing_check_is_no_tolerated_failure() {
 }
 
 #[test]
-fn rollout_goes_on_after_a_spared_candidate_until_the_next_trouble() {
-    type Situation = (fn(&mut Rng, &Host) -> Script, fn(&mut Trial), [JobResult; 2]);
+fn rollout_takes_the_other_hosts_before_it_skips_the_last_candidate() {
+    type Situation = (fn(&mut Rng, &Host) -> Script, fn(&mut Trial), [JobResult; 3]);
     let succeed = |_: &mut Rng, _: &Host| Script::succeeding(S(3));
     let situations: [Situation; 4] = [
-        (succeed, |_| (), [JobResult::Ok; 2]),
-        (break_service, |_| (), [Failed, Skipped]),
-        (succeed, |trial| trial.world.hosts[1].is_service_down = true, [JobResult::Ok, Skipped]),
-        (succeed, |trial| trial.apply(1, Effect::Signal(Signal::Kill)), [JobResult::Ok, Skipped]),
+        (succeed, |_| (), [Skipped, JobResult::Ok, JobResult::Ok]),
+        (break_service, |_| (), [Skipped, Failed, Skipped]),
+        // A candidate that has broken by itself has nothing left to protect.
+        (succeed, |trial| trial.world.hosts[1].is_service_down = true, [Failed, JobResult::Ok, Skipped]),
+        (succeed, |trial| trial.apply(1, Effect::Signal(Signal::Kill)), [Down, JobResult::Ok, Skipped]),
     ];
     for (later_script, happen, expected) in situations {
         let prepare = |at, host: &mut Host| {
@@ -115,11 +114,11 @@ fn rollout_goes_on_after_a_spared_candidate_until_the_next_trouble() {
         trial.run_for(S(20));
         let params = RunParams { max_failures: 1, pause: S(10), ..draining(&trial, &[0, 1, 2, 3]) };
         trial.start_run(4, params);
-        while trial.runs[0].results.len() < 3 {
+        while trial.runs[0].results.len() < 2 {
             trial.run_for(MS(100));
         }
         happen(&mut trial);
-        assert_eq!(trial.finish(0).results(), [[Failed, Skipped], expected].concat());
+        assert_eq!(trial.finish(0).results(), [&[Failed][..], &expected].concat());
     }
 }
 
@@ -155,9 +154,11 @@ fn check_last_candidate(trial: &mut Trial, num_candidates: usize, mut healthy: V
             }
         }
     }
-    let spared = run.results.iter().find(|(_, it)| is_spared(it));
+    let spared =
+        run.results.iter().find(|(_, it)| is_spared(it) && it.message.to_lossy().contains("candidate"));
     if let Some((name, _)) = spared {
-        assert!(has_candidate_failed && healthy == [trial.host_of(name)], "{name} is spared: {healthy:?}");
+        let interrupts_service = !run.params.drain.is_zero() || run.results().contains(&Failed);
+        assert!(interrupts_service && healthy == [trial.host_of(name)], "{name} is spared: {healthy:?}");
         trial.world.tally.count("spared candidates");
     }
 }

@@ -3,6 +3,8 @@
 //! 1. A script runs at most once on each target.
 //! 2. A result is `ok` only if the script has ended with 0, or has started and the host has booted anew. Each target gets
 //!    exactly one result, and the other results are true as well, as `serf help rollout results` defines them.
+//!    `lost` needs an injected fault of the target, the caller or the network. So does a `timeout` that comes early, or
+//!    although the host was ready in time.
 //! 3. With `-batch`, never more targets are out by a rollout's doing than one batch, even if rollouts overlap. The
 //!    failed targets that `-max-failures` allows do not count.
 //! 4. No launch of a script begins after its withdrawal has arrived. A launch that has begun goes on
@@ -11,9 +13,13 @@
 //! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
 //! 7. A host in maintenance stays out.
 //! 8. No batch starts after more than `-max-failures` results `failed`, or after any other result than `ok`.
-//!    A candidate that law 9 has spared does not count (`serf help rollout results`).
+//!    A target that law 9 or 10 has spared does not count (`serf help rollout results`).
 //! 9. With `-check`, after a candidate of an election has failed, no batch contains all its remaining healthy candidates.
 //!    `failures.rs` checks this law, because its hosts have an election.
+//! 10. With `-drain` or `-reboot`, or after a tolerated failure, no batch takes all hosts that pass the check, unless
+//!     only one host has it or the batch size is 100%.
+//!
+//! `selection.rs` has the law about the choice of the targets, and `reserve.rs` the one about majorities.
 //!
 //! `World::start_script` checks that no two copies of a handler overlap.
 
@@ -22,12 +28,17 @@ use crate::host::{CHECK, Execution, Fact, Host, HostId};
 use crate::process::Pid;
 use crate::releases::Release;
 use serf::model::{JobId, JobOutcome, JobResult, Moment, NodeName, ResultTag, Tags};
-use serf::runs::{BatchSize, RunProgress};
+use serf::runs::{BatchSize, CLAIM_TIME, RunProgress};
 use serf::tasks::ScriptId;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Time in which the caller has to learn that a target is ready, if no fault is in the way. It allows for a restart that
+/// may be followed by a reboot.
+const REPORT_TIME: Duration = Duration::from_secs(12);
 
 pub(super) fn is_spared(outcome: &JobOutcome) -> bool {
-    outcome.result == JobResult::Skipped && outcome.message.to_lossy().contains("last healthy candidate")
+    outcome.result == JobResult::Skipped && outcome.message.to_lossy().contains("to accept an outage")
 }
 
 /// Actual effects of a run on one host.
@@ -46,6 +57,10 @@ pub(crate) struct Truth {
     /// Whether the script has ended after its deadline, or while the agent stood still.
     is_end_noticed_late: bool,
     has_passed_check: bool,
+    /// Number of times in a row that the check has passed after the script.
+    num_passes: u32,
+    /// Time since which the script has succeeded, and the host has rebooted and passed its check as the run demands.
+    ready_since: Option<Moment>,
     /// Whether the run has taken the host out, and the host has not worked since.
     is_out: bool,
     /// Whether the caller has reported the host as `failed`, and `-max-failures` allows that.
@@ -71,6 +86,8 @@ impl Truth {
 pub(crate) struct Service {
     /// Time since which the tag has not been `passing`.
     out_since: Option<Moment>,
+    /// Time at which the tag has last become `passing`.
+    in_since: Moment,
     pub is_drained: bool,
     /// Agent that has started a script on the drained host, unless a script has succeeded since.
     kept_out_by: Option<Pid>,
@@ -117,7 +134,16 @@ impl Trial {
                 && self.running_script(run, at).is_none()
                 && (!run.params.reboot || host.pid != run.truth[at].starter)
                 && (run.params.check.is_none() || !host.is_service_down && host.drains.is_empty());
-            self.runs[index].truth[at].is_out &= !is_back;
+            let truth = &run.truth[at];
+            let passes_needed =
+                host.check.as_ref().filter(|_| run.params.check.is_some()).map_or(0, |it| it.successes);
+            let is_ready = is_back
+                && self.world.has_agent(at)
+                && truth.num_passes >= passes_needed
+                && truth.script.as_ref().is_some_and(|script| script.outcome.result == JobResult::Ok);
+            let truth = &mut self.runs[index].truth[at];
+            truth.is_out &= !is_back;
+            truth.ready_since = truth.ready_since.or(Some(self.world.now)).filter(|_| is_ready);
         }
     }
 
@@ -129,7 +155,9 @@ impl Trial {
                 for truth in self.runs.iter_mut().map(|run| &mut run.truth[at]) {
                     let is_after_script =
                         truth.script.as_ref().is_some_and(|s| s.has_ended && s.ends <= *started);
-                    truth.has_passed_check |= is_after_script && outcome.result == JobResult::Ok;
+                    let has_passed = is_after_script && outcome.result == JobResult::Ok;
+                    truth.has_passed_check |= has_passed;
+                    truth.num_passes = if has_passed { truth.num_passes + 1 } else { 0 };
                 }
                 return;
             }
@@ -271,7 +299,9 @@ impl Trial {
             service.out_since.get_or_insert(time);
             return;
         }
-        service.out_since = None;
+        if service.out_since.take().is_some() {
+            service.in_since = time;
+        }
         let must_stay_out = service.kept_out_by.is_some_and(|pid| pid == host.pid || host.keeps_jobs());
         assert!(!must_stay_out, "law 6: at {time}, m{at} returns although no script has succeeded");
         assert!(host.maintenance != Some(CHECK), "law 7: at {time}, m{at} returns despite its maintenance");
@@ -302,7 +332,9 @@ impl Trial {
                 if may_start && !failures.is_empty() {
                     self.world.tally.count("batches after a failure");
                 }
-                run.batches.push(names);
+                let has_failure = !failures.is_empty();
+                run.batches.push(names.clone());
+                self.check_reserve(&self.runs[index], &names, has_failure);
             }
             RunProgress::Output { from, output, .. } => assert!(run.outputs.insert(from, output).is_none()),
             RunProgress::Result(names, outcome) => {
@@ -327,6 +359,58 @@ impl Trial {
                 run.end = Some(error.map_or(Ok(()), Err));
             }
         }
+    }
+
+    /// Checks law 10 for a batch that starts. The caller's knowledge of the other hosts may be as old as its
+    /// reservations.
+    fn check_reserve(&self, run: &Run, batch: &[NodeName], has_failure: bool) {
+        let params = &run.params;
+        let interrupts_service = !params.drain.is_zero() || params.reboot || has_failure;
+        let hosts = || self.world.hosts.iter().zip(&self.services).filter(|(host, _)| host.check.is_some());
+        if params.check.is_none()
+            || params.is_dry
+            || !interrupts_service
+            || params.batch == Some(BatchSize::Percent(100))
+            || hosts().count() < 2
+            || self.world.hosts.iter().any(|host| host.release != Release::Current)
+        {
+            return;
+        }
+        let now = self.world.now;
+        let is_recent = |time: Moment| now <= time + CLAIM_TIME;
+        let was_serving = |(host, service): (&Host, &Service)| {
+            let was_running = host.daemon.is_some() || host.last_signal.is_some_and(is_recent);
+            was_running && service.out_since.is_none_or(is_recent)
+        };
+        let is_serving =
+            |(_, service): (&Host, &Service)| service.out_since.is_none() && !is_recent(service.in_since);
+        let is_taken = |(host, _): &(&Host, &Service)| batch.contains(&host.name);
+        assert!(
+            !hosts().filter(is_taken).any(is_serving) || hosts().filter(|it| !is_taken(it)).any(was_serving),
+            "law 10: at {now}, {batch:?} are the last hosts in service"
+        );
+    }
+
+    /// Returns whether a fault was injected that can keep the reports of a running target from the caller.
+    fn is_contact_disturbed(&self, run: &Run, at: HostId) -> bool {
+        let is_hampered = |host: &Host| host.has_been_paused || host.has_had_shortage;
+        let caller = &self.world.hosts[run.caller];
+        self.has_harsh_network
+            || self.world.tally.get("cuts") > 0
+            || is_hampered(&self.world.hosts[at])
+            || is_hampered(caller)
+            || caller.last_signal.is_some()
+    }
+
+    /// Returns whether the caller has waited for its whole timeout, and the host was not ready in time.
+    fn has_waited_in_vain(&self, run: &Run, at: HostId) -> bool {
+        let now = self.world.now;
+        let truth = &run.truth[at];
+        let host = &self.world.hosts[at];
+        let has_waited = truth.turn_began.is_some_and(|began| now + 2 * STEP >= began + run.params.timeout);
+        let was_ready = truth.ready_since.is_some_and(|since| since + REPORT_TIME < now);
+        // `turns.rs` tests the wait for the votes of a host.
+        has_waited && (!was_ready || host.election.is_some())
     }
 
     /// Checks law 2 for a result.
@@ -370,6 +454,11 @@ impl Trial {
                     (ended.exit_status, ended.signal) == (outcome.exit_status, outcome.signal)
                 }),
             JobResult::Failed => params.check.is_some() || host.has_had_shortage && truth.script.is_none(),
+            JobResult::Timeout
+                if !self.has_waited_in_vain(run, at) && !self.is_contact_disturbed(run, at) =>
+            {
+                false
+            }
             JobResult::Timeout => {
                 params.reboot
                     || params.check.is_some()
@@ -381,7 +470,12 @@ impl Trial {
             }
             JobResult::NoHandler => self.services[at].has_lacked_handler && truth.script.is_none(),
             JobResult::Down | JobResult::Skipped => truth.script.is_none(),
-            JobResult::Lost => true,
+            JobResult::Lost => {
+                host.last_signal.is_some()
+                    || is_plain
+                    || run.is_cancelled
+                    || self.is_contact_disturbed(run, at)
+            }
         };
         assert!(
             is_true,

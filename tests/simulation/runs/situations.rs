@@ -63,6 +63,18 @@ fn caller_that_was_cut_off_during_another_rollout_does_not_continue() {
     assert_eq!(trial.runs[first].results(), [Ok, Skipped, Skipped]);
 }
 
+#[test]
+fn members_of_a_rollout_refuse_a_plain_run_of_its_handler() {
+    let mut trial = cluster(S(5));
+    let first = trial.start_run(CALLER, rollout(&trial));
+    trial.run_for(S(7));
+    let plain = trial.start_run(OTHER_CALLER, RunParams { batch: None, ..rollout(&trial) });
+    assert_eq!(trial.finish(plain).results(), [Skipped; 3]);
+    assert!(trial.finish(first).has_succeeded());
+    let later = trial.start_run(OTHER_CALLER, RunParams { batch: None, ..rollout(&trial) });
+    assert!(trial.finish(later).has_succeeded());
+}
+
 /// The other rollout has only reserved the host on which the first one is about to start, and then loses its caller.
 #[test]
 fn caller_that_was_cut_off_at_the_start_of_a_batch_does_not_overlap_with_another_rollout() {

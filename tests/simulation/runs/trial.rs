@@ -58,6 +58,7 @@ pub(crate) struct Run {
     /// Id of the run, or the reason why it was refused.
     pub id: Result<JobId, String>,
     deadline: Moment,
+    pub is_cancelled: bool,
     pub batches: Vec<Vec<NodeName>>,
     pub outputs: BTreeMap<NodeName, Vec<u8>>,
     pub results: BTreeMap<NodeName, JobOutcome>,
@@ -90,6 +91,8 @@ pub(crate) struct Trial {
     pub agenda: Vec<(Moment, HostId, Effect)>,
     /// Maximum time until an agent that has ended starts again.
     pub max_downtime: Duration,
+    /// Whether the network loses or delays so many datagrams that running hosts can look failed.
+    pub has_harsh_network: bool,
     restarts: BTreeMap<HostId, Moment>,
     script: ScriptSource,
     /// Effects of the next script of each host.
@@ -138,6 +141,7 @@ impl Trial {
             services: vec![Service::default(); n],
             agenda: Vec::new(),
             max_downtime: S(8),
+            has_harsh_network: false,
             restarts: BTreeMap::new(),
             script: Box::new(script),
             next_effects: vec![Vec::new(); n],
@@ -192,6 +196,7 @@ impl Trial {
             params,
             id,
             deadline,
+            is_cancelled: false,
             batches: Vec::new(),
             outputs: BTreeMap::new(),
             results: BTreeMap::new(),
@@ -230,6 +235,7 @@ impl Trial {
         if self.is_open(index) && self.world.is_running(caller) {
             self.world.trace(|| format!("{id:?} is cancelled"));
             self.world.tally.count("cancelled runs");
+            self.runs[index].is_cancelled = true;
             self.world.note(caller, || Fact::Withdrawn(id));
             self.world.with_node(pid, |node, now, out| {
                 node.handle_event_input(EventInput::CancelRun(id), now, out)
@@ -282,6 +288,11 @@ impl Trial {
     /// Returns whether the client of a run waits for its agent.
     pub(crate) fn is_open(&self, index: usize) -> bool {
         self.runs[index].end.is_none() && self.world.processes[self.runs[index].pid].node.is_some()
+    }
+
+    /// Allows a run more time before it counts as endless.
+    pub(crate) fn extend_deadline(&mut self, index: usize, time: Duration) {
+        self.runs[index].deadline += time;
     }
 
     pub(crate) fn step(&mut self) {

@@ -210,7 +210,7 @@ fn isolated_voter_has_the_first_turn() {
 #[test]
 fn leader_does_not_share_a_batch_with_the_only_standby_member() {
     let mut trial = voters(deploy, make_last_a_witness);
-    let params = RunParams { batch: None, ..draining(&trial, &[LEADER, 1]) };
+    let params = RunParams { batch: Some(BatchSize::Members(2)), ..draining(&trial, &[LEADER, 1]) };
     let index = trial.start_run(CALLER, params.clone());
     let run = trial.finish(index);
     assert!(run.has_succeeded(), "{:?}", run.results);
@@ -233,7 +233,7 @@ fn leader_waits_for_a_standby_member() {
         obstruct(&mut trial);
         trial.run_for(S(7));
         let index = trial.start_run(CALLER, draining(&trial, &[LEADER]));
-        assert_eq!(trial.finish(index).results(), [Timeout], "case {case}");
+        assert_eq!(trial.finish(index).results(), [Skipped], "case {case}");
         assert_eq!(
             trial.runs[index].waits,
             ["waiting for a standby member to replace 'm0' in election 'vip'"]
