@@ -315,11 +315,16 @@ fn leader_reboots_one_host_after_the_other_and_itself_last() {
     wait_until(soon(), "the leader reports", || jobs[order[2]].shows("2 of 3 members succeeded"));
 
     // In the next night, a host is missing that has left at its shutdown.
-    agents[order[0]].ctl(&["leave"]).expect_success();
+    let at = order[0];
+    agents[at].kill();
+    let flags = ["-config-dir=/etc/serf", "-snapshot=/etc/snapshot", "-rejoin", &seeds[0], &seeds[1]];
+    agents[at] = machines[at].agent(&hosts, at as u8 + 1, &flags);
+    machines[at].run("serf ready -wait=1m");
+    machines[at].run("kill -INT $(sed 's/.*process //; s/)//' /etc/snapshot.lock)");
     let leader = &machines[order[2]];
     wait_until(soon(), "the host has left", || leader.try_run("serf members -status=left | grep left"));
     let refusal = leader.try_run(job.lines().last().unwrap()).unwrap_err();
-    assert!(refusal.contains("of the 3 expected members are alive"), "{refusal}");
+    assert!(refusal.contains(&format!("{}: down", machines[at].name)), "{refusal}");
     assert_eq!(fs::read_to_string(&reboots).unwrap(), expected);
 }
 

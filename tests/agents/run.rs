@@ -1,7 +1,7 @@
 //! `serf run`: the selection of the targets, their results, and the report. `rollouts` tests batches, checks and
 //! drains, `restarts` the scripts that restart their agent or host, `turns` when a member is back after its turn,
 //! `retries` `-max-failures` and `-retry`, `history` the command `serf jobs`, `signals` how a script finds its agent,
-//! and `full_disk` the jobs, drains and tags that cannot be stored.
+//! `stopped_hosts` the hosts that are shut down, and `full_disk` the jobs, drains and tags that cannot be stored.
 
 mod full_disk;
 mod history;
@@ -9,6 +9,7 @@ mod restarts;
 mod retries;
 mod rollouts;
 mod signals;
+mod stopped_hosts;
 mod turns;
 
 use crate::harness::netns::Hosts;
@@ -96,6 +97,8 @@ fn tags_match_as_a_whole_and_mistakes_run_nothing() {
         ("-node=web -tag=role=db note", "no member matches"),
         ("-tag=role=( note", "Failed to compile regex"),
         ("-tag=role=web -tag=role=db note", "the same key twice"),
+        ("-check=a -check=b note", "-check has two different values"),
+        ("-status=alive -status=failed note", "-status has two different values"),
         ("-batch=0 note", "invalid batch size '0'"),
         ("-batch=101% note", "invalid batch size '101%'"),
         ("-batch= note", "-batch needs a value"),

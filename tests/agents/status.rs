@@ -361,7 +361,6 @@ fn recipe_asks_all_hosts_for_their_status() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let [first, second]: [Machine; 2] = boot(&hosts);
     let [config, command] = examples("monitoring", "Ask all hosts for their status").try_into().unwrap();
-    let config = config.replace("-expect=3", "-expect=2");
     let key = format!("-encrypt={}", first.run("serf keygen").trim());
     let flags = [key.as_str(), "-config-dir=/etc/serf"];
     [&first, &second].iter().for_each(|machine| machine.write("etc/serf/status.json", &config));
@@ -546,9 +545,6 @@ fn watch_reports_a_check_that_fails_for_the_third_time() {
 #[test]
 fn search_of_the_manual_finds_the_recipe_for_alerts() {
     for word in ["alert", "alerts", "notify"] {
-        assert!(
-            run(&serf(), ["help", word]).expect_success().contains("serf status -watch -expect"),
-            "{word}"
-        );
+        assert!(run(&serf(), ["help", word]).expect_success().contains("serf status -watch \\"), "{word}");
     }
 }

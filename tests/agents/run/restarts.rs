@@ -94,13 +94,13 @@ fn next_agent_reports_the_script_that_has_stopped_its_predecessor() {
     pair.continue_script();
     assert_ends(child, 0, "a: ok\n    before\n    after\n");
 
-    // The script also keeps its handler busy. The second run would stop a rollout, so that ends first.
+    // The script also keeps its handler reserved, although its rollout has ended.
     let mut child = pair.upgrade(1, &[], "INT true");
     child.kill().unwrap();
     child.wait().unwrap();
     pair.restart(1);
-    let waiting = run(&pair.agents[0], "-node=b -timeout=1s upgrade 0").expect_failure();
-    assert!(waiting.starts_with("b: timeout (the handler was busy"), "{waiting}");
+    let refused = run(&pair.agents[0], "-node=b upgrade 0").expect_failure();
+    assert!(refused.starts_with("b: skipped (another run is in the way"), "{refused}");
     pair.continue_script();
 }
 

@@ -49,19 +49,51 @@ fn no_command_is_advised_if_a_role_has_selected_the_members() {
 }
 
 #[test]
-fn retry_goes_host_by_host_only_after_skipped_members() {
+fn retry_takes_each_flag_from_its_run_unless_it_is_given() {
     let site = Site::start();
     site.create("fail-a");
     site.create("fail-c");
-    for (first, second, begun, is_warned) in
-        [("-batch=1 ", "", "a", true), ("-batch=1 ", "-batch=100% ", "acd", false), ("", "", "ac", false)]
-    {
+    for (first, second, begun) in [
+        ("-batch=1 ", "", "a"),
+        ("-batch=1 ", "-timeout=5m ", "a"),
+        ("-batch=1 ", "-batch=100% ", "acd"),
+        ("-batch=1 -max-failures=1 ", "", "ac"),
+        ("", "", "ac"),
+        ("", "-check=web ", "a"),
+    ] {
         let failed = run(&site.agents[1], &format!("{first}step"));
         site.create("steps");
-        let retried = run(&site.agents[1], &format!("{second}-retry={} step", run_id(&failed.stderr)));
-        site.has_begun(begun).unwrap();
-        assert_eq!(retried.stderr.contains("-check and -drain are not kept"), is_warned, "{retried}");
+        run(&site.agents[1], &format!("{second}-retry={} step", run_id(&failed.stderr))).expect_failure();
+        site.has_begun(begun).unwrap_or_else(|begun| panic!("{first}, then {second}: {begun}"));
     }
+}
+
+#[test]
+fn repeated_retry_drains_and_leaves_out_the_members_that_have_succeeded_since() {
+    let site = Site::start();
+    ["a", "b", "c", "d"].iter().for_each(|name| site.wait_for_tag(name, "passing"));
+    site.create("fail-a");
+    let failed = run(&site.agents[1], "-node=a -node=c -check=web -drain=10ms -format=json step v2");
+    let document: serde_json::Value = serde_json::from_str(&failed.stdout).unwrap();
+    let id = document["id"].as_str().unwrap();
+    let retry = |begun: &str| {
+        site.create("steps");
+        let output = run(&site.agents[3], &format!("-retry={id} step v2"));
+        site.has_begun(begun).unwrap_or_else(|begun| panic!("{begun}: {output}"));
+        output
+    };
+    site.remove("fail-a");
+    site.create("fail-c");
+    retry("ac").expect_failure();
+    site.wait_for_tag("c", "drained");
+    let second = retry("c");
+    assert!(second.stderr.contains("leaves out a, because a later run has succeeded there"), "{second}");
+
+    // Another version has replaced the one that had succeeded.
+    run(&site.agents[1], "-node=a step v3").expect_success();
+    site.remove("fail-c");
+    retry("ac").expect_success();
+    assert!(retry("").expect_success().starts_with("Nothing has run"));
 }
 
 #[test]
@@ -74,7 +106,7 @@ fn advice_leads_past_a_host_that_is_down_and_one_that_fails() {
         let flags = format!("run -batch=1 -check=web -drain=10ms -max-failures=1 -expect=3 {status} -- step");
         site.agents[1].ctl(&flags.split_whitespace().chain(["-it's $HOME"]).collect::<Vec<_>>())
     };
-    assert_advises_no_command(&deploy("").stderr, "Leave it out only if it is no voter");
+    assert_advises_no_command(&deploy("").stderr, "To leave it out, add -status=alive");
     site.has_begun("").unwrap();
 
     let failed = deploy("-status=alive");

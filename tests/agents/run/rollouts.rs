@@ -1,10 +1,12 @@
 //! Batches, checks, drains and reboots, and runs that are interrupted.
 
 use super::{run, wait_for_all, with_handlers};
+use crate::harness::rpc::client;
 use crate::harness::{
     Agent, Network, Scratch, check_statuses, check_throughout, command, serf_ctl, soon, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process};
+use serf::rpc::record::{RunCall, RunRecord};
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Stdio};
@@ -297,6 +299,8 @@ fn rollout_asks_first_and_does_not_overlap_with_another() {
     site.stops_at("a");
     let refused = run(&site.agents[2], "-batch=1 -node=c -node=d step").expect_failure();
     assert!(refused.contains("another run is in the way; it was started on 'b'"), "{refused}");
+    let plain = run(&site.agents[2], "step").expect_failure();
+    assert!(plain.starts_with("a, b, c, d: skipped (another run is in the way"), "{plain}");
     site.has_begun("a").unwrap();
     site.remove("hold-a");
     assert_ends(child, 0, "a, b, c, d: ok\n");
@@ -307,7 +311,8 @@ fn rollout_asks_first_and_does_not_overlap_with_another() {
 
     site.agents[3].send_signal("TERM");
     wait_until(soon(), "d has failed", || check_statuses(&[&site.agents[1]], &[("d", "failed")]));
-    assert_ends(site.spawn("-check=web step"), 1, "a, b, c: ok\nd: down\n");
+    assert_ends(site.spawn("-check=web step"), 1, "a, b, c: skipped\nd: down\n");
+    assert_ends(site.spawn("step"), 1, "a, b, c: ok\nd: down\n");
 }
 
 #[test]
@@ -330,10 +335,45 @@ fn drained_host_returns_after_a_success_and_maintenance_stays() {
     assert_ends(site.spawn("-node=a -check=web -drain=100ms step"), 1, "a: failed");
     site.wait_for_tag("a", "drained");
     site.remove("fail-a");
-    let all_at_once = site.spawn("-node=a -node=c -check=web -drain=100ms step");
-    assert_ends(all_at_once, 0, "a, c: ok\n2 of 2 members succeeded\nWarning: without -batch");
+    assert_ends(site.spawn("-node=a -node=c -check=web -drain=100ms step"), 0, "a, c: ok\n");
     site.wait_for_tag("a", "passing");
     site.check_tag("c", "maintenance").unwrap();
+}
+
+#[test]
+fn check_drain_and_reboot_go_host_by_host_also_through_rpc() {
+    let site = Site::start();
+    ["a", "b", "c", "d"].iter().for_each(|name| site.wait_for_tag(name, "passing"));
+    for flags in ["-check=web", "-check=web -drain=1s", "-reboot", "-check=web -pause=1s -max-failures=1"] {
+        let planned = "batch 1: a\nbatch 2: c\nbatch 3: d\nbatch 4: b\nNothing has run";
+        assert_ends(site.spawn(&format!("-dry-run {flags} step")), 0, planned);
+    }
+    let mut call = RunCall::default();
+    call.name = "step".into();
+    call.check = "web".into();
+    let mut run = client(&site.agents[1]).run(&call).unwrap();
+    let first = run.next_timeout(Duration::from_secs(60)).unwrap();
+    assert_eq!((first.kind.as_str(), first.members), (RunRecord::BATCH, vec!["a".into()]));
+}
+
+#[test]
+fn last_host_in_service_is_skipped_until_the_operator_accepts_an_outage() {
+    let site = Site::start();
+    for (agent, name) in site.agents.iter().zip(["a", "b", "c", "d"]).skip(1) {
+        agent.ctl(&["tags", "-set=web=maintenance"]).expect_success();
+        site.wait_for_tag(name, "maintenance");
+    }
+    site.wait_for_tag("a", "passing");
+    let flags = "-node=a -node=c -check=web -drain=10ms -timeout=6s";
+    let skipped = "skipped (it is the last member that passes check 'web'; to accept an outage, select it with \
+                   -node, and add -batch=100%)";
+    let planned = format!(
+        "batch 1: c\nNothing has run, because this is a dry run.\nThe rollout would not succeed: 'a' would be {skipped}"
+    );
+    assert_ends(site.spawn(&format!("{flags} -dry-run step")), 1, &planned);
+    assert_ends(site.spawn(&format!("{flags} step")), 1, &format!("c: ok\na: {skipped}\n"));
+    site.has_begun("c").unwrap();
+    assert_ends(site.spawn("-node=a -check=web -drain=10ms -batch=100% step"), 0, "a: ok\n");
 }
 
 #[test]

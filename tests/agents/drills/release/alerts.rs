@@ -97,14 +97,17 @@ fn outage_of_two_voters_sends_two_messages() {
 }
 
 #[test]
-fn rolling_restart_sends_no_message() {
+fn rolling_restart_sends_no_message_even_if_a_host_is_away_for_longer_than_other_problems_may_last() {
     let Some(alerts) = Alerts::start("restart") else { return };
     for host in SERVERS {
         alerts.site.service(host, "restart");
         wait_until(soon(), "the agent is ready", || alerts.site.server(host).try_run("serf ready -wait=1m"));
     }
     alerts.expect_only([""; 3]);
-    // The silence proves nothing unless the watchers still work.
+    // A reboot would end the third watcher too. Its alarm shows that the time for an alarm has passed.
     alerts.site.service(3, "stop");
+    alerts.expect_only(["", "", "!"]);
+    // The silence proves nothing unless the other watchers still work.
+    alerts.site.service(2, "stop");
     wait_until(within(150), "all hosts send an alarm", || alerts.check(["!"; 3]));
 }
