@@ -73,9 +73,10 @@ use address_health::inquiries;
 pub use change::{Cause, Change};
 use contest::{Election, Release};
 pub use exchange::{
-    ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, CandidacyDetails, DEFAULT_SPARE_TIME,
-    ElectionResult, ElectionStatus, Holder, IfStalled, LeaderHardware, MAX_STOP_TIME, MisplacedAddress,
-    Observation, Readiness, TermLimit, Voters, VotingRules,
+    ADDRESS_EXPIRY_DELAY, ArpAbility, ArpEvidence, ArpPlan, Candidacy, CandidacyDetails,
+    DEFAULT_SCRIPT_LIMIT, DEFAULT_SPARE_TIME, ElectionResult, ElectionStatus, Holder, IfStalled,
+    LeaderHardware, MAX_STOP_TIME, MisplacedAddress, Observation, Readiness, ScriptTimeout, TermLimit,
+    Voters, VotingRules,
 };
 pub(crate) use exchange::{MAX_ADDRESSES, MIN_ADDRESS_LIFETIME};
 use fastrand::Rng;

@@ -312,7 +312,9 @@ impl Scripts {
         match id {
             ScriptId::Handler(queue) => self.handlers.confirm_launch(*queue),
             ScriptId::Election(name, _) => {
-                self.elections.get_mut(name).into_iter().for_each(ElectionSchedule::confirm_launch)
+                if let Some(election) = self.elections.get_mut(name) {
+                    election.confirm_launch(extension);
+                }
             }
             ScriptId::Job(job, _) => self.jobs.confirm_launch(*job, extension),
             ScriptId::Check(_) => {}
@@ -543,6 +545,12 @@ impl Scripts {
     /// Returns the elections whose `stop` script cannot be launched.
     pub fn blocked_stops(&self) -> Vec<Text> {
         self.select_elections(ElectionSchedule::is_stop_blocked)
+    }
+
+    /// Returns the elections whose running script is overdue, each with that script.
+    pub fn overdue_scripts(&self) -> Vec<(Text, ElectionScript)> {
+        let elections = self.elections.iter();
+        elections.filter_map(|(name, election)| Some((name.clone(), election.overdue_script()?))).collect()
     }
 
     fn select_elections(&self, is_wanted: fn(&ElectionSchedule) -> bool) -> Vec<Text> {

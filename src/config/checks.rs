@@ -65,10 +65,17 @@ impl<'a> ObjectValues<'a> {
         default: Duration,
         least: Duration,
     ) -> Result<Duration, Problem> {
+        Ok(self.optional_duration(key, least)?.unwrap_or(default))
+    }
+
+    pub(super) fn optional_duration(&self, key: &str, least: Duration) -> Result<Option<Duration>, Problem> {
         let text = self.parse_value(key, "a duration in quotes, such as \"10s\"", parse_json_string)?;
-        let read =
-            text.map_or(Ok(default), |text| parse_duration(&text)).map_err(|why| format!("{key}: {why}"))?;
-        if read < least { Err(problem!("{key} is too short (expected {least:?} or more)")) } else { Ok(read) }
+        let Some(text) = text else { return Ok(None) };
+        let read = parse_duration(&text).map_err(|why| format!("{key}: {why}"))?;
+        if read < least {
+            return Err(problem!("{key} is too short (expected {least:?} or more)"));
+        }
+        Ok(Some(read))
     }
 }
 

@@ -467,6 +467,7 @@ impl ExecutorActor {
             failed_starts: self.scripts.failed_starts(),
             failed_stops: self.scripts.failed_stops(),
             blocked_stops: self.scripts.blocked_stops(),
+            overdue_scripts: self.scripts.overdue_scripts(),
             lowered_priorities: self.scripts.lowered_priorities(),
         };
         if self.sender.status().publish_results(&self.config, results, diagnosis) {

@@ -187,6 +187,10 @@ impl StatsSource {
             );
         }
         out.end_group_unless_empty("blocked_stops");
+        for (election, script) in &diagnosis.overdue_scripts {
+            out.add_text(election, script.as_str());
+        }
+        out.end_group_unless_empty("overdue_scripts");
         diagnosis.lowered_priorities.iter().for_each(|election| out.add_formatted(election, true));
         out.end_group_unless_empty("lowered_priorities");
         diagnosis.drained_checks.iter().for_each(|check| out.add_formatted(check, true));
@@ -438,15 +442,14 @@ mod tests {
         let tags = crate::model::Tags([("vip".into(), "starting".into())].into());
         let member = PreparedMember::new(&config, tags, None, Sockets::open(&config).unwrap()).unwrap();
         let vip = Text::from("vip");
-        let timeout = Duration::from_secs(1);
         member.handle().elections().lock().set_candidacies(vec![Candidacy {
             name: vip.clone(),
             rules: VotingRules {
                 voters: Voters::Count(3),
                 priority: 0,
-                stop_time: timeout,
+                stop_time: Duration::from_secs(1),
                 spare_time: Duration::ZERO,
-                timeout,
+                timeout: crate::election::ScriptTimeout::Default,
             },
             is_witness: false,
             is_ending: false,

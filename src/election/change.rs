@@ -55,7 +55,7 @@ pub enum Cause {
 impl Cause {
     /// Returns whether the term is known to have ended because of a fault, rather than through an operator's action or
     /// a member with a higher priority.
-    pub(super) fn is_unplanned(&self) -> bool {
+    pub(crate) fn is_unplanned(&self) -> bool {
         match self {
             Cause::Silent | Cause::NoContact | Cause::Restarted | Cause::Check(..) => true,
             Cause::HandedOver

@@ -420,12 +420,12 @@ impl Election {
     /// Returns the reason why this member must not be a candidate, if there is one.
     fn ineligibility_reason(&self, ctx: &StepContext<'_>, voter: &Voter) -> Option<Reason> {
         // If the previous leader was killed and restarted, its service may still be running. Do not take over until
-        // that member has run its `stop` script, or the script has timed out.
+        // that member has run its `stop` script, or the wait for that script has ended.
         let last_vote = voter.latest_vote(&self.candidacy.name).filter(|vote| vote.released.is_none());
         let is_restarted = |peer: &Peer| {
             last_vote.is_some_and(|vote| vote.holder == peer.name)
                 && peer.role == Role::Changing
-                && !ctx.check_due_or_schedule(peer.record.role_since + self.candidacy.rules.timeout)
+                && !ctx.check_due_or_schedule(peer.record.role_since + self.candidacy.rules.max_script_wait())
         };
         if let Readiness::Excluded(reason) = self.candidacy.readiness {
             Some(reason)

@@ -39,7 +39,13 @@ impl Candidate {
         let member = TestMember::alone();
         let elections = Elections::new(S(1), member.now);
         let voters = voters.map_or(Voters::Unset, Voters::Count);
-        let rules = VotingRules { voters, priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) };
+        let rules = VotingRules {
+            voters,
+            priority: 0,
+            stop_time: S(1),
+            spare_time: S(0),
+            timeout: ScriptTimeout::Default,
+        };
         let role = Role::Standby;
         let readiness = Readiness::Ready;
         let candidacy = Candidacy {

@@ -21,7 +21,7 @@ pub enum ElectionScript {
 }
 
 impl ElectionScript {
-    pub(super) fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             ElectionScript::Start => "start",
             ElectionScript::Stop => "stop",
@@ -72,6 +72,8 @@ pub struct Launch {
     pub command: Text,
     /// Time at which the script is killed if it is still running.
     pub deadline: Moment,
+    /// Time at which the creation of the process times out, if that is not `deadline`.
+    pub launch_deadline: Option<Moment>,
     /// Event to pass to the script. `None` for checks and elections.
     pub event: Option<Arc<Event>>,
     /// Job record to store for the next agent process, if the script belongs to a job.
@@ -82,7 +84,7 @@ pub struct Launch {
 
 impl Launch {
     pub(super) fn new(id: ScriptId, command: Text, deadline: Moment) -> Launch {
-        Launch { id, command, deadline, event: None, job: None, held_until: None }
+        Launch { id, command, deadline, launch_deadline: None, event: None, job: None, held_until: None }
     }
 }
 

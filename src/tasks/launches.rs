@@ -13,7 +13,7 @@ pub(super) const SLOW_LAUNCH: &str = "its launch takes too long; the disk may be
 /// Effect of a slow launch on the time limit of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TimeLimit {
-    /// The time limit applies twice: once to creating the process, and once to running the script.
+    /// Creating the process and running the script each have a time limit of their own.
     Separate,
     /// The time limit applies only to running the script. Creating the process may take any time, because giving up
     /// would mean that the script never runs.
@@ -86,13 +86,16 @@ impl<T> Launches<T> {
         if self.0.iter().any(|it| it.id == launch.id && it.command == launch.command && now >= it.deadline) {
             return Err(slow_launch_error());
         }
-        let time_limit = TimeLimit::for_launch(launch);
+        let deadline = match TimeLimit::for_launch(launch) {
+            TimeLimit::Separate => launch.launch_deadline.unwrap_or(launch.deadline),
+            TimeLimit::OnlyForScript => Moment::NEVER,
+        };
         self.0.push(PendingLaunch {
             id: launch.id.clone(),
             command: launch.command.clone(),
             handle: begin()?,
             began: now,
-            deadline: if time_limit == TimeLimit::OnlyForScript { Moment::NEVER } else { launch.deadline },
+            deadline,
             is_abandoned: false,
         });
         Ok(())

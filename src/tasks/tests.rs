@@ -11,7 +11,7 @@ mod stops;
 mod turns;
 
 use super::*;
-use crate::election::VotingRules;
+use crate::election::{ScriptTimeout, VotingRules};
 use crate::membership::tests::{MS, S};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{JobOutcome, JobResult, LamportTime, MemberEventKind, UserEvent};
@@ -164,7 +164,7 @@ fn election_with_scripts() -> ElectionConfig {
         priority: 0,
         stop_time: S(1),
         spare_time: S(0),
-        timeout: S(5),
+        timeout: ScriptTimeout::Default,
     };
     let name = "vip".into();
     let start = "start".into();

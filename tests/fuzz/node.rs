@@ -5,7 +5,7 @@ use super::hostile::{Choices, ELECTION, Liar, Scene};
 use super::simulated::Node;
 use super::simulated::NodeSettings;
 use super::simulated::Outbox;
-use serf::election::{Candidacy, IfStalled, Readiness, TermLimit, Voters, VotingRules};
+use serf::election::{Candidacy, IfStalled, Readiness, ScriptTimeout, TermLimit, Voters, VotingRules};
 use serf::membership::{Config, Profile, SelfDescription};
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
@@ -233,7 +233,7 @@ impl Environment {
     /// Makes the member a candidate of the election that most ballots name.
     fn join_election(&mut self, script: &mut Script, out: &mut Outbox) {
         let stop_time = Duration::from_secs(1);
-        let timeout = Duration::from_secs(5);
+        let timeout = ScriptTimeout::Default;
         let rules = VotingRules {
             voters: [Voters::Unset, Voters::Count(2), Voters::Count(3), Voters::Pair][script.below(4)],
             priority: 0,

@@ -14,7 +14,7 @@ use crate::network::NetworkFaults;
 use crate::setup::{by_effort, lan, percentiles};
 use crate::shortage::Shortage;
 use contest::{Contest, MS, S, add_address, election, set_stop_time};
-use serf::election::{AddressObstacle, Reason};
+use serf::election::{AddressObstacle, Reason, ScriptTimeout};
 use serf::membership::Config;
 use serf::model::{Moment, NodeName, Role, Versions};
 use serf::tasks::{ElectionConfig, ScriptId};
@@ -144,7 +144,7 @@ const OPERATIONS: &[Scenario] = &[
                 contest.reload(at, |host| {
                     config(host).start = format!("start {}", round / 2).into();
                     config(host).interval = S(1 + round % 3);
-                    config(host).rules.timeout = S(5 + round);
+                    config(host).rules.timeout = ScriptTimeout::Configured(S(5 + round));
                     config(host).rules.stop_time = S(1 + round % 2);
                 });
             }
@@ -154,7 +154,7 @@ const OPERATIONS: &[Scenario] = &[
     scenario("the survivor of a pair reloads", &[2], 0, |contest, leader, others| {
         contest.switch_off(others[0]);
         contest.run_for(S(10));
-        contest.reload(leader, |host| config(host).rules.timeout = S(10));
+        contest.reload(leader, |host| config(host).rules.timeout = ScriptTimeout::Configured(S(10)));
     }),
     scenario("a reload removes the election, and `stop` is slow", &[3], 100, |contest, leader, _| {
         contest.reload(leader, |host| (host.election, host.stop_takes) = (None, MS(4500)));

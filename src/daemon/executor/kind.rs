@@ -49,8 +49,8 @@ pub(super) struct Rules {
     /// Whether programs that the script runs under the `timeout` command are also killed when the script exceeds its
     /// own time limit.
     ///
-    /// A `stop` script gets only a few seconds by default. If it runs `timeout 60 ...`, the program is therefore left
-    /// running for its full 60 seconds.
+    /// If a `stop` script runs `timeout 300 ...`, the program is left running for its full 300 seconds, because ending
+    /// it could leave the service running on two hosts.
     pub(super) at_time_limit: TimeoutGroups,
     pub(super) if_hanging: IfHanging,
     pub(super) at_exit: AtExit,

@@ -2,7 +2,7 @@
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
 use crate::model::{Lock, Moment, ResultTag, Text};
-use crate::tasks::{DrainMap, ScriptConfig, TroubledHandler};
+use crate::tasks::{DrainMap, ElectionScript, ScriptConfig, TroubledHandler};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -62,6 +62,8 @@ pub(crate) struct Diagnosis {
     pub(crate) failed_stops: Vec<Text>,
     /// Elections whose `stop` script cannot be launched.
     pub(crate) blocked_stops: Vec<Text>,
+    /// Elections whose running script is overdue, each with that script.
+    pub(crate) overdue_scripts: Vec<(Text, ElectionScript)>,
     /// Elections in which this member's `priority` is lowered to 0, because it has failed as the leader.
     pub(crate) lowered_priorities: Vec<Text>,
 }

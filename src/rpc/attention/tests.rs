@@ -202,6 +202,8 @@ fn statistics_of_the_agent_add_its_own_concerns() {
             "The script 'start' of x has failed, so this host may be unable to take over",
         ),
         ("failed_stops.x=true", "The script 'stop' of x has failed, so this host may act as a leader"),
+        ("overdue_scripts.x=start", "The script 'start' of x is overdue, so the service may be down"),
+        ("overdue_scripts.x=stop", "The script 'stop' of x is overdue, so this host may act as a leader"),
         ("unwritten.tags=true", "This agent cannot store the tags"),
         ("native.last_drop=9m", "An event handler missed events 9 minutes ago"),
         ("native.last_drop=10m", ""),

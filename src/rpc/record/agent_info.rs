@@ -9,6 +9,7 @@ use crate::config::SettingsChecksum;
 use crate::election::LapseCause;
 use crate::membership::{Awareness, Contact, FirstJoin};
 use crate::model::{CheckState, ResultTag, Role, TagKind, Text, parse_duration};
+use crate::tasks::ElectionScript;
 use crate::telemetry::counters;
 use std::fmt;
 use std::time::Duration;
@@ -362,6 +363,11 @@ impl AgentInfo {
     /// Returns the elections whose `stop` script cannot be launched. Reported only by releases after 1.7.0.
     pub(crate) fn blocked_stops(&self) -> impl Iterator<Item = &Text> {
         self.group("blocked_stops").map(|(name, _)| name)
+    }
+
+    /// Returns the elections in which this script is overdue. Reported only by releases after 1.10.0.
+    pub(crate) fn overdue_scripts(&self, script: ElectionScript) -> impl Iterator<Item = &Text> {
+        self.group("overdue_scripts").filter(move |(_, word)| **word == script.as_str()).map(|(name, _)| name)
     }
 
     /// Returns the elections whose `start` script has failed. Reported only by releases after 1.6.0.

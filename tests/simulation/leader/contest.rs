@@ -4,7 +4,7 @@ use crate::daemon::Signal;
 use crate::host::{CHECK, Host, service_check};
 use crate::network::LinkFault;
 use crate::world::World;
-use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, Voters, VotingRules};
+use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, ScriptTimeout, Voters, VotingRules};
 use serf::membership::Config;
 use serf::model::{Network, Role, Status};
 use serf::tasks::floating::AddressConfig;
@@ -26,7 +26,13 @@ const LONGEST_HOLD: Duration = Duration::from_millis(3500);
 /// Returns the election with its default settings.
 pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
     let voters = voters.map_or(Voters::Unset, Voters::Count);
-    let rules = VotingRules { voters, priority: 0, stop_time: S(1), spare_time: S(0), timeout: S(5) };
+    let rules = VotingRules {
+        voters,
+        priority: 0,
+        stop_time: S(1),
+        spare_time: S(0),
+        timeout: ScriptTimeout::Default,
+    };
     let name = "vip".into();
     let start = "start".into();
     let stop = "stop".into();
@@ -59,7 +65,6 @@ pub(crate) fn add_address(config: &mut ElectionConfig, has_scripts: bool) {
 pub(crate) fn set_stop_time(config: &mut ElectionConfig, stop_time: Duration) {
     config.rules.stop_time = stop_time;
     config.rules.spare_time = Duration::ZERO;
-    config.rules.timeout = config.rules.timeout.max(stop_time);
 }
 
 impl Host {

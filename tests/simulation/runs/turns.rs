@@ -5,7 +5,7 @@ use crate::daemon::Signal;
 use crate::host::{CHECK, Execution, Host, HostId};
 use crate::network::LinkFault;
 use fastrand::Rng;
-use serf::election::{Voters, VotingRules};
+use serf::election::{ScriptTimeout, Voters, VotingRules};
 use serf::model::JobResult::{Failed, Ok, Skipped, Timeout};
 use serf::runs::{BatchSize, RunParams};
 use serf::tasks::{ElectionConfig, IfCheckFails};
@@ -35,7 +35,7 @@ pub(crate) fn election() -> ElectionConfig {
             priority: 0,
             stop_time: S(1),
             spare_time: S(0),
-            timeout: S(5),
+            timeout: ScriptTimeout::Default,
         },
     }
 }
