@@ -51,7 +51,7 @@ pub use checks::{Check, CheckMethod};
 pub use drains::DrainMap;
 use drop_log::DropReason;
 pub use elections::{ElectionConfig, IfCheckFails};
-use elections::{ElectionSchedule, HostState, RequiredCheck};
+use elections::{ElectionSchedule, HostState, RequiredCheck, ServiceState};
 pub use endpoint::Endpoint;
 pub(crate) use endpoint::Protocol;
 pub use event_names::EventSummary;
@@ -421,18 +421,24 @@ impl Scripts {
         self.elections.retain(|name, election| {
             let election_result =
                 election_results.iter().find(|election_result| election_result.name == *name);
+            let result_of = |check| self.checks.get(check).and_then(CheckSchedule::state);
             let check = match election.required_check() {
                 None => RequiredCheck::NotConfigured,
                 Some(check) if self.maintenance.contains(check) => RequiredCheck::InMaintenance,
                 Some(check) if self.jobs.is_drained(check) => RequiredCheck::Drained,
-                Some(check) => match self.checks.get(check).and_then(CheckSchedule::state) {
+                Some(check) => match result_of(check) {
                     None => RequiredCheck::NoResultYet,
                     Some(CheckState::Passing) => RequiredCheck::Passing,
                     Some(state) => RequiredCheck::Failing(state),
                 },
             };
+            let service = match election.required_check() {
+                Some(check) if result_of(check) != Some(CheckState::Passing) => ServiceState::Down,
+                Some(_) | None => ServiceState::PresumedUp,
+            };
             let host = HostState {
                 check,
+                service,
                 in_maintenance: self.maintenance.contains(name),
                 is_stopping: self.is_stopping,
             };

@@ -42,7 +42,7 @@ fn stop_with_nothing_to_undo_is_reported_only_if_its_program_is_missing() {
 fn booting_candidate(status: u8, if_check_fails: IfCheckFails) -> Bench {
     let mut bench = Bench::new(|config| {
         add_check(config);
-        config.checks[0].successes = 1;
+        config.checks[0].interval = S(3600);
         config.checks[0].failures = 1;
         config.elections.push(ElectionConfig {
             check: Some("web".into()),
@@ -57,19 +57,11 @@ fn booting_candidate(status: u8, if_check_fails: IfCheckFails) -> Bench {
 }
 
 #[test]
-fn failed_first_stop_runs_once_more_before_the_host_is_a_candidate() {
+fn first_stop_is_repeated_if_it_has_failed() {
     for (status, expected) in [(0, ""), (1, "stop"), (127, "stop")] {
         let mut bench = booting_candidate(status, IfCheckFails::Withdraw);
-        assert_eq!((bench.wait(), bench.finish(Passing)), ("check".into(), expected.into()));
-        let is_ready = |bench: &Bench| bench.scripts.candidacies()[0].readiness == Readiness::Ready;
-        if status != 0 {
-            assert!(!is_ready(&bench));
-            assert_eq!(bench.exit(status), "");
-        }
-        assert!(is_ready(&bench));
-        for state in [Critical, Passing] {
-            assert_eq!((bench.wait(), bench.finish(state)), ("check".into(), String::new()));
-        }
+        bench.now += S(5);
+        assert_eq!(bench.tick(), expected, "{status}");
     }
 }
 
@@ -79,10 +71,27 @@ fn failed_first_stop_is_not_repeated_after_a_start() {
     assert_eq!(bench.scripts.candidacies()[0].readiness, Readiness::LastResort);
     bench.election_result.held_until = bench.now + S(61);
     begin_term(&mut bench, 0);
-    assert_eq!((bench.wait(), bench.finish(Passing)), ("check".into(), String::new()));
+    assert_eq!((bench.wait(), bench.exit(0)), ("start".into(), String::new()));
     assert!(bench.tags().contains("vip=active"));
-    end_term(&mut bench, 1);
-    assert!(bench.running.is_empty());
+}
+
+#[test]
+fn repetition_follows_an_edit_of_stop_and_outlasts_a_failed_launch() {
+    type Edit = fn(&mut ElectionConfig);
+    let edits: [(Edit, &str); 2] = [
+        (|election| election.stop = "corrected".into(), "corrected"),
+        (|election| (election.is_witness, election.stop) = (true, Text::default()), "stop"),
+    ];
+    for (edit, expected) in edits {
+        let mut bench = Bench::leader();
+        end_term(&mut bench, 1);
+        bench.reload(|config| edit(&mut config.elections[0]));
+        assert_eq!(bench.wait(), expected);
+        bench.fail_start(StartErrorKind::Temporary);
+        assert_eq!((bench.wait(), bench.now), (expected.into(), Moment::ZERO + S(10)));
+        bench.exit(0);
+        assert!(!is_reported(&bench));
+    }
 }
 
 #[test]
@@ -201,13 +210,28 @@ fn inspect(bench: &mut Bench, result: AddressResult) -> usize {
     started
 }
 
+fn candidate_with_address() -> Bench {
+    let addresses = vec![Network::parse("10.0.0.100/24").unwrap()];
+    let address = Some(Arc::new(AddressConfig { addresses, ..AddressConfig::default() }));
+    Bench::new(|config| config.elections.push(ElectionConfig { address, ..election_with_scripts() }))
+}
+
+#[test]
+fn failed_stop_is_not_repeated_while_another_program_holds_the_address() {
+    let taken = AddressResult::Unfit(AddressObstacle::TakenByProgram);
+    let mut bench = candidate_with_address();
+    assert_eq!(inspect(&mut bench, AddressResult::Done), 1);
+    bench.running.push(ScriptId::Election("vip".into(), ElectionScript::Stop));
+    bench.exit(1);
+    bench.election_result.has_other_leader = true;
+    assert_eq!((0..5).map(|_| inspect(&mut bench, taken)).sum::<usize>(), 0);
+    assert_eq!(inspect(&mut bench, AddressResult::Done), 1);
+}
+
 #[test]
 fn first_stop_runs_only_when_another_program_has_lost_the_address_to_another_member() {
     let taken = AddressResult::Unfit(AddressObstacle::TakenByProgram);
-    let addresses = vec![Network::parse("10.0.0.100/24").unwrap()];
-    let address = Some(Arc::new(AddressConfig { addresses, ..AddressConfig::default() }));
-    let mut bench =
-        Bench::new(|config| config.elections.push(ElectionConfig { address, ..election_with_scripts() }));
+    let mut bench = candidate_with_address();
     assert_eq!(inspect(&mut bench, taken), 0);
     assert_eq!(inspect(&mut bench, AddressResult::Done), 0, "this member may become the leader itself");
     assert_eq!(inspect(&mut bench, taken), 0);
