@@ -10,6 +10,7 @@ use super::console::{Console, Failure};
 use super::format::FORMAT;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
+use crate::election::DEFAULT_SCRIPT_LIMIT;
 use crate::model::compact::CollectMap;
 use crate::model::{ResultTag, Text, format_duration};
 use crate::rpc::Client;
@@ -36,7 +37,9 @@ const FORCE: Flag<bool> = option(
 )
 .into_flag();
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Default of `-timeout`. It covers this host's `stop` script, the election, and the successor's `start` script.
+const DEFAULT_TIMEOUT: Duration =
+    DEFAULT_SCRIPT_LIMIT.saturating_mul(2).saturating_add(Duration::from_secs(20));
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const TIMEOUT: Flag<Duration> = option(
@@ -86,12 +89,22 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     };
     after.print(&before, console)?;
     after.warnings().iter().for_each(|warning| console.warn(&console.error_reader.escape(warning)));
-    match after.failed_stop() {
-        Some(name) if request == Request::Begin && !force => Err(Failure::Message(format!(
-            "The script 'stop' of '{name}' has failed, so this host may still act as a leader. See: serf status"
-        ))),
-        _ => Ok(()),
+    if request == Request::Begin && !force {
+        check_has_stopped(&after)?;
     }
+    Ok(())
+}
+
+/// Fails if the `stop` script of an election has failed, or is still running.
+fn check_has_stopped(host: &Host) -> Result<(), Failure> {
+    let (name, state) = match (host.failed_stop(), host.overdue_stop()) {
+        (Some(name), _) => (name, "has failed"),
+        (None, Some(name)) => (name, "is still running"),
+        (None, None) => return Ok(()),
+    };
+    Err(Failure::Message(format!(
+        "The script 'stop' of '{name}' {state}, so this host may still act as a leader. See: serf status"
+    )))
 }
 
 /// Takes the host out of service, and waits for other members to take over its elections. Returns the resulting state.
@@ -111,7 +124,9 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
     // Also stop waiting if no successor is left. A successor can drop out because its `start` script fails, or because
     // it is put into maintenance too.
     let has_ended = |election: &Election| election.is_handed_over() || election.others == Others::Unable;
-    let after = wait_for(client, timeout, |host| host.elections.values().all(has_ended))?;
+    // After a failure, another member can lead while this host's `stop` script is still running.
+    let is_done = |host: &Host| host.elections.values().all(has_ended) && host.overdue_stop().is_none();
+    let after = wait_for(client, timeout, is_done)?;
     let Some((name, election)) = after.elections.iter().find(|(_, election)| !election.is_handed_over())
     else {
         set_tags(client, &after, after.drained_checks())?;

@@ -459,7 +459,14 @@ impl ExecutorActor {
         let tags = self.scripts.tags();
         let drains = self.scripts.drains().clone();
         let stuck_elections = self.scripts.stuck_elections();
-        let results = ScriptResults { tags, drains, stuck_elections, has_elections: self.has_elections };
+        let overdue_scripts = self.scripts.overdue_scripts();
+        let results = ScriptResults {
+            tags,
+            drains,
+            stuck_elections,
+            has_elections: self.has_elections,
+            has_overdue_script: !overdue_scripts.is_empty(),
+        };
         let diagnosis = Diagnosis {
             handlers: self.scripts.troubled_handlers(),
             checks: self.scripts.check_descriptions(),
@@ -467,7 +474,7 @@ impl ExecutorActor {
             failed_starts: self.scripts.failed_starts(),
             failed_stops: self.scripts.failed_stops(),
             blocked_stops: self.scripts.blocked_stops(),
-            overdue_scripts: self.scripts.overdue_scripts(),
+            overdue_scripts,
             lowered_priorities: self.scripts.lowered_priorities(),
         };
         if self.sender.status().publish_results(&self.config, results, diagnosis) {

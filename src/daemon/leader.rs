@@ -6,28 +6,59 @@
 
 use super::main_loop::Daemon;
 use super::messages::ToMain;
+use crate::election::VotingRules;
 use std::time::Duration;
 
-/// Extra time to wait for an election's `stop` script after the script's own timeout.
+/// Extra time that a stopping agent waits, to end a `stop` script that has timed out and to release its votes.
 const STOP_SCRIPT_MARGIN: Duration = Duration::from_secs(3);
+
+/// Maximum times for which a stopping agent waits for its elections. They also cover the elections that a reload has
+/// removed, because their `stop` scripts may still be running.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WithdrawalLimits {
+    /// Limit as long as no script is overdue. It ends the wait for a `stop` that cannot be launched, or for a blocked
+    /// script thread.
+    usual: Duration,
+    /// Limit once a script is overdue, which lets that script run until its own time limit.
+    with_overdue_script: Duration,
+}
+
+impl WithdrawalLimits {
+    /// Raises the limits to what an election needs.
+    pub(super) fn cover(&mut self, rules: &VotingRules) {
+        // The launch of the script can take as long as the script then runs before it is overdue.
+        let until_overdue = (rules.max_script_wait() * 2).min(rules.script_limit());
+        self.usual = self.usual.max(until_overdue);
+        self.with_overdue_script = self.with_overdue_script.max(rules.script_limit());
+    }
+}
 
 impl Daemon {
     /// Withdraws from all elections before this agent leaves or stops, and cancels the jobs that have not started yet.
     /// Waits for the `stop` scripts to finish, so that a new leader does not start the service while it is still
-    /// running here.
+    /// running here. Only the first call has an effect.
     pub(super) fn withdraw_from_elections(&mut self) {
+        if std::mem::replace(&mut self.is_stopping, true) {
+            return;
+        }
         let status = self.services.executor.sender.status().clone();
         let have_ended = || status.results().is_some_and(|results| !results.has_elections);
         let clock = self.handle.clock();
-        let timeout = self.election_timeout;
-        let give_up = clock.now() + timeout + STOP_SCRIPT_MARGIN;
-        if !std::mem::replace(&mut self.is_stopping, true) && !timeout.is_zero() {
-            self.notifier.extend_stop_timeout(timeout + STOP_SCRIPT_MARGIN);
-        }
+        let limits = self.withdrawal_limits;
+        let began = clock.now();
+        let mut give_up = began + limits.usual + STOP_SCRIPT_MARGIN;
+        self.request_time_to_stop();
         self.configure_scripts();
         let mut postponed = Vec::new();
         while !have_ended() && clock.now() < give_up {
-            postponed.extend(self.signals.wait(clock.time_until(give_up)).into_iter().map(ToMain::Signal));
+            for signal in self.signals.wait(clock.time_until(give_up)) {
+                // If `serf leave` has begun the withdrawal, the service manager may have started its timeout only now.
+                self.request_time_to_stop();
+                postponed.push(ToMain::Signal(signal));
+            }
+            if status.results().is_some_and(|results| results.has_overdue_script) {
+                give_up = began + limits.with_overdue_script + STOP_SCRIPT_MARGIN;
+            }
             self.announce_result_tags();
             while let Ok(message) = self.messages.try_recv() {
                 match message {
@@ -43,5 +74,13 @@ impl Daemon {
         }
         self.announce_result_tags();
         postponed.into_iter().for_each(|message| self.mailbox.force_send(message));
+    }
+
+    /// Asks the service manager to wait for the `stop` scripts, if this agent has had an election.
+    fn request_time_to_stop(&self) {
+        let limit = self.withdrawal_limits.with_overdue_script;
+        if !limit.is_zero() {
+            self.notifier.extend_stop_timeout(limit + STOP_SCRIPT_MARGIN);
+        }
     }
 }

@@ -3,6 +3,7 @@
 use super::dump::MetricsDump;
 use super::executor::ExecutorSender;
 use super::floating::check_listeners;
+use super::leader::WithdrawalLimits;
 use super::limits;
 use super::main_loop::{Daemon, DaemonPhase};
 use super::messages::ToMain;
@@ -102,7 +103,7 @@ pub(super) fn start(
         is_stopping: false,
         drain_file: DrainFile::default(),
         tags_retry: WriteRetry::new("tags"),
-        election_timeout: Duration::ZERO,
+        withdrawal_limits: WithdrawalLimits::default(),
         dump: MetricsDump::default(),
     };
     daemon.configure_scripts();

@@ -23,16 +23,17 @@ struct OtherManager {
     stop: &'static str,
 }
 
+/// The commands wait for up to two minutes, because the agent may have to run the `stop` script of an election.
 const OTHER_MANAGERS: [OtherManager; 3] = [
     OtherManager {
         marker: RUNIT_MARKER,
-        restart: "sv -w 30 restart /etc/sv/serf",
-        stop: "sv -w 30 stop /etc/sv/serf",
+        restart: "sv -w 120 restart /etc/sv/serf",
+        stop: "sv -w 120 stop /etc/sv/serf",
     },
     OtherManager {
         marker: S6_MARKER,
         restart: "s6-svc -ru /etc/s6/serf",
-        stop: "s6-svc -wD -T 30000 -d /etc/s6/serf",
+        stop: "s6-svc -wD -T 120000 -d /etc/s6/serf",
     },
     OtherManager {
         marker: "/etc/init.d/serf",

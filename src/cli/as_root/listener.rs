@@ -31,7 +31,7 @@ const PATH_CHECK_INTERVAL: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 /// Time for which the listener keeps accepting calls after SIGTERM. On a system shutdown or `killall serf`, the agent
 /// receives SIGTERM at the same time, and its `stop` scripts may still call `serf as-root`. The value matches the
 /// agent's stop timeout in the service files.
-const LINGER_TIME: Duration = Duration::from_secs(15);
+const LINGER_TIME: Duration = Duration::from_secs(120);
 /// Delay before `accept` is retried after an error, for example when no file descriptor is free.
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

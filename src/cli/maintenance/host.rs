@@ -6,6 +6,7 @@ use crate::model::compact::{CollectMap, CollectSet};
 use crate::model::{ResultTag, Role, Status, Text};
 use crate::rpc::record::{AgentInfo, MemberInfo};
 use crate::rpc::{Client, ClientError};
+use crate::tasks::ElectionScript;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -131,6 +132,11 @@ impl Host {
     /// Returns an election whose `stop` script has failed.
     pub(super) fn failed_stop(&self) -> Option<&Text> {
         self.agent.failed_stops().next()
+    }
+
+    /// Returns an election whose `stop` script is overdue.
+    pub(super) fn overdue_stop(&self) -> Option<&Text> {
+        self.agent.overdue_scripts(ElectionScript::Stop).next()
     }
 
     /// Returns warnings for an operator who is about to restart or shut down this host during maintenance.

@@ -45,6 +45,8 @@ pub(crate) struct ScriptResults {
     /// Whether this member still takes part in any election. An election that was removed from the configuration
     /// remains active until its `stop` script has finished and its votes have been released.
     pub(crate) has_elections: bool,
+    /// Whether the script of an election is overdue. A stopping agent then waits longer.
+    pub(crate) has_overdue_script: bool,
 }
 
 /// Details about the scripts that are shown to the operator but not published as tags.

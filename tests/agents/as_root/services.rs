@@ -36,6 +36,8 @@ fn init_script_runs_the_listener_for_the_first_and_the_last_script() {
 
 mod release {
     use super::*;
+    use crate::harness::check_throughout;
+    use serf::election::DEFAULT_SCRIPT_LIMIT;
 
     #[test]
     fn init_script_finishes_a_restart_that_a_handler_has_begun() {
@@ -62,8 +64,13 @@ mod release {
         ));
         assert_eq!(outcome, "0|0|");
         host.run("kill $(cat /run/listener)");
+        let is_listening = "grep -q as-root /proc/$(cat /run/listener)/cmdline";
+        // A `stop` script may call the listener at any time until its time limit.
+        check_throughout(DEFAULT_SCRIPT_LIMIT, "the listener lingers", || {
+            host.machine.try_run(is_listening).map(drop)
+        });
         assert_eq!(host.outcome(&call), "0|0|");
-        host.wait_for("! grep -q as-root /proc/$(cat /run/listener)/cmdline");
+        host.wait_for(&format!("! {is_listening}"));
     }
 
     #[test]
