@@ -4,6 +4,7 @@
 //! The agent has no separate maintenance mode. The command only sets and deletes tags, as `serf tags` would.
 
 mod host;
+mod last_host;
 
 use super::connection::{RPC_ADDR, RPC_AUTH, agent_query_error, connect};
 use super::console::{Console, Failure};
@@ -16,6 +17,7 @@ use crate::model::{ResultTag, Text, format_duration};
 use crate::rpc::Client;
 use crate::rpc::record::TagsCall;
 use host::{Election, Host, Others};
+use last_host::refuse_last_passing_host;
 use std::time::{Duration, Instant};
 
 pub(super) const COMMAND: CommandSpec = CommandSpec {
@@ -32,8 +34,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
 const FORCE: Flag<bool> = option(
     SettingKind::Switch,
     "--force",
-    "With 'on', take this host out of service even if that leaves an election without a leader. With 'off', also end \
-     the drain that a failed rollout has left.",
+    "With 'on', take this host out of service even if that leaves an election without a leader, or a check \
+     without a passing member. With 'off', also end the drain that a failed rollout has left.",
 )
 .into_flag();
 
@@ -117,6 +119,7 @@ fn begin(client: &mut Client, before: &Host, timeout: Duration) -> Result<Host, 
              To go on anyway, add -force."
         )));
     }
+    refuse_last_passing_host(client, before)?;
     // Skip, for now, the health checks that a rollout has taken out of service (tag `drained`). If the leader handover
     // below fails, this function rolls back by deleting the tags that it has set. For a drained check, that would
     // wrongly put it back into service.

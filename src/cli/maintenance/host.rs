@@ -105,6 +105,10 @@ impl Host {
         Ok(Host { checks, elections, agent })
     }
 
+    pub(super) fn name(&self) -> Option<&Text> {
+        self.agent.name.as_ref()
+    }
+
     pub(super) fn names_in_maintenance(&self) -> impl Iterator<Item = &Text> {
         let names = self.checks.keys().chain(self.elections.keys());
         names.filter(|name| self.agent.result_in_tag(name) == Some(ResultTag::Maintenance))
