@@ -5,7 +5,7 @@
 //! | --- | --- | --- |
 //! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
-//! | `reload`, `changes`, `tags`, `leader` | main | configuration reloads, tag changes, the tags file, withdrawal from elections |
+//! | `reload`, `changes`, `tags`, `maintenance`, `leader` | main | configuration reloads, tag changes and their files, withdrawal from elections |
 //! | `findings/` | | validation of a configuration against this host, for reloads and for the commands that check or restart the agent |
 //! | `assistants` | | entry point of the helper processes that outlive the agent: job keepers and the address sweeper |
 //! | `readiness` | | whether the agent is ready, for `/readyz` and `serf ready` |
@@ -39,6 +39,7 @@ mod launcher;
 mod leader;
 mod limits;
 mod main_loop;
+mod maintenance;
 mod messages;
 mod metrics;
 mod notify;

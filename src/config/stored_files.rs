@@ -23,6 +23,8 @@ impl BesideSnapshot {
     pub(crate) const HISTORY_MARK: BesideSnapshot = BesideSnapshot { suffix: ".history-outdated" };
     /// File that lists the elections whose `stop` script has failed since the host booted.
     pub(crate) const FAILED_STOPS: BesideSnapshot = BesideSnapshot { suffix: ".failed-stops" };
+    /// File that lists all checks and elections while the whole host is in maintenance.
+    pub(crate) const MAINTENANCE: BesideSnapshot = BesideSnapshot { suffix: ".maintenance" };
 
     const ALL: &[BesideSnapshot] = &[
         BesideSnapshot::LOCK,
@@ -30,6 +32,7 @@ impl BesideSnapshot {
         BesideSnapshot::HISTORY,
         BesideSnapshot::HISTORY_MARK,
         BesideSnapshot::FAILED_STOPS,
+        BesideSnapshot::MAINTENANCE,
     ];
 
     pub(crate) fn path(self, snapshot: &Path) -> PathBuf {

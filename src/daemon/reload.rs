@@ -89,7 +89,9 @@ impl Daemon {
         if tags.effective_tags() != self.tags.effective_tags() {
             self.handle.set_tags(tags.effective_tags()).map_err(Problem::new)?;
         }
+        let old_maintenance = self.tags.host_maintenance();
         self.tags = tags;
+        self.store_changed_maintenance(&old_maintenance);
         self.ignored_texts = sources.ignored_texts().to_vec();
         self.services.report_ignored_texts(&self.ignored_texts);
         let mut changes = self.config.reload(new);

@@ -6,6 +6,7 @@ use super::floating::check_listeners;
 use super::leader::WithdrawalLimits;
 use super::limits;
 use super::main_loop::{Daemon, DaemonPhase};
+use super::maintenance::read_host_maintenance;
 use super::messages::ToMain;
 use super::notify::{self, Notifier};
 use super::services::Services;
@@ -106,6 +107,7 @@ pub(super) fn start(
         withdrawal_limits: WithdrawalLimits::default(),
         dump: MetricsDump::default(),
     };
+    daemon.store_changed_maintenance(&read_host_maintenance(&daemon.config, drop));
     daemon.configure_scripts();
     Ok(daemon)
 }

@@ -1,5 +1,6 @@
 //! The tags file, which keeps the tags that were changed at run time across restarts.
 
+use super::maintenance::read_host_maintenance;
 use crate::config::AgentConfig;
 use crate::config::text_file::{self, FileKind, FileProblem, TextFile, first_non_utf8_line};
 use crate::model::compact::CollectMap;
@@ -18,7 +19,9 @@ pub(super) fn restore_tags(
     let stored = config.tags_file.as_ref().map(|path| read_tags_file(path, &mut warn)).transpose()?;
     let num_stored = stored.as_ref().map_or(0, BTreeMap::len);
     let place = config.tags_file.as_ref().map(|path| format!(" (with the tags in '{}')", path.display()));
-    let tags = OwnTags::new(config.tags.clone(), stored)
+    let mut tags = OwnTags::new(config.tags.clone(), stored);
+    tags.restore_host_maintenance(read_host_maintenance(config, &mut warn));
+    let tags = tags
         .with_config(config.tags.clone(), config.check_and_election_tags(), warn)
         .map_err(|why| io::Error::other(format!("{why}{}", place.unwrap_or_default())))?;
     Ok((tags, num_stored))

@@ -88,6 +88,18 @@ impl OwnTags {
         self.set.get(name).is_some_and(requests_maintenance)
     }
 
+    /// Returns the names of all checks and elections if all of them are in maintenance, and otherwise no names.
+    pub fn host_maintenance(&self) -> Vec<Text> {
+        let is_complete = self.results.keys().all(|name| self.is_in_maintenance(name));
+        self.results.keys().filter(|_| is_complete).cloned().collect()
+    }
+
+    /// Restores the result of [`OwnTags::host_maintenance`] from before a restart. Call this before
+    /// [`OwnTags::with_config`]. It has no effect unless the stored tags still have all these names in maintenance.
+    pub fn restore_host_maintenance(&mut self, names: Vec<Text>) {
+        self.results = names.into_iter().map(|name| (name, None)).collect_map();
+    }
+
     /// Returns an error if the tags would exceed the size limit with the longest possible results of all checks.
     fn check_size(&self) -> Result<(), Problem> {
         let tags = self.tags_with_results(|_| Some(ResultTag::LONGEST_OF_CHECK.as_str()));
@@ -148,8 +160,8 @@ impl OwnTags {
     /// Returns a copy with the tags of a new configuration, keeping the changes made at run time. Fails if the tags
     /// exceed the size limit.
     ///
-    /// `names` lists all checks and elections. `warn` is called if a tag that was set at run time has one of these
-    /// names, and if a check or election is added while the whole host is in maintenance.
+    /// `names` lists all checks and elections. If the whole host is in maintenance, new ones start in maintenance.
+    /// `warn` is called if a tag that was set at run time has one of these names.
     pub fn with_config<'a>(
         &self,
         configured: Tags,
@@ -160,6 +172,12 @@ impl OwnTags {
         let mut new = OwnTags { configured, results, ..self.clone() };
         let known = self.results.iter().filter_map(|(name, result)| Some((name.clone(), (*result)?)));
         new.update_results(known.chain(self.ending.clone()).collect_map());
+        if !self.host_maintenance().is_empty() {
+            for name in new.results.keys() {
+                new.deleted.remove(name);
+                new.set.insert(name.clone(), ResultTag::Maintenance.as_str().into());
+            }
+        }
         new.check_size()?;
         for (name, value) in new.results.keys().filter_map(|name| new.set.get_key_value(name)) {
             warn(if new.is_in_maintenance(name) {
@@ -167,14 +185,6 @@ impl OwnTags {
             } else {
                 format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
             });
-        }
-        if !self.results.is_empty() && self.results.keys().all(|name| self.is_in_maintenance(name)) {
-            for name in new.results.keys().filter(|name| !new.is_in_maintenance(name)) {
-                warn(format!(
-                    "'{name}' is new, and goes into service although this host is in maintenance; run \
-                     'serf maintenance on' again"
-                ));
-            }
         }
         Ok(new)
     }
@@ -268,6 +278,32 @@ mod tests {
         let mut warnings = Vec::new();
         assert_eq!(again(tags(&["web=passing"]), &mut warnings).effective_tags(), Tags::default());
         assert!(warnings[0].contains("'web=passing' is ignored"), "{warnings:?}");
+    }
+
+    #[test]
+    fn new_check_starts_in_maintenance_only_if_the_whole_host_is_in_maintenance() {
+        for (before, set, after, expected) in [
+            ("api web", "api web", "api db web", "api db web"),
+            ("web", "web", "db", "db web"),
+            ("api web", "web", "api db web", "web"),
+            ("api web", "web", "db web", "web"),
+            ("", "", "db", ""),
+        ] {
+            let names = |words: &str| words.split_whitespace().map(Text::from).collect::<Vec<_>>();
+            let in_maintenance =
+                |words| names(words).into_iter().map(|name| (name, "maintenance".into())).collect_map();
+            let stored = OwnTags::new(Tags::default(), Some(in_maintenance(set)));
+            let running = stored.with_config(Tags::default(), &names(before), drop).unwrap();
+            let mut restarted = stored.clone();
+            restarted.restore_host_maintenance(running.host_maintenance());
+            // An earlier release can end a maintenance without updating the stored names.
+            let mut outdated = stored;
+            outdated.restore_host_maintenance(names(before));
+            for own in [running, restarted, outdated] {
+                let new = own.with_config(Tags::default(), &names(after), drop).unwrap();
+                assert_eq!(new.tags_to_store().0, in_maintenance(expected), "{before}; {set}; {after}");
+            }
+        }
     }
 
     #[test]

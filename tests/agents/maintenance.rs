@@ -1,6 +1,6 @@
 //! `serf maintenance` with real agents. The drill `maintenance` shows what a client sees meanwhile.
 
-use crate::harness::{Agent, Network, Scratch, Signal, run, serf_ctl, soon, wait_until};
+use crate::harness::{Agent, Network, Scratch, run, serf_ctl, soon, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -113,11 +113,16 @@ fn failed_handover_keeps_a_drain() {
 }
 
 #[test]
-fn names_come_from_the_settings_and_a_later_check_causes_a_warning() {
+fn names_come_from_the_settings_and_later_checks_start_in_maintenance() {
     let net = Network::claim();
     let scratch = Scratch::new("maintenance-names");
     let file = scratch.file("first.json", &settings(&scratch, "n1", 1));
-    let mut agent = net.agent("n1", 1).flag(format!("-config-file={file}")).spawn();
+    let folder = scratch.path().display();
+    let spec = || {
+        let spec = net.agent("n1", 1).flag(format!("-config-file={file}"));
+        spec.flag(format!("-tags-file={folder}/tags")).flag(format!("-snapshot={folder}/snapshot"))
+    };
+    let mut agent = spec().spawn();
     let state = wait_until(soon(), "the agent replies", || {
         let output = agent.ctl(&["maintenance", "on", "-force", "-format=json"]);
         serde_json::from_str::<Value>(&output.stdout).map_err(|_| output.to_string())
@@ -126,10 +131,53 @@ fn names_come_from_the_settings_and_a_later_check_causes_a_warning() {
     assert_eq!(state["elections"]["vip"]["role"], "maintenance");
     assert_eq!(agent.info("configured", "vip").unwrap(), "election");
 
-    scratch.file("first.json", &settings(&scratch, "n1", 1).replace("\"api\"", "\"db\""));
-    agent.signal(Signal::Hangup);
-    agent.wait_logged(1, "'db' is new, and goes into service although this host is in maintenance");
-    wait_until(soon(), "the check is reported", || agent.info("configured", "db"));
+    let rename_check = |name: &str| {
+        scratch.file("first.json", &settings(&scratch, "n1", 1).replace("\"api\"", &format!("\"{name}\"")))
+    };
+    rename_check("db");
+    agent.ctl(&["reload"]).expect_success();
+    assert_eq!(read_state(&agent)["checks"]["db"], "maintenance");
+    // The second restart finds only what the first one has stored.
+    for name in ["mail", "cache"] {
+        agent.kill();
+        rename_check(name);
+        agent = spec().start();
+        assert_eq!(read_state(&agent)["checks"][name], "maintenance");
+        assert!(fs::read_to_string(scratch.path().join("tags")).unwrap().contains(name));
+    }
+
+    agent.ctl(&["maintenance", "off"]).expect_success();
+    agent.ctl(&["tags", "-set=web=maintenance"]).expect_success();
+    agent.kill();
+    rename_check("queue");
+    let agent = spec().start();
+    assert_eq!(read_state(&agent)["maintenance"], "partial");
+}
+
+#[test]
+fn last_host_that_passes_a_check_refuses_while_another_one_is_out_of_service_or_down() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-last");
+    let checks = r#"{"checks": {"web": {"script": "true"}}}"#;
+    let n1 = net.agent("n1", 1).settings(&scratch, checks).start();
+    let mut n2 = net.agent("n2", 2).settings(&scratch, checks).join(net.gossip(1)).start();
+    let wait_for_members = |filter: &str, expected: &str| {
+        wait_until(soon(), filter, || match n1.ctl(&["members", filter, "-format=names"]).stdout {
+            names if names == expected => Ok(()),
+            names => Err(names),
+        })
+    };
+    wait_for_members("-tag=web=passing", "n1\nn2\n");
+    n2.ctl(&["maintenance", "on"]).expect_success();
+    wait_for_members("-tag=web=maintenance", "n2\n");
+    let refusal = n1.ctl(&["maintenance", "on"]).expect_failure();
+    assert!(refusal.contains("'web' passes on no other member, and n2 is in maintenance"), "{refusal}");
+    assert_eq!(read_state(&n1)["maintenance"], "off");
+
+    n2.kill();
+    wait_for_members("-status=failed", "n2\n");
+    assert!(n1.ctl(&["maintenance", "on"]).expect_failure().contains("n2 is down"));
+    assert_eq!(n1.ctl(&["maintenance", "on", "-force"]).expect_success(), "web: out of service\n");
 }
 
 #[test]
