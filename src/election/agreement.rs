@@ -5,6 +5,7 @@
 
 use super::contest::Election;
 use super::exchange::Voters;
+use super::group::Electorate;
 use super::step::StepContext;
 use crate::model::format_duration;
 use crate::wire::ballot::{SharedSettings, VOTERS_OF_PAIR, to_millis};
@@ -36,9 +37,7 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
     let mut warnings = Vec::new();
     let size = election.group_size(|_| true);
     match election.candidacy.rules.voters {
-        Voters::Count(voters) if size > voters => warnings.push(format!(
-            "{size} members vote, but \"voters\" is {voters}, which can lead to two leaders; raise it on all of them"
-        )),
+        Voters::Count(voters) if size > voters => warnings.push(describe_surplus(group, size, voters)),
         Voters::Pair if size > 2 => warnings.push(format!(
             "{size} members vote, but a pair has two hosts; give the election of each pair its own name, or replace \
              \"pair\" with \"voters\": {size} on all of them"
@@ -77,6 +76,22 @@ pub(super) fn update_warnings(election: &mut Election, ctx: &StepContext<'_>) {
         log::warn!(target: "agent", "Election '{}': {warning}", election.candidacy.name);
     }
     election.warnings = warnings;
+}
+
+/// Returns the warning for a group of `size` members that is larger than the setting `voters`.
+///
+/// A voter that was replaced before its failure was detected still counts. Raising the setting would then make the
+/// larger majority permanent, so the warning advises that only if too many voters are alive.
+fn describe_surplus(group: &Electorate, size: usize, voters: usize) -> String {
+    let surplus = format!("{size} members vote, but \"voters\" is {voters}");
+    match group.voters().find(|peer| peer.has_failed) {
+        Some(failed) if group.num_alive() <= voters => format!(
+            "{surplus}, because the failed member '{}' still counts; if it has been replaced, remove it with \
+             'serf force-leave -prune'",
+            failed.name
+        ),
+        _ => format!("{surplus}, which can lead to two leaders; raise it on all of them"),
+    }
 }
 
 /// Returns whether the election settings of two members conflict. If either member is a witness (it votes but never

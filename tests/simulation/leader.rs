@@ -540,6 +540,24 @@ fn address_does_not_outlast_a_lowered_stop_time() {
 }
 
 #[test]
+fn voter_that_was_replaced_before_its_failure_was_detected_is_named_for_pruning() {
+    for (num_new, advice) in [(1, "'serf force-leave -prune'"), (2, "raise it on all of them")] {
+        let mut contest = Contest::settled(3, Some(3), 0, lan());
+        let leader = contest.leader();
+        let replaced = contest.all_but(&[leader])[0];
+        for number in 0..num_new {
+            contest.add_host(&format!("new{number}"), Some(election(Some(3))), |_| ());
+        }
+        contest.run_for(S(1));
+        contest.switch_off(replaced);
+        contest.run_for(S(20));
+        let warning = contest.status(leader).unwrap().warnings.remove(0);
+        assert!(warning.ends_with(advice), "{warning}");
+        assert_eq!(warning.contains(&format!("'{}'", contest.world.hosts[replaced].name)), num_new == 1);
+    }
+}
+
+#[test]
 fn members_with_different_addresses_warn() {
     let mut contest = with_address(0, lan());
     let leader = contest.leader();
