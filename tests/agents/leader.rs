@@ -244,11 +244,11 @@ fn leader_stays_during_reloads_and_its_successor_waits_for_a_slow_stop() {
     let directory = Scratch::new("election-in-place");
     let stops = directory.path().join("stops.log");
     let slow = format!(
-        "[ ! -e {0}/$SERF_SELF_NAME ] || {{ echo >> {1}; sleep 4; }}; rm -f",
+        "[ ! -e {0}/$SERF_SELF_NAME ] || {{ echo >> {1}; sleep 7; }}; rm -f",
         directory.path().display(),
         stops.display()
     );
-    let config = group_of_three(&directory, r#""timeout": "60s","#).replace("rm -f", &slow);
+    let config = group_of_three(&directory, "").replace("rm -f", &slow);
     let mut agents = start_group(&net, &directory, |_| config.clone());
     let first = wait_for_leader(&directory, &agents.each_ref());
     for round in 1..=4 {
@@ -464,6 +464,29 @@ fn slow_start_causes_a_warning() {
     let directory = Scratch::new("election-slow");
     let agent = start_alone(&net, &directory, r#""start": "sleep 1.7", "stop": "", "interval": "1s""#, "");
     wait_until(soon(), "the agent warns", || agent.logged("'start' takes longer than interval (1s)"));
+}
+
+#[test]
+fn overdue_scripts_are_concerns_and_a_stopping_agent_waits_for_its_stop() {
+    let net = Network::claim();
+    let directory = Scratch::new("election-overdue");
+    let scripts = r#""start": "until test -e DIR/go; do sleep 0.1; done; touch DIR/on",
+        "stop": "test ! -e DIR/on || sleep 16; rm -f DIR/on""#;
+    let mut agent = start_alone(&net, &directory, scripts, "");
+    let wait_for_status = |agent: &Agent, text: &str| {
+        wait_until(soon(), text, || match agent.ctl(&["status"]).stdout {
+            report if report.contains(text) => Ok(()),
+            report => Err(report),
+        })
+    };
+    wait_for_status(&agent, "The script 'start' of job is overdue");
+    directory.file("go", "");
+    wait_for_status(&agent, "Nothing needs attention");
+
+    agent.signal(Signal::Interrupt);
+    wait_for_status(&agent, "The script 'stop' of job is overdue");
+    agent.wait_exit(soon());
+    assert!(!directory.path().join("on").exists(), "{}", agent.log());
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn read_state(agent: &Agent) -> Value {
 fn wait_for_role(agent: &Agent, role: &str, count: usize) {
     wait_until(soon(), &format!("{count} members are {role}"), || {
         let listed = agent.ctl(&["members", "-status=alive", &format!("-tag=vip={role}")]).stdout;
-        if listed.lines().count() == count { Ok(()) } else { Err(listed) }
+        if listed.trim().lines().count() == count { Ok(()) } else { Err(listed) }
     });
 }
 
@@ -205,9 +205,33 @@ fn slow_handover_and_failed_stop_are_errors() {
     let marker = scratch.path().join("n1.leads");
     fs::remove_file(&marker).and_then(|()| fs::create_dir(&marker)).unwrap();
     assert!(n1.ctl(&["maintenance", "on"]).expect_failure().contains("'stop' of 'vip' has failed"));
+    fs::remove_dir(&marker).unwrap();
+    n1.wait_logged(1, "the repeated script 'stop' has succeeded");
+    n1.ctl(&["maintenance", "on"]).expect_success();
     n1.ctl(&["maintenance", "off"]).expect_success();
     wait_for_role(&n2, "standby", 1);
     assert!(n2.ctl(&["maintenance", "on", "-timeout=1ms"]).expect_failure().contains("'vip' within 1ms"));
+}
+
+#[test]
+fn stop_that_runs_on_after_a_takeover_is_awaited() {
+    let net = Network::claim();
+    let scratch = Scratch::new("maintenance-late-stop");
+    let folder = scratch.path().display();
+    let spec = |name: &str, host| {
+        let stop = format!("while test -e {folder}/{name}.broken; do sleep 0.1; done; rm -f");
+        net.agent(name, host).settings(&scratch, &settings(&scratch, name, 2).replace("rm -f", &stop))
+    };
+    let agents = [spec("n1", 1).start(), spec("n2", 2).join(net.gossip(1)).start()];
+    let name = agents[0].ctl(&["leader", "-wait=30s", "vip"]).expect_success().trim().to_string();
+    let leader = agents.iter().find(|agent| agent.name() == name).unwrap();
+    let broken = scratch.file(&format!("{}.broken", leader.name()), "");
+    wait_for_role(leader, "failed", 1);
+    wait_for_role(leader, "active", 1);
+    let error = leader.ctl(&["maintenance", "on", "-timeout=2s"]).expect_failure();
+    assert!(error.contains("'stop' of 'vip' is still running"), "{error}");
+    fs::remove_file(broken).unwrap();
+    leader.ctl(&["maintenance", "on"]).expect_success();
 }
 
 #[test]

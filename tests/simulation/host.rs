@@ -52,6 +52,10 @@ impl Execution {
     pub(crate) fn is_job(&self) -> bool {
         matches!(self.id, ScriptId::Job(..))
     }
+
+    pub(crate) fn is_stop(&self) -> bool {
+        matches!(self.id, ScriptId::Election(_, ElectionScript::Stop))
+    }
 }
 
 /// Entry in the journal, from which the laws of `serf run` learn what has really happened on a host.
@@ -116,6 +120,7 @@ pub(crate) struct Host {
     pub is_service_down: bool,
     pub start_fails: bool,
     pub start_takes: Duration,
+    pub stop_fails: bool,
     pub stop_takes: Duration,
     pub shortage: Option<Shortage>,
     pub has_had_shortage: bool,
@@ -125,7 +130,7 @@ pub(crate) struct Host {
     pub has_link: bool,
     pub port: Port,
 
-    /// Whether the election's `start` has begun and its `stop` has not ended.
+    /// Whether the election's `start` has begun, and its `stop` has failed or has not ended.
     pub has_effect: bool,
     /// Time of the world at which the effect of the last `start` expires.
     pub effect_limit: Moment,
@@ -175,6 +180,7 @@ impl Host {
             is_service_down: false,
             start_fails: false,
             start_takes: Duration::from_millis(50),
+            stop_fails: false,
             stop_takes: Duration::from_millis(50),
             shortage: None,
             has_had_shortage: false,
@@ -214,10 +220,11 @@ impl Host {
 
     /// Returns whether the election's `stop` runs, and takes longer than its time limit.
     pub(crate) fn has_hanging_stop(&self) -> bool {
-        self.runs.iter().any(|run| {
-            matches!(run.id, ScriptId::Election(_, ElectionScript::Stop))
-                && run.outcome.result == JobResult::Timeout
-        })
+        self.hanging_stops().next().is_some()
+    }
+
+    pub(crate) fn hanging_stops(&self) -> impl Iterator<Item = &Execution> {
+        self.runs.iter().filter(|run| run.is_stop() && run.outcome.result == JobResult::Timeout)
     }
 
     /// Acts as the kernel does, and lets an address expire as late as the kernel may.
@@ -252,9 +259,7 @@ impl Host {
         self.daemon = None;
         self.is_unattended = true;
         let has_pool = self.pool.is_some();
-        let goes_on = |run: &Execution| {
-            has_pool || run.is_job() || matches!(run.id, ScriptId::Election(_, ElectionScript::Stop))
-        };
+        let goes_on = |run: &Execution| has_pool || run.is_job() || run.is_stop();
         self.runs.retain(|run| run.record.is_some() || goes_on(run) && !run.has_ended);
         self.runs.iter_mut().for_each(|run| run.owner = None);
     }
@@ -341,7 +346,9 @@ impl World {
         let (takes, outcome) = match launch.id {
             ScriptId::Handler(_) | ScriptId::Job(..) => (host.handler_takes, host.handler_outcome.clone()),
             ScriptId::Check(_) => (CHECK_TIME, exit_with(host.is_service_down.into())),
-            ScriptId::Election(_, ElectionScript::Stop) => (host.stop_takes, exit_with(0)),
+            ScriptId::Election(_, ElectionScript::Stop) => {
+                (host.stop_takes, exit_with(host.stop_fails.into()))
+            }
             ScriptId::Election(_, ElectionScript::Start) => {
                 self.tally.add("terms", u64::from(!host.has_effect));
                 host.has_effect = true;
@@ -385,7 +392,7 @@ impl World {
         for run in host.runs.iter_mut().filter(|run| !run.has_ended && run.ends <= now) {
             run.has_ended = true;
             host.pool.iter_mut().for_each(|pool| pool.end_script(&run.id));
-            host.has_effect &= !matches!(run.id, ScriptId::Election(_, ElectionScript::Stop));
+            host.has_effect &= !run.is_stop() || run.outcome.result == JobResult::Failed;
             self.journal.iter_mut().for_each(|journal| journal.push((now, at, Fact::Ended(run.clone()))));
         }
         self.advance_scripts(at);

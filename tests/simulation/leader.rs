@@ -2,12 +2,14 @@
 
 pub(crate) mod contest;
 mod distance;
+mod failed_stops;
 mod last_resort;
 mod pair;
 mod pauses;
 mod ports;
 mod random_faults;
 mod shortages;
+mod slow_scripts;
 
 use crate::host::Host;
 use crate::network::NetworkFaults;

@@ -52,6 +52,20 @@ mod release {
     }
 
     #[test]
+    fn init_script_waits_for_a_slow_stop() {
+        let Some(host) = boot_with_init_script() else { return };
+        host.install("start", "touch /run/leading");
+        host.install("stop", "[ ! -e /run/leading ] || sleep 20; rm -f /run/leading");
+        host.configure(
+            "leader",
+            r#"{"leader": {"one": {"voters": 1, "start": "serf as-root start", "stop": "serf as-root stop"}}}"#,
+        );
+        host.run("env --default-signal sh /etc/service start");
+        host.wait_for("serf leader one");
+        host.run("sh /etc/service stop; [ ! -e /run/leading ]");
+    }
+
+    #[test]
     fn listener_survives_a_lack_of_files_and_lingers_after_sigterm() {
         let Some(host) = tool("prlimit").and_then(|_| Host::listening()) else { return };
         host.install("id", "id -u");

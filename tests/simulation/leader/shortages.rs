@@ -21,7 +21,7 @@ use std::time::Duration;
 const LEASE: Duration = Duration::from_secs(2);
 /// Time for which votes are held, with the margin for the clocks.
 const HOLD: Duration = Duration::from_millis(3100);
-/// The election's `timeout`.
+/// Time for which an election without `timeout` waits for a launch, or for `stop` after a failure.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a check to fail, and for the turns of the candidates.
 const REACTION_TIME: Duration = Duration::from_secs(3);
