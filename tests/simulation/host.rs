@@ -56,6 +56,11 @@ impl Execution {
     pub(crate) fn is_stop(&self) -> bool {
         matches!(self.id, ScriptId::Election(_, ElectionScript::Stop))
     }
+
+    /// Returns whether this is a `stop` script that takes longer than its time limit.
+    pub(crate) fn is_hanging_stop(&self) -> bool {
+        self.is_stop() && self.outcome.result == JobResult::Timeout
+    }
 }
 
 /// Entry in the journal, from which the laws of `serf run` learn what has really happened on a host.
@@ -224,7 +229,7 @@ impl Host {
     }
 
     pub(crate) fn hanging_stops(&self) -> impl Iterator<Item = &Execution> {
-        self.runs.iter().filter(|run| run.is_stop() && run.outcome.result == JobResult::Timeout)
+        self.runs.iter().filter(|run| run.is_hanging_stop())
     }
 
     /// Acts as the kernel does, and lets an address expire as late as the kernel may.

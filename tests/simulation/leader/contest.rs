@@ -1,9 +1,9 @@
 //! A simulated cluster whose hosts run the scripts of the election `vip`.
 
 use crate::daemon::Signal;
-use crate::host::{CHECK, Host, service_check};
+use crate::host::{CHECK, Execution, Host, service_check};
 use crate::network::LinkFault;
-use crate::world::World;
+use crate::world::{Event, World};
 use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, ScriptTimeout, Voters, VotingRules};
 use serf::membership::Config;
 use serf::model::{Network, Role, Status};
@@ -22,6 +22,9 @@ pub(crate) const STEP: Duration = Duration::from_millis(10);
 const LONGEST_DELAY: Duration = Duration::from_secs(4);
 /// Longest time for which votes are held in the scenarios with shortages: the lease plus `stop_time`.
 const LONGEST_HOLD: Duration = Duration::from_millis(3500);
+
+/// Time for which a takeover after a failure waits for `stop`, less the error of a fast clock.
+pub(crate) const STOP_WAIT: Duration = Duration::from_millis(4940);
 
 /// Returns the election with its default settings.
 pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
@@ -175,6 +178,16 @@ impl Contest {
         self.cut(&others, some, length);
     }
 
+    /// Ends the hanging `stop` scripts of a host, as the repair of its service does. Each script still hangs for at
+    /// least [`STOP_WAIT`].
+    pub(crate) fn end_hanging_stops(&mut self, at: usize) {
+        let world = &mut self.world;
+        for run in world.hosts[at].runs.iter_mut().filter(|run| run.is_hanging_stop()) {
+            run.ends = run.ends.min(world.now.max(run.started + STOP_WAIT));
+            world.calendar.enter(run.ends, Event::Host(at));
+        }
+    }
+
     // ---- observations ----
 
     pub(crate) fn all_but(&self, some: &[usize]) -> Vec<usize> {
@@ -269,7 +282,8 @@ impl Contest {
 
     /// Lets the effect of `start` end with the votes in the two cases in which the manual permits a second leader:
     /// `stop` hangs (`serf help split brain`), or a host with a shortage has lost its majority
-    /// (`serf help cannot be launched`).
+    /// (`serf help cannot be launched`). A hanging `stop` also stops counting when the wait for it has ended
+    /// (`serf help slow start`); `slow_scripts` checks which handovers wait longer.
     fn excuse_late_stops(&mut self) {
         for at in 0..self.world.hosts.len() {
             let host = &self.world.hosts[at];
@@ -280,6 +294,10 @@ impl Contest {
             let has_lost_majority =
                 host.lacked_majority_at.is_some_and(|time| self.world.now < time + LONGEST_HOLD);
             host.is_unattended |= host.has_hanging_stop() || host.shortage.is_some() && has_lost_majority;
+            let is_overdue =
+                |run: &Execution| run.owner.is_some() && self.world.now >= run.started + STOP_WAIT;
+            let has_overdue_stop = host.hanging_stops().any(is_overdue);
+            host.has_effect &= !has_overdue_stop;
         }
     }
 

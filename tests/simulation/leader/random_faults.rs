@@ -9,10 +9,10 @@
 //! In a third of the runs, some agents behave like release 1.2.0. In half of them, most hosts have `last_resort`, and the
 //! others behave like release 1.5.0. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
-use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time};
+use super::contest::{Contest, MS, S, STEP, STOP_WAIT, add_address, election, set_stop_time};
 use crate::chaos::run;
 use crate::daemon::INTERRUPT_TIME;
-use crate::host::Host;
+use crate::host::{Execution, Host};
 use crate::network::NetworkFaults;
 use crate::releases::Release;
 use crate::seeds::runs;
@@ -244,6 +244,9 @@ impl Run {
             }
             _ => repair(host, first),
         });
+        if fault == "repair" {
+            self.contest.end_hanging_stops(at);
+        }
         fault
     }
 
@@ -300,6 +303,7 @@ impl Run {
         self.contest.world.calm();
         for at in self.contest.all_but(&[]) {
             self.contest.reload(at, |host| repair(host, &self.elections[at]));
+            self.contest.end_hanging_stops(at);
             if !self.contest.world.has_agent(at) {
                 self.contest.boot(at, true);
             }
@@ -417,7 +421,10 @@ impl Run {
             self.contest.status(at).is_some_and(|status| status.role == Role::Changing)
                 && self.contest.all_but(&[at]).iter().any(reaches)
         };
-        host.has_hanging_stop()
+        // A host that has handed over no longer holds up the others, although its `stop` still hangs.
+        let claims_leadership = || self.contest.status(at).is_some_and(|it| it.role.claims_leadership());
+        let is_awaited = |run: &Execution| world.now < run.started + STOP_WAIT || claims_leadership();
+        host.hanging_stops().any(is_awaited)
             || host.shortage.is_some() && (holds_votes() == Some(true) || requests_votes())
     }
 
@@ -450,7 +457,8 @@ impl Run {
         });
     }
 
-    /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other.
+    /// Returns whether a majority with a healthy member exists in which all have joined and can reach each other. A
+    /// host cannot lead while its own `stop` hangs (`serf help slow start`).
     fn has_connected_majority(&self) -> bool {
         let world = &self.contest.world;
         let hosts = &self.contest.world.hosts;
@@ -465,7 +473,7 @@ impl Run {
         let is_connected = |set: u32| {
             let members = || (0..hosts.len()).filter(move |at| set >> at & 1 == 1);
             members().all(votes)
-                && members().any(|at| hosts[at].is_healthy())
+                && members().any(|at| hosts[at].is_healthy() && !hosts[at].has_hanging_stop())
                 && members().all(|a| members().all(|b| reaches(a, b)))
         };
         let mut majorities =
