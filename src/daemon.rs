@@ -5,7 +5,8 @@
 //! | --- | --- | --- |
 //! | `process`, `main_loop`, `messages` | main | the logger and the exit status; the phases of the daemon: joining, serving, leaving |
 //! | `start`, `services` | | start and stop of the member and of the threads around it |
-//! | `reload`, `changes`, `tags`, `maintenance`, `leader` | main | configuration reloads, tag changes and their files, withdrawal from elections |
+//! | `reload`, `changes`, `tags`, `maintenance` | main | configuration reloads, tag changes and their files |
+//! | `leader`, `withdrawal_limits` | main | withdrawal from elections |
 //! | `findings/` | | validation of a configuration against this host, for reloads and for the commands that check or restart the agent |
 //! | `assistants` | | entry point of the helper processes that outlive the agent: job keepers and the address sweeper |
 //! | `readiness` | | whether the agent is ready, for `/readyz` and `serf ready` |
@@ -56,6 +57,7 @@ mod tags;
 mod terminal;
 #[cfg(test)]
 mod tests;
+mod withdrawal_limits;
 
 pub(crate) use assistants::run_assistant;
 pub(crate) use executor::{

@@ -3,7 +3,6 @@
 use super::dump::MetricsDump;
 use super::executor::ExecutorSender;
 use super::floating::check_listeners;
-use super::leader::WithdrawalLimits;
 use super::limits;
 use super::main_loop::{Daemon, DaemonPhase};
 use super::maintenance::read_host_maintenance;
@@ -13,6 +12,7 @@ use super::services::Services;
 use super::signals::{EarlyReload, Signals};
 use super::tags::restore_tags;
 use super::terminal::{print_banner, print_line};
+use super::withdrawal_limits::WithdrawalLimits;
 use crate::agent::{Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
 use crate::channel::{Mailbox, bounded};
 use crate::config::{AgentConfig, ConfigSources, Flags};

@@ -5,55 +5,11 @@
 //! **After a failure, the leader hands over as soon as its `stop` is overdue**, because that script often hangs
 //! together with the service. A planned handover waits until `stop` has ended.
 
-use super::{ElectionSchedule, TermPhase};
+use super::overdue_timer::OverdueTimer;
+use super::{ElectionSchedule, Handover, TermPhase};
 use crate::election::{Cause, Reason, ScriptTimeout};
 use crate::model::Moment;
 use crate::tasks::execution::{ElectionScript, ExecutionState, ScriptId};
-use std::time::Duration;
-
-/// Kind of the handover with which a term ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Handover {
-    /// An operator, a rollout or a higher priority has ended the term.
-    Planned,
-    AfterFailure,
-}
-
-/// State of the timer after which the running script is overdue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OverdueTimer {
-    /// No script is running, or the setting `timeout` ends the script before it can be overdue.
-    Off,
-    /// The process of the script does not exist yet. The time that its launch takes is added to `expires`.
-    Launching {
-        expires: Moment,
-    },
-    Running {
-        expires: Moment,
-    },
-    Expired,
-}
-
-impl OverdueTimer {
-    pub(super) fn confirm_launch(&mut self, extension: Duration) {
-        if let OverdueTimer::Launching { expires } = *self {
-            *self = OverdueTimer::Running { expires: expires + extension };
-        }
-    }
-
-    pub(super) fn next_deadline(self) -> Option<Moment> {
-        match self {
-            OverdueTimer::Running { expires } => Some(expires),
-            OverdueTimer::Off | OverdueTimer::Launching { .. } | OverdueTimer::Expired => None,
-        }
-    }
-
-    pub(super) fn tick(&mut self, now: Moment) {
-        if self.next_deadline().is_some_and(|expires| now >= expires) {
-            *self = OverdueTimer::Expired;
-        }
-    }
-}
 
 impl ElectionSchedule {
     /// Starts the timer for a script whose launch begins now.
