@@ -47,7 +47,7 @@ fn find_missing_substitute<'a>(check: &Text, others: &'a [MemberInfo]) -> Option
 
 /// Returns whether a member does not run, but is expected to return.
 fn is_down(member: &MemberInfo) -> bool {
-    member.status == Status::Failed.as_str()
+    member.status == Status::Failed.as_str() || member.is_shut_down()
 }
 
 #[cfg(test)]
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn only_a_member_that_is_out_of_service_or_down_is_missed() {
-        // Each member is its value of the check, and its status unless it is alive.
+        // Each member is its value of the check, and its status unless it is alive. `off` is a shutdown.
         for (members, expected) in [
             ("", None),
             ("passing", None),
@@ -67,11 +67,13 @@ mod tests {
             ("critical maintenance", Some("in maintenance")),
             ("drained passing:leaving", Some("drained")),
             ("passing:failed", Some("down")),
+            ("passing:off", Some("down")),
         ] {
             let member = |word: &str| {
                 let (value, status) = word.split_once(':').unwrap_or((word, "alive"));
                 let tags = [("web".into(), value.into())].into();
-                MemberInfo { status: status.into(), tags, ..MemberInfo::default() }
+                let (status, protocol_min) = if status == "off" { ("left", 2) } else { (status, 1) };
+                MemberInfo { status: status.into(), protocol_min, tags, ..MemberInfo::default() }
             };
             let others: Vec<MemberInfo> = members.split_whitespace().map(member).collect();
             let state = find_missing_substitute(&"web".into(), &others).map(|(_, state)| state);
