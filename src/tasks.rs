@@ -411,7 +411,12 @@ impl Scripts {
         let mut actions = std::mem::take(&mut self.actions);
         self.handlers.pass_replaced_scripts(now);
         // Tick the jobs before the handlers, because a job that ends can unblock events.
-        self.jobs.tick(&self.handlers, now, &mut actions);
+        let is_handing_over = |check: &Text| {
+            self.elections
+                .values()
+                .any(|election| election.is_handing_over() && election.required_check() == Some(check))
+        };
+        self.jobs.tick(&self.handlers, &is_handing_over, now, &mut actions);
         let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
         // Report the state of the checks before the results of the jobs that waited for them. A rollout's caller sends
         // a status query as soon as it gets such a result, and the response must already show the check as passing.

@@ -1,7 +1,8 @@
 //! The delay between the announcement of a drain and the start of its script.
 //!
 //! **A notice that another member's handlers are still busy with the drain restarts the delay.** Notices add at most
-//! [`MAX_EXTRA_DELAY`] in total, so that a hanging handler cannot block all rollouts of the cluster.
+//! [`MAX_EXTRA_DELAY`] in total, so that a hanging handler cannot block all rollouts of the cluster. Within the same
+//! limit, the delay also lasts until this host has handed over its elections.
 
 use crate::model::{Moment, NodeName};
 use std::time::Duration;
@@ -11,6 +12,9 @@ pub(in crate::tasks) const MAX_EXTRA_DELAY: Duration = Duration::from_mins(1);
 
 /// Minimum delay after a notice. With a very short drain, a single lost notice would otherwise start the script.
 const MIN_DELAY_AFTER_NOTICE: Duration = Duration::from_secs(2);
+
+/// Time by which the delay is extended whenever it would end during a handover.
+const HANDOVER_STEP: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(in crate::tasks) struct DrainDelay {
@@ -51,6 +55,15 @@ impl DrainDelay {
     /// Returns whether [`DrainDelay::extend`] would move the end.
     pub(in crate::tasks) fn is_extensible(&self) -> bool {
         self.busy_member().is_some() && self.end < self.latest_end
+    }
+
+    pub(in crate::tasks) fn has_spare_time(&self, now: Moment) -> bool {
+        now < self.latest_end
+    }
+
+    /// Moves the end a little beyond `now`, within the limit.
+    pub(in crate::tasks) fn await_handover(&mut self, now: Moment) {
+        self.end = (now + HANDOVER_STEP).min(self.latest_end);
     }
 
     /// Moves the end as far as the latest notice asks, within the limit.

@@ -218,6 +218,20 @@ fn leader_does_not_share_a_batch_with_the_only_standby_member() {
 }
 
 #[test]
+fn script_of_a_drained_leader_waits_for_a_slow_stop_but_not_for_a_hanging_one() {
+    for (stop_takes, is_still_leading) in [(S(30), false), (S(600), true)] {
+        let mut trial = voters(deploy, |_, _| ());
+        trial.world.hosts[LEADER].stop_takes = stop_takes;
+        let index = trial.start_run(CALLER, RunParams { timeout: S(60), ..draining(&trial, &[LEADER]) });
+        while trial.runs[index].truth[LEADER].script.is_none() {
+            trial.step();
+        }
+        assert_eq!(trial.world.hosts[LEADER].has_effect, is_still_leading, "{stop_takes:?}");
+        assert!(trial.finish(index).has_succeeded(), "{:?}", trial.runs[index].results);
+    }
+}
+
+#[test]
 fn leader_waits_for_a_standby_member() {
     let obstacles: [Fault; 3] = [
         |trial| trial.world.hosts[1].is_service_down = true,
