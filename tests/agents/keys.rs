@@ -370,7 +370,7 @@ fn key_command_reports_what_it_has_not_changed() {
         Some(warning("-install")).filter(String::is_empty).ok_or("a warning".into())
     });
     let twice = a.ctl(&["keys", "-remove", OLD, "-remove", NEW]);
-    assert!(twice.expect_failure().contains("Only one key"), "{twice}");
+    assert!(twice.expect_failure().contains("-remove has two different values"), "{twice}");
     a.ctl(&["keys", "-install", NEW, "-install", NEW]).expect_success();
     assert_eq!(warning("-remove"), "");
     b.kill();

@@ -37,7 +37,12 @@ impl WatchedFile {
             format!("-run=echo >> {}", runs.display()),
             "-watch".into(),
         ];
-        let command: Vec<&str> = command.iter().map(String::as_str).chain(flags.iter().copied()).collect();
+        let is_replaced = |word: &&str| {
+            let name = word.split('=').next();
+            flags.iter().any(|flag| flag.split('=').next() == name)
+        };
+        let defaults = command.iter().map(String::as_str).filter(|word| !is_replaced(word));
+        let command: Vec<&str> = defaults.chain(flags.iter().copied()).collect();
         WatchedFile { file, runs, _command: RunningCommand::watch(&serf_ctl(), &command) }
     }
 

@@ -64,10 +64,14 @@ fn is_timestamped(line: &str) -> bool {
 fn startup_error(spec: &AgentSpec) -> String {
     let output = spec.run();
     let said = output.expect_failure();
-    // Progress messages and log lines may precede the reason, and the usage may follow it.
+    // Progress messages and log lines may precede the reason, and the usage may follow it. A test
+    // that overrides a flag of the harness also causes a warning.
     let said = said.split("\nUsage: ").next().unwrap_or_default();
     let is_other_output = |line: &&str| {
-        line.starts_with("==> Starting Serf agent") || is_timestamped(line) || line.trim().is_empty()
+        line.ends_with("only the last value counts")
+            || line.starts_with("==> Starting Serf agent")
+            || is_timestamped(line)
+            || line.trim().is_empty()
     };
     let reasons: Vec<&str> = said.lines().filter(|line| !is_other_output(line)).collect();
     assert_eq!(reasons.len(), 1, "the error is a single line; {output}");

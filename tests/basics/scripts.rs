@@ -113,6 +113,9 @@ fn each_member_gets_its_own_result_and_failures_come_last() {
     let lines = run(&agents[0], "-format=jsonl disk x").stdout;
     let mut lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     lines.sort_by_key(|line| line["name"].to_string());
+    let ids: Vec<_> =
+        lines.iter_mut().map(|line| line.as_object_mut().unwrap().remove("id").unwrap()).collect();
+    assert!(agents[0].ctl(&["jobs", ids[0].as_str().unwrap()]).stdout.contains("disk \"x\""));
     assert_eq!(Value::from(lines), listed);
 
     // A reader that closes the pipe does not turn a failure into a success.

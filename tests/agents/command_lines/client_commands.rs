@@ -32,6 +32,7 @@ const UNKNOWN: &str = "warns that the member is unknown";
 const SEVERAL: &str = "accepts several names";
 const ALONE: &str = "warns that the agent is still alone";
 const EMPTY_TAG: &str = "warns that an empty expression matches every member";
+const OVERRIDDEN: &str = "warns that the first value of a repeated flag is dropped";
 const JOIN_ERRORS: &str = "explains in its own words why the address cannot be joined";
 
 pub(super) const ROWS: &[Row] = &[
@@ -176,7 +177,7 @@ pub(super) const ROWS: &[Row] = &[
     meant(Agent, "serf members -tag role='('", EXPRESSION),
     meant(Agent, "serf members -tag role", TAG),
     meant(Agent, "serf members -tag =web", TAG),
-    same(Agent, "serf members -tag role=web -tag role=db"),
+    meant(Agent, "serf members -tag role=web -tag role=db", OVERRIDDEN),
     same(Agent, "serf members -tag a=b=c"),
     meant(Agent, "serf members -role=web", STDERR),
     meant(Agent, "serf members -role=db", STDERR),
@@ -303,7 +304,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Guarded, "serf members -rpc-auth=wrong"),
     same(Guarded, "serf members -rpc-auth=token"),
     same(Guarded, "SERF_RPC_AUTH=token serf members"),
-    same(Agent, "serf members -format=json -format=text"),
+    meant(Agent, "serf members -format=json -format=text", OVERRIDDEN),
     meant(Agent, "serf members -detailed -name n1 -status alive -tag role=web", DIALECT),
     same(Agent, "serf members -name '' -status ''"),
     same(Agent, "serf members -name N1"),
@@ -321,7 +322,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, "serf members -tag role='^web$'"),
     meant(Agent, "serf members -tag ''", TAG),
     same(Agent, "serf members -tag 'é=x'"),
-    same(Agent, "serf members -status alive -status failed"),
+    meant(Agent, "serf members -status alive -status failed", OVERRIDDEN),
     same(Agent, "serf members --status=alive"),
     meant(Agent, "serf members -status=Alive", "warns that no status can match"),
     same(Agent, "serf members -status='leaving|left'"),
@@ -367,7 +368,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, r#"serf query -timeout=1s "$(xs 2000)""#),
     same(Agent, "serf query -timeout=1s _serf_ping"),
     same(Agent, "serf event _serf_x"),
-    same(Agent, "serf tags -set x=1 -set x=2; serf members -format=json -tag x=2"),
+    meant(Agent, "serf tags -set x=1 -set x=2; serf members -format=json -tag x=2", OVERRIDDEN),
     same(Agent, "serf tags -delete x -set y=1; serf members -format=json"),
     same(Agent, "serf tags -delete y -delete y"),
     same(Agent, "serf tags -set role=db; serf members -format=json -tag role=db"),

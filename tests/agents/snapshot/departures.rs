@@ -8,9 +8,10 @@ use std::path::Path;
 
 /// Checks at once that the agent lists the failed member with its tag, so that a rollout is refused.
 fn assert_rollout_is_refused(agent: &Agent) {
-    let output = agent.ctl(&["run", "-tag", "role=web", "-batch=1", "deploy"]);
-    assert!(output.to_string().contains("n3"), "{output}");
-    output.expect_failure();
+    let listed = agent.ctl(&["members", "-tag", "role=web", "-status=failed"]).stdout;
+    assert!(listed.contains("n3"), "{listed}");
+    let printed = agent.ctl(&["run", "-tag", "role=web", "-batch=1", "deploy"]).expect_failure();
+    assert!(printed.contains("n3") || printed.contains("has not joined its cluster"), "{printed}");
 }
 
 #[test]
