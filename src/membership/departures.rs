@@ -20,7 +20,9 @@ use super::effects::Effects;
 use super::removed_members::{MAX_REMOVALS, Removal, RemovalCause};
 use super::row::{Row, State};
 use super::table::{MAX_TOMBSTONES, Members};
-use crate::model::{Incarnation, LamportTime, MemberEventKind, Moment, NodeName, canonical_addr, compact};
+use crate::model::{
+    Incarnation, LamportTime, LeaveKind, MemberEventKind, Moment, NodeName, canonical_addr, compact,
+};
 use crate::wire::delta::Salt;
 use crate::wire::departures::{
     AgedDeparture, Departure, DeparturePage, DepartureRequest, Fate, LastKnown, PAGE_BYTES,
@@ -46,12 +48,16 @@ fn precedence(departure: &Departure) -> (LamportTime, u8, Incarnation) {
 }
 
 /// Returns the keyed hash of a member's failure, leave or removal. The Lamport time is left out. HashiCorp agents raise
-/// the time of a leave with each push/pull, so two members would get different hashes for the same leave.
+/// the time of a leave with each push/pull, so two members would get different hashes for the same leave. The
+/// announcement of a return changes the hash, so that members that have missed it get it with the next sync.
 fn keyed_hash(departure: &Departure, salt: &Salt) -> u64 {
     let (_, rank, incarnation) = precedence(departure);
     let mut hasher = SipHasher13::new_with_key(salt);
     hasher.write(&[rank]);
     hasher.write(&incarnation.0.to_le_bytes());
+    if matches!(&departure.fate, Fate::Left(member) if member.versions.leave_kind() == LeaveKind::Temporary) {
+        hasher.write(&[rank]);
+    }
     hasher.write(departure.node.as_bytes());
     hasher.finish()
 }
@@ -148,6 +154,11 @@ impl Members {
     ) -> bool {
         let node = departure.node.clone();
         let is_outdated = node == self.me || self.has_returned_since(&node, departure.ltime);
+        if let Fate::Left(member) = &departure.fate
+            && self.rows.get(&node).is_some_and(|row| !row.is_active())
+        {
+            self.merge_leave_kind(&node, member.incarnation, member.versions, effects);
+        }
         if is_outdated || !self.is_news(&departure) || !self.admit_departure(&mut departure, now) {
             return false;
         }

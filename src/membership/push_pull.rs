@@ -195,6 +195,7 @@ impl Members {
                 self.handle_suspect(&Suspect { incarnation, node, from }, now, effects);
             }
             PeerState::Left => {
+                self.merge_leave_kind(&node, incarnation, row.versions, effects);
                 self.mark_failed_or_left(&Dead { incarnation, from: node.clone(), node }, now, effects)
             }
         }

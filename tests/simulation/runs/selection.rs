@@ -119,6 +119,20 @@ fn success_means_that_every_host_that_will_return_has_run_the_script() {
     });
 }
 
+/// The cut ends at each moment of the leave, so that the caller gets only some of its messages, or none.
+#[test]
+fn caller_that_was_cut_off_during_a_shutdown_learns_that_the_host_will_return() {
+    for cut in [50, 200, 400, 600, 800, 1000, 1500, 2000, 5000, 30_000].map(MS) {
+        let mut trial = Trial::new(4, 0, |_, host| host.rejoins_after_leave = true, deploy);
+        trial.max_downtime = S(1 << 20);
+        trial.split(&[CALLER], cut);
+        Stop::Shutdown.apply(&mut trial, 1);
+        trial.run_for(cut + S(90));
+        let index = start_unfiltered(&mut trial, None);
+        assert!(trial.finish(index).results().contains(&Down), "a cut of {cut:?}");
+    }
+}
+
 #[test]
 fn rollout_waits_briefly_for_a_host_that_has_just_stopped() {
     for (stopped_for, returns_after, has_waited, succeeds) in [
