@@ -38,11 +38,14 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let members = client.members().map_err(failure)?;
     for node in &flags.rest {
         client.force_leave(node, prune).map_err(failure)?;
-        // Warn if the member is unknown or still alive. This is not an error, for compatibility with HashiCorp's Serf.
+        // Warn if the member is unknown, or the command changes nothing. This is not an error, for compatibility with HashiCorp's Serf.
         let why = match members.iter().find(|member| member.name == *node) {
             None => "is unknown to this agent",
             Some(member) if member.status == Status::Alive.as_str() => {
                 "counts as alive, and stays a member if it is"
+            }
+            Some(member) if member.is_shut_down() && !prune => {
+                "is shut down, and is expected to return until you add -prune"
             }
             Some(_) => continue,
         };

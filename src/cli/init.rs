@@ -134,7 +134,7 @@ fn set_up_host(bind: Option<&Text>, token: Option<&Token>, console: &mut Console
         warnings.iter().for_each(|line| console.print_error_line(sanitize_message(line)));
     }
     let seeds = token.map_or(&[][..], |token| &token.seeds);
-    let facts = InitFacts::collect(config, sources.checksum, seeds).map_err(add_nothing_changed_note)?;
+    let facts = InitFacts::collect(config, &sources, seeds).map_err(add_nothing_changed_note)?;
     let plan = make_plan(&facts, bind, token).map_err(add_nothing_changed_note)?;
     let findings = examine_plan(&facts, &sources, &plan);
     findings.check_is_accepted().map_err(add_nothing_changed_note)?;

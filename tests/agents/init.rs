@@ -385,9 +385,6 @@ fn existing_agent_is_neither_cut_off_nor_left_down() {
     refuse("an absolute path");
     machine.run("rm /etc/serf/cluster.json");
     assert!(machine.try_run("SERF_ENCRYPT_KEY=$(serf keygen) serf init").unwrap_err().contains("Unset"));
-    machine.write("etc/serf/z.json", r#"{"rejoin_after_leave": false}"#);
-    refuse("overrides 'rejoin_after_leave'");
-    machine.run("rm /etc/serf/z.json");
     machine.write("etc/init.d/serf", "#!/bin/sh\nexit 1");
     refuse("The previous files have been restored");
     // The service reads only one of the files, which lacks `rpc_users`.

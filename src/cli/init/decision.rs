@@ -151,7 +151,7 @@ pub(super) fn find_up_to_date_agent<'a>(
     let config = &facts.config;
     // Comparing `init.json` is not enough, because another file may override its settings. So check the merged
     // configuration too. If it differs, return `None`, and a later step of `serf init` reports the conflict.
-    let is_configured = *settings == facts.own_settings && config.bind == bind && config.rejoin_after_leave;
+    let is_configured = *settings == facts.own_settings && config.bind == bind;
     facts.agent.as_ref().filter(|agent| {
         is_configured
             && agent.matches_config(config)
@@ -261,7 +261,7 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     if config.tags_file.is_none() {
         settings.set("tags_file", path_value(default_tags_file(facts.state_folder)));
     }
-    if !config.rejoin_after_leave {
+    if !config.rejoin_after_leave && !facts.has_rejoin_setting {
         settings.set("rejoin_after_leave", true.into());
     }
     // Always write `rpc_users`, even as an empty list, because every local user has full RPC access if no file sets it.

@@ -59,13 +59,8 @@ impl<'a> FileChange<'a> {
             write_own_file(self.plan.settings.encode().as_bytes()).map_err(Problem::new)?;
         }
         let config = load_config()?;
-        let overridden =
-            |key| problem!("Another file in {CONFIG_FOLDER} overrides '{key}'. Remove that setting.");
         if config.bind != self.plan.bind {
-            return Err(overridden("bind"));
-        }
-        if !config.rejoin_after_leave {
-            return Err(overridden("rejoin_after_leave"));
+            return Err(problem!("Another file in {CONFIG_FOLDER} overrides 'bind'. Remove that setting."));
         }
         Ok(config)
     }

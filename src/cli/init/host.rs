@@ -4,7 +4,9 @@ use super::address::{HostNetwork, Route, announced_address, is_other_host};
 use super::settings::{OWN_FILE, OwnSettings};
 use crate::agent::{Host, InterfaceAddr, KeyringStore, is_snapshot_in_use};
 use crate::cli::connection::has_no_listener;
-use crate::config::{AgentConfig, Flags, KeySource, LoadedConfig, SettingsChecksum, StoredFiles};
+use crate::config::{
+    AgentConfig, ConfigSources, Flags, KeySource, LoadedConfig, SettingsChecksum, StoredFiles,
+};
 use crate::model::{Context, NodeName, Problem, Status, problem};
 use crate::node::snapshot::{Line, MemberParser};
 use crate::rpc::record::{AgentInfo, MemberInfo, MembersFilteredCall};
@@ -31,6 +33,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct InitFacts {
     pub(super) config: AgentConfig,
     pub(super) settings_checksum: SettingsChecksum,
+    /// Whether a file sets `rejoin_after_leave`. A temporary host sets it to false.
+    pub(super) has_rejoin_setting: bool,
     /// Content of [`OWN_FILE`], if that file exists.
     pub(super) own_file: Option<Vec<u8>>,
     pub(super) own_settings: OwnSettings,
@@ -56,7 +60,7 @@ impl InitFacts {
     /// Reads the state of this host. `seeds` are the seed addresses from the join token, or empty without a token.
     pub(super) fn collect(
         config: AgentConfig,
-        settings_checksum: SettingsChecksum,
+        sources: &ConfigSources,
         seeds: &[SocketAddr],
     ) -> Result<InitFacts, Problem> {
         let own_file = fs::read(OWN_FILE).ok();
@@ -86,7 +90,8 @@ impl InitFacts {
         Ok(InitFacts {
             keys: read_stored_keys(&config.keys, state_folder)?,
             has_key_variable: has_key_variable(),
-            settings_checksum,
+            settings_checksum: sources.checksum,
+            has_rejoin_setting: !sources.places("rejoin_after_leave").is_empty(),
             former_peers,
             network: HostNetwork { addresses: read_addresses(), route: find_route(seeds) },
             config,

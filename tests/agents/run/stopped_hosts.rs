@@ -62,6 +62,7 @@ fn only_a_host_that_will_return_is_missed_by_runs_and_by_the_status() {
             // The mark of the earlier stop must not outlast the return.
             agents[1].ctl(&["leave"]).expect_success();
         } else {
+            assert!(agents[0].ctl(&["force-leave", "db"]).stderr.contains("until you add -prune"));
             agents[0].ctl(&["force-leave", "-prune", "db"]).expect_success();
         }
         wait_until(soon(), "db is no longer missed", || {

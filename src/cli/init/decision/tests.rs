@@ -59,6 +59,7 @@ fn fresh() -> Case {
         }),
         config,
         settings_checksum: SettingsChecksum(1),
+        has_rejoin_setting: false,
         own_file: None,
         own_settings: OwnSettings::default(),
         state_folder: Path::new("/var/lib/serf"),
@@ -425,4 +426,14 @@ fn only_an_agent_with_the_same_settings_and_keys_needs_no_restart() {
     let replaced_keyring = || current().with(|it| it.keys = StoredKeys::Present(keys(2)));
     assert_eq!(replaced_keyring().decide().err(), Some(InitRefusal::KeysDifferFromAgent));
     assert!(replaced_keyring().stopped().decide().is_ok());
+}
+
+#[test]
+fn temporary_host_keeps_rejoin_after_leave_off() {
+    for has_rejoin_setting in [false, true] {
+        let mut case = fresh();
+        case.facts.has_rejoin_setting = has_rejoin_setting;
+        let settings = complete_settings(&case.facts, addr(OWN_ADDR));
+        assert_eq!(settings.contains("rejoin_after_leave"), !has_rejoin_setting);
+    }
 }
