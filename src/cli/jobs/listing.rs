@@ -217,7 +217,7 @@ impl Listing {
         let may_have_output = outcome_of(target).is_some_and(|it| {
             !matches!(it.result, JobResult::Skipped | JobResult::NoHandler | JobResult::Down)
         });
-        if self.detail == Detail::Output && may_have_output && !target.has_entry {
+        if self.detail == Detail::Output && may_have_output && target.date.is_none() {
             text += "; no record of the output";
         }
         text
@@ -257,7 +257,7 @@ impl Listing {
         for RunSummary { label, state, targets, .. } in &self.runs {
             let members = targets.iter().map(|target| {
                 let outcome = outcome_of(target).unwrap_or(&no_outcome);
-                let has_output = self.detail == Detail::Output && target.has_entry;
+                let has_output = self.detail == Detail::Output && target.date.is_some();
                 MemberObject {
                     name: &target.name,
                     result: result_name(target),

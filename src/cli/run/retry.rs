@@ -7,18 +7,25 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::survey::ask_for_histories;
 use crate::config::Flags;
 use crate::model::compact::CollectSet;
-use crate::model::{JobResult, RunLabel, Text};
+use crate::model::{JobResult, Text, shorten_list};
 use crate::rpc::Client;
 use crate::rpc::record::{JobsCall, RunCall};
 use crate::runs::{RunState, RunSummary, TargetState, TargetSummary, choose_runs, summarize_runs};
 use std::collections::BTreeSet;
 
+/// Maximum number of members that an error names.
+const MAX_LISTED_NAMES: usize = 10;
+
 pub(super) enum Retry {
     /// The script has succeeded on all members of the earlier run, so there is nothing to retry.
     Unneeded,
-    /// Request that reruns the handler. Its member filter is never empty, because an empty filter would select all
-    /// members.
-    Call(Box<RunCall>),
+    Run {
+        /// Request that reruns the handler. Its member filter is never empty, because an empty filter would select all
+        /// members.
+        call: Box<RunCall>,
+        /// Error for the members that are left out although their results are unknown.
+        incompleteness: Option<Failure>,
+    },
 }
 
 /// How `-retry` treats a member, based on that member's result in the earlier run.
@@ -63,9 +70,13 @@ pub(super) fn select_members(
     if run.label.is_payload_cut {
         console.warn(b"the record has only the beginning of the payload, so the rest was not compared");
     }
+    let mut retry = call.clone();
+    if let Some(earlier) = run.flags.clone() {
+        inherit_flags(&mut retry, earlier, flags);
+    }
     let mut open: Vec<_> = run.targets.iter().filter(|it| judge(&it.state) != Verdict::Succeeded).collect();
     let repaired =
-        find_later_successes(client, &run.label, open.iter().map(|it| it.name.clone()).collect_set())?;
+        find_later_successes(client, &run, &retry, open.iter().map(|it| it.name.clone()).collect_set())?;
     warn_of_omission("a later run has succeeded there", &repaired.iter().collect::<Vec<_>>(), console);
     open.retain(|it| !repaired.contains(&it.name));
     if run.state == RunState::Ended && open.is_empty() {
@@ -84,33 +95,39 @@ pub(super) fn select_members(
     let (known, removed): (Vec<_>, Vec<_>) =
         with_verdict(Verdict::Repeat).into_iter().partition(|name| members.contains(*name));
     warn_of_omission("the cluster no longer has such a member", &removed, console);
-    let (named, others): (Vec<_>, Vec<_>) =
-        known.into_iter().partition(|name| call.filter_nodes.is_empty() || call.filter_nodes.contains(name));
+    let is_named = |name: &&Text| call.filter_nodes.is_empty() || call.filter_nodes.contains(name);
+    let (named, others): (Vec<_>, Vec<_>) = known.into_iter().partition(is_named);
     warn_of_omission("-node does not match", &others, console);
     if named.is_empty() {
         return Err(Failure::Message(format!(
             "Nothing has run, because no member is left to try again. See: serf jobs {id:08x}"
         )));
     }
-    let mut retry = RunCall { filter_nodes: named.into_iter().cloned().collect(), ..call.clone() };
-    match run.flags.clone() {
-        Some(earlier) => inherit_flags(&mut retry, earlier, flags),
-        None if has_rollout_flag(flags) => {}
-        None => {
-            return Err(Failure::Message(format!(
-                "Cannot retry the run {id:08x}: an earlier release has recorded it without its flags. Repeat them, such \
-                 as -batch, -check and -drain. For all members at once, add -batch=100%."
-            )));
-        }
+    if run.flags.is_none() && !has_rollout_flag(flags) {
+        return Err(Failure::Message(format!(
+            "Cannot retry the run {id:08x}: an earlier release has recorded it without its flags. Repeat them, such as \
+             -batch, -check and -drain. For all members at once, add -batch=100%."
+        )));
     }
-    Ok(Retry::Call(Box::new(retry)))
+    retry.filter_nodes = named.into_iter().cloned().collect();
+    let mut unknown = [with_verdict(Verdict::Lost), with_verdict(Verdict::Unfinished)].concat();
+    unknown.retain(|name| members.contains(*name) && is_named(name));
+    let incompleteness = (!unknown.is_empty()).then(|| {
+        let names = shorten_list(unknown.iter(), MAX_LISTED_NAMES);
+        Failure::Message(format!(
+            "The run {id:08x} still has no result on {names}. See: serf jobs {id:08x}. To run the script there again, \
+             use -node instead of -retry."
+        ))
+    });
+    Ok(Retry::Run { call: Box::new(retry), incompleteness })
 }
 
-/// Returns the members among `open` whose latest run of the handler came after the run with `label`, had the same
-/// payload, and has succeeded. The runs are ordered as in `serf jobs`.
+/// Returns the members among `open` whose latest run of the handler came after `earlier`, has done the work of `retry`,
+/// and has succeeded.
 fn find_later_successes(
     client: &mut Client,
-    label: &RunLabel,
+    earlier: &RunSummary,
+    retry: &RunCall,
     mut open: BTreeSet<Text>,
 ) -> Result<BTreeSet<Text>, Failure> {
     let mut repaired = BTreeSet::new();
@@ -118,23 +135,38 @@ fn find_later_successes(
     for ids in choose_runs(&outlines, Some(&open), usize::MAX) {
         let request = JobsCall { runs: ids.iter().map(|id| id.0).collect(), ..JobsCall::default() };
         for run in summarize_runs(&ask_for_histories(client, &request)?.histories, Some(&open)) {
-            if run.label.date <= label.date {
+            if run.label.date <= earlier.label.date {
                 return Ok(repaired);
             }
-            let is_same_work = run.label.payload == label.payload && !run.label.is_payload_cut;
-            // A rollout can stop because a member has broken after its success.
-            let is_trusted = !matches!(run.state, RunState::Stopped(_));
-            for target in
-                run.targets.iter().filter(|it| run.label.handler == label.handler && may_have_run(it))
+            for target in run.targets.iter().filter(|it| run.label.handler == retry.name && may_have_run(it))
             {
                 let is_latest = open.remove(&target.name);
-                if is_latest && is_same_work && is_trusted && judge(&target.state) == Verdict::Succeeded {
+                let has_succeeded = judge(&target.state) == Verdict::Succeeded && makes_up_for(&run, retry);
+                if is_latest && has_succeeded && !precedes_on_target(target, earlier) {
                     repaired.insert(target.name.clone());
                 }
             }
         }
     }
     Ok(repaired)
+}
+
+/// Returns whether a success in `run` shows everything that a success in `retry` would.
+fn makes_up_for(run: &RunSummary, retry: &RunCall) -> bool {
+    let has_same_payload = run.label.payload.as_bytes() == retry.payload && !run.label.is_payload_cut;
+    let has_waited = run.flags.as_ref().is_some_and(|flags| {
+        (retry.check.is_empty() || flags.check.as_ref() == Some(&retry.check))
+            && (flags.reboot || !retry.reboot)
+    });
+    // A rollout can stop because a member has broken after its success.
+    has_same_payload && has_waited && !matches!(run.state, RunState::Stopped(_))
+}
+
+/// Returns whether a target has recorded its job before that of the run `other`. The dates of the runs themselves can
+/// be in the wrong order, because they come from the clocks of their callers.
+fn precedes_on_target(target: &TargetSummary, other: &RunSummary) -> bool {
+    let other = other.targets.binary_search_by(|it| it.name.cmp(&target.name)).map(|at| &other.targets[at]);
+    target.date.zip(other.ok().and_then(|it| it.date)).is_some_and(|(own, other)| own < other)
 }
 
 fn may_have_run(target: &TargetSummary) -> bool {

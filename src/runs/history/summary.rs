@@ -9,6 +9,7 @@ use crate::model::{
     Text, compact,
 };
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// History that a member has sent.
 #[derive(Clone, Debug)]
@@ -42,9 +43,9 @@ pub enum RunState {
 pub struct TargetSummary {
     pub name: Text,
     pub state: TargetState,
-    /// Whether the target has sent its own history entry for the run. Without that entry, the script's output is
-    /// unknown.
-    pub has_entry: bool,
+    /// Unix time at which the job has arrived, by the target's clock. `None` if the target has sent no history entry
+    /// for the run. The script's output is then unknown too.
+    pub date: Option<Duration>,
     /// Whether the host is still drained for this run.
     pub is_drained: bool,
 }
@@ -136,7 +137,7 @@ fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<Tar
             // the original host, because the copy may be stale.
             Mention::Own(Source { sender, .. }, part) if own.is_some() && sender.member != part.name => {}
             Mention::Own(Source { sender, entry }, part) => {
-                own = Some(OwnView { part, is_running: entry.is_running });
+                own = Some(OwnView { part, is_running: entry.is_running, date: entry.label.date });
                 is_drained = sender.history.drained_for.contains(&entry.label.id);
             }
         }
@@ -146,7 +147,12 @@ fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<Tar
         outcome.output.clone_from(&own.part.outcome.output);
         outcome.is_truncated = own.part.outcome.is_truncated;
     }
-    Some(TargetSummary { name: mentions.first()?.0.clone(), state, has_entry: own.is_some(), is_drained })
+    Some(TargetSummary {
+        name: mentions.first()?.0.clone(),
+        state,
+        date: own.map(|own| own.date),
+        is_drained,
+    })
 }
 
 /// Report of a target about its own job.
@@ -154,6 +160,7 @@ fn summarize_target(mentions: &[(&Text, Mention)], run: &RunState) -> Option<Tar
 struct OwnView<'a> {
     part: &'a TargetPart,
     is_running: bool,
+    date: Duration,
 }
 
 /// Returns whether the target reports success only because its host has rebooted after the script. Such a report is

@@ -89,9 +89,10 @@ fn repeated_retry_drains_and_leaves_out_the_members_that_have_succeeded_since() 
     let second = retry("c");
     assert!(second.stderr.contains("leaves out a, because a later run has succeeded there"), "{second}");
 
-    // Another version has replaced the one that had succeeded.
-    run(&site.agents[1], "-node=a step v3").expect_success();
+    // Another version has replaced the one that had succeeded, and a run without the check proves too little.
     site.remove("fail-c");
+    run(&site.agents[1], "-node=a -check=web step v3").expect_success();
+    run(&site.agents[1], "-node=c step v2").expect_success();
     retry("ac").expect_success();
     assert!(retry("").expect_success().starts_with("Nothing has run"));
 }
@@ -171,7 +172,8 @@ fn retry_names_the_members_that_are_running_or_lost() {
     let stderr = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
     site.restart(2);
     let retried = run(&site.agents[1], &format!("-retry={} step", run_id(&stderr)));
-    assert_eq!(retried.expect_success(), "b, d: ok\n2 of 2 members succeeded\n");
+    assert!(retried.expect_failure().starts_with("b, d: ok\n2 of 2 members succeeded\n"), "{retried}");
+    assert!(retried.stderr.contains("still has no result on c, a."), "{retried}");
     for expected in ["out c, because the result is lost", "out a, because the earlier run is still running"] {
         assert!(retried.stderr.contains(expected), "{retried}");
     }
