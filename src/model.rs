@@ -51,7 +51,7 @@ pub use history::{
 };
 pub use job::{
     CheckDeadline, CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,
-    JobUpdate, MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,
+    JobUpdate, MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, ScriptLimit, judge_reboot,
 };
 pub(crate) use join_token::hide_token;
 #[cfg(feature = "programs")]

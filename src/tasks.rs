@@ -4,6 +4,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `handlers`, `event_script` | an [`EventScript`] runs for each matching event, in the order of the events; handlers take turns |
+//! | `overdue_timer` | when a script without a timeout becomes a concern |
 //! | `launches` | a slow launch is abandoned, or extends the time limit of its script |
 //! | `progress` | reports tell the snapshot which events still wait for handlers |
 //! | `event_names`, `drop_log` | the log names the events that are dropped, kept or restored |
@@ -34,6 +35,7 @@ pub mod floating;
 mod handlers;
 mod jobs;
 mod launches;
+mod overdue_timer;
 mod progress;
 mod responses;
 mod storage;
@@ -562,6 +564,11 @@ impl Scripts {
     pub fn overdue_scripts(&self) -> Vec<(Text, ElectionScript)> {
         let elections = self.elections.iter();
         elections.filter_map(|(name, election)| Some((name.clone(), election.overdue_script()?))).collect()
+    }
+
+    /// Returns the names of the handlers that `serf run` has started over an hour ago, and without a timeout.
+    pub fn overdue_runs(&self) -> Vec<Text> {
+        self.jobs.overdue_runs()
     }
 
     fn select_elections(&self, is_wanted: fn(&ElectionSchedule) -> bool) -> Vec<Text> {

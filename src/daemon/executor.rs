@@ -475,6 +475,7 @@ impl ExecutorActor {
             failed_stops: self.scripts.failed_stops(),
             blocked_stops: self.scripts.blocked_stops(),
             overdue_scripts,
+            overdue_runs: self.scripts.overdue_runs(),
             lowered_priorities: self.scripts.lowered_priorities(),
         };
         if self.sender.status().publish_results(&self.config, results, diagnosis) {

@@ -176,6 +176,8 @@ impl StatsSource {
         out.end_group_unless_empty("failed_handlers");
         add_handlers(HandlerTrouble::Overdue, &mut out);
         out.end_group_unless_empty("overdue_handlers");
+        diagnosis.overdue_runs.iter().for_each(|handler| out.add_formatted(handler, true));
+        out.end_group_unless_empty("overdue_runs");
         diagnosis.failed_starts.iter().for_each(|election| out.add_formatted(election, true));
         out.end_group_unless_empty("failed_starts");
         diagnosis.failed_stops.iter().for_each(|election| out.add_formatted(election, true));

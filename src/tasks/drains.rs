@@ -56,6 +56,8 @@ pub(super) struct DrainRequest {
     pub(super) time: Duration,
     /// Time that the job can spare for members whose handlers are slow with the drain.
     pub(super) spare_time: Duration,
+    /// Time that the job can spare for the `stop` script of an election on this host.
+    pub(super) handover_time: Duration,
 }
 
 /// Progress of the drain of a job whose script has not started.
@@ -176,7 +178,8 @@ impl Drains {
     pub(super) fn confirm_published(&mut self, published: &DrainMap, now: Moment) {
         for Preparation { request, delay, .. } in &mut self.preparations {
             if delay.is_none() && published.values().any(|drain| drain.job == request.job) {
-                *delay = Some(DrainDelay::begin(request.time, request.spare_time, now));
+                *delay =
+                    Some(DrainDelay::begin(request.time, request.spare_time, request.handover_time, now));
             }
         }
     }
@@ -345,7 +348,14 @@ mod tests {
 
     /// Returns a request to drain the check `web` for five seconds, for a job of the handler `deploy`.
     fn request(job: JobId) -> DrainRequest {
-        DrainRequest { job, handler: "deploy".into(), check: web(), time: S(5), spare_time: S(60) }
+        DrainRequest {
+            job,
+            handler: "deploy".into(),
+            check: web(),
+            time: S(5),
+            spare_time: S(60),
+            handover_time: S(60),
+        }
     }
 
     /// Returns the drains after the job `FIRST` has drained `web`, and has started its script.

@@ -66,6 +66,8 @@ pub(crate) struct Diagnosis {
     pub(crate) blocked_stops: Vec<Text>,
     /// Elections whose running script is overdue, each with that script.
     pub(crate) overdue_scripts: Vec<(Text, ElectionScript)>,
+    /// Names of the handlers whose scripts for `serf run` are overdue.
+    pub(crate) overdue_runs: Vec<Text>,
     /// Elections in which this member's `priority` is lowered to 0, because it has failed as the leader.
     pub(crate) lowered_priorities: Vec<Text>,
 }

@@ -202,6 +202,7 @@ fn statistics_of_the_agent_add_its_own_concerns() {
             "The script 'start' of x has failed, so this host may be unable to take over",
         ),
         ("failed_stops.x=true", "The script 'stop' of x has failed, so this host may act as a leader"),
+        ("overdue_runs.x=true", "The script of the run 'x' has been running for over an hour"),
         ("overdue_scripts.x=start", "The script 'start' of x is overdue, so the service may be down"),
         ("overdue_scripts.x=stop", "The script 'stop' of x is overdue, so this host may act as a leader"),
         ("unwritten.tags=true", "This agent cannot store the tags"),

@@ -370,6 +370,11 @@ impl AgentInfo {
         self.group("overdue_scripts").filter(move |(_, word)| **word == script.as_str()).map(|(name, _)| name)
     }
 
+    /// Returns the handlers whose scripts for `serf run` are overdue. Reported only by releases after 1.10.0.
+    pub(crate) fn overdue_runs(&self) -> impl Iterator<Item = &Text> {
+        self.group("overdue_runs").map(|(name, _)| name)
+    }
+
     /// Returns the elections whose `start` script has failed. Reported only by releases after 1.6.0.
     pub(crate) fn failed_starts(&self) -> impl Iterator<Item = &Text> {
         self.group("failed_starts").map(|(name, _)| name)

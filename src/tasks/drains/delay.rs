@@ -1,8 +1,10 @@
 //! The delay between the announcement of a drain and the start of its script.
 //!
 //! **A notice that another member's handlers are still busy with the drain restarts the delay.** Notices add at most
-//! [`MAX_EXTRA_DELAY`] in total, so that a hanging handler cannot block all rollouts of the cluster. Within the same
-//! limit, the delay also lasts until this host has handed over its elections.
+//! [`MAX_EXTRA_DELAY`] in total, so that a hanging handler cannot block all rollouts of the cluster.
+//!
+//! **The delay also lasts until this host has handed over its elections.** If that takes too long, the script does not
+//! run, because clients still use the floating address here.
 
 use crate::model::{Moment, NodeName};
 use std::time::Duration;
@@ -24,15 +26,23 @@ pub(in crate::tasks) struct DrainDelay {
     /// deadline for each notice of each member.
     end: Moment,
     latest_end: Moment,
+    /// Time at which the job stops waiting for a handover.
+    handover_deadline: Moment,
     /// Sender of the latest notice, and the end that this notice asks for.
     notice: Option<(NodeName, Moment)>,
 }
 
 impl DrainDelay {
-    /// Begins a delay of `time`, to which notices may add `spare_time`.
-    pub(super) fn begin(time: Duration, spare_time: Duration, now: Moment) -> DrainDelay {
+    /// Begins a delay of `time`, to which notices may add `spare_time`, and a handover `handover_time`.
+    pub(super) fn begin(
+        time: Duration,
+        spare_time: Duration,
+        handover_time: Duration,
+        now: Moment,
+    ) -> DrainDelay {
         let end = now + time;
-        DrainDelay { time, end, latest_end: end + spare_time.min(MAX_EXTRA_DELAY), notice: None }
+        let latest_end = end + spare_time.min(MAX_EXTRA_DELAY);
+        DrainDelay { time, end, latest_end, handover_deadline: end + handover_time, notice: None }
     }
 
     pub(in crate::tasks) fn end(&self) -> Moment {
@@ -57,13 +67,14 @@ impl DrainDelay {
         self.busy_member().is_some() && self.end < self.latest_end
     }
 
-    pub(in crate::tasks) fn has_spare_time(&self, now: Moment) -> bool {
-        now < self.latest_end
+    pub(in crate::tasks) fn may_await_handover(&self, now: Moment) -> bool {
+        now < self.handover_deadline
     }
 
-    /// Moves the end a little beyond `now`, within the limit.
+    /// Moves the end a little beyond `now`.
     pub(in crate::tasks) fn await_handover(&mut self, now: Moment) {
-        self.end = (now + HANDOVER_STEP).min(self.latest_end);
+        self.end = now + HANDOVER_STEP;
+        self.latest_end = self.latest_end.max(self.end);
     }
 
     /// Moves the end as far as the latest notice asks, within the limit.

@@ -5,11 +5,11 @@
 //! **After a failure, the leader hands over as soon as its `stop` is overdue**, because that script often hangs
 //! together with the service. A planned handover waits until `stop` has ended.
 
-use super::overdue_timer::OverdueTimer;
 use super::{ElectionSchedule, Handover, TermPhase};
 use crate::election::{Cause, Reason, ScriptTimeout};
 use crate::model::Moment;
 use crate::tasks::execution::{ElectionScript, ExecutionState, ScriptId};
+use crate::tasks::overdue_timer::OverdueTimer;
 
 impl ElectionSchedule {
     /// Starts the timer for a script whose launch begins now.

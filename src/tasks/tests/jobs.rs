@@ -22,7 +22,7 @@ impl Bench {
         self.input(ScriptInput::Job(JobEvent::Run(Box::new(Job {
             query,
             time: S(60),
-            script_time: S(60),
+            script_limit: crate::model::ScriptLimit::Timeout,
             caller: "a".into(),
             options,
         }))))

@@ -91,7 +91,7 @@ impl Story {
                 let job = Job {
                     query: query(name),
                     time: S(100),
-                    script_time: S(100),
+                    script_limit: crate::model::ScriptLimit::Timeout,
                     caller: "a".into(),
                     options,
                 };

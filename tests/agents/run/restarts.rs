@@ -94,13 +94,15 @@ fn next_agent_reports_the_script_that_has_stopped_its_predecessor() {
     pair.continue_script();
     assert_ends(child, 0, "a: ok\n    before\n    after\n");
 
-    // The script also keeps its handler reserved, although its rollout has ended.
+    // The script also keeps its handler busy. A rollout's members would refuse the second run, so that ends first.
     let mut child = pair.upgrade(1, &[], "INT true");
     child.kill().unwrap();
     child.wait().unwrap();
     pair.restart(1);
-    let refused = run(&pair.agents[0], "-node=b upgrade 0").expect_failure();
-    assert!(refused.starts_with("b: skipped (another run is in the way"), "{refused}");
+    let waiting = run(&pair.agents[0], "-node=b -timeout=1s upgrade 0").expect_failure();
+    assert!(waiting.starts_with("b: timeout (the handler was busy"), "{waiting}");
+    let refused = run(&pair.agents[0], "-node=b -batch=1 upgrade 0").expect_failure();
+    assert!(refused.contains("it was started on 'a', and has not ended on 'b'"), "{refused}");
     pair.continue_script();
 }
 

@@ -365,8 +365,8 @@ fn last_host_in_service_is_skipped_until_the_operator_accepts_an_outage() {
     }
     site.wait_for_tag("a", "passing");
     let flags = "-node=a -node=c -check=web -drain=10ms -timeout=6s";
-    let skipped = "skipped (it is the last member that passes check 'web'; to accept an outage, select it with \
-                   -node, and add -batch=100%)";
+    let skipped = "skipped (it is the last member that passes check 'web'; bring another member back first, or \
+                   select it with -node and add -batch=100% to accept an outage)";
     let planned = format!(
         "batch 1: c\nNothing has run, because this is a dry run.\nThe rollout would not succeed: 'a' would be {skipped}"
     );

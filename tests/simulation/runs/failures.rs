@@ -50,9 +50,13 @@ fn leader_is_spared_if_the_script_has_broken_its_only_standby() {
             check: check.map(Into::into),
             drain,
             max_failures: 2,
+            timeout: S(60),
             ..rollout(&trial, &[LEADER, 1])
         };
         trial.start_run(LEADER, params);
+        // The rollout does not spend its timeout on a replacement that cannot come.
+        trial.run_for(S(30));
+        assert!(!trial.is_open(0));
         assert_eq!(trial.finish(0).results(), [Skipped, Failed], "{drain:?}");
         assert!(trial.world.hosts[LEADER].has_effect);
     }

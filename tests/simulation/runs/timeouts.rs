@@ -1,6 +1,6 @@
 //! Runs with the default timeout, which limits each wait but not the script.
 
-use super::trial::{Effect, S, Script, TIMEOUT, Trial};
+use super::trial::{Effect, HANDLER, S, Script, TIMEOUT, Trial};
 use super::turns::{CALLER, draining, rollout};
 use crate::daemon::Signal;
 use serf::model::JobResult::{Lost, Ok, Skipped, Timeout};
@@ -35,6 +35,23 @@ fn killed_target_ends_the_wait_for_its_long_script() {
     trial.apply(0, Effect::Signal(Signal::Kill));
     trial.run_for(TIMEOUT + S(7));
     assert_eq!(trial.runs[index].results(), [Lost, Skipped]);
+}
+
+#[test]
+fn script_without_a_timeout_is_overdue_after_an_hour() {
+    for (has_default_timeout, timeout) in [(true, TIMEOUT), (false, Duration::from_hours(2))] {
+        let mut trial = cluster(Script::succeeding(Duration::from_mins(70)));
+        let index =
+            trial.start_run(CALLER, RunParams { has_default_timeout, timeout, ..rollout(&trial, &[0]) });
+        trial.run_for(S(1));
+        trial.cancel(index);
+        trial.finish(index);
+        for (minutes, is_overdue) in [(59, false), (2, has_default_timeout), (10, false)] {
+            trial.world.run_for(Duration::from_mins(minutes));
+            let scripts = &trial.world.hosts[0].daemon.as_ref().expect("the agent runs").scripts;
+            assert_eq!(scripts.overdue_runs() == [HANDLER], is_overdue, "after {minutes} more minutes");
+        }
+    }
 }
 
 #[test]

@@ -218,16 +218,21 @@ fn leader_does_not_share_a_batch_with_the_only_standby_member() {
 }
 
 #[test]
-fn script_of_a_drained_leader_waits_for_a_slow_stop_but_not_for_a_hanging_one() {
-    for (stop_takes, is_still_leading) in [(S(30), false), (S(600), true)] {
+fn script_of_a_drained_leader_never_starts_before_its_stop_has_ended() {
+    for (stop_takes, has_default_timeout, expected) in
+        [(S(30), false, Ok), (S(75), true, Ok), (S(600), true, Ok), (S(75), false, Timeout)]
+    {
         let mut trial = voters(deploy, |_, _| ());
         trial.world.hosts[LEADER].stop_takes = stop_takes;
-        let index = trial.start_run(CALLER, RunParams { timeout: S(60), ..draining(&trial, &[LEADER]) });
-        while trial.runs[index].truth[LEADER].script.is_none() {
+        let params = RunParams { timeout: S(60), has_default_timeout, ..draining(&trial, &[LEADER]) };
+        let index = trial.start_run(CALLER, params);
+        while trial.is_open(index) && trial.runs[index].truth[LEADER].script.is_none() {
             trial.step();
         }
-        assert_eq!(trial.world.hosts[LEADER].has_effect, is_still_leading, "{stop_takes:?}");
-        assert!(trial.finish(index).has_succeeded(), "{:?}", trial.runs[index].results);
+        let has_started = trial.runs[index].truth[LEADER].script.is_some();
+        assert!(!has_started || !trial.world.hosts[LEADER].has_effect, "{stop_takes:?}");
+        assert_eq!(trial.finish(index).results(), [expected], "{stop_takes:?}");
+        assert_eq!(has_started, expected == Ok);
     }
 }
 

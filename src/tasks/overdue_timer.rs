@@ -1,4 +1,4 @@
-//! Measures whether the running script of an election is overdue.
+//! Measures whether a running script is overdue.
 
 use crate::model::Moment;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 /// State of the timer after which the running script is overdue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OverdueTimer {
-    /// No script is running, or the setting `timeout` ends the script before it can be overdue.
+    /// No script is running, or a timeout that the user has set ends the script before it can be overdue.
     Off,
     /// The process of the script does not exist yet. The time that its launch takes is added to `expires`.
     Launching {
