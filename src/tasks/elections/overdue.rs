@@ -3,7 +3,8 @@
 //! **A script is overdue after five seconds, and `serf status` reports it.** It runs on until its time limit.
 //!
 //! **After a failure, the leader hands over as soon as its `stop` is overdue**, because that script often hangs
-//! together with the service. A planned handover waits until `stop` has ended.
+//! together with the service. A planned handover waits until `stop` has ended. If no other member can lead, the former
+//! leader is elected again, which interrupts the script.
 
 use super::{ElectionSchedule, Handover, TermPhase};
 use crate::election::{Cause, Reason, ScriptTimeout};

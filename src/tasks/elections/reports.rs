@@ -19,9 +19,14 @@ impl ElectionSchedule {
         let ElectionConfig { name, is_witness, address, .. } = &self.config;
         let expires = self.address.expires.filter(|_| self.address.holds_addresses(address.as_ref()));
         let has_address = address.is_some() || !self.address.has_no_addresses();
+        let mut rules = self.rules();
+        // Displacing a working leader would interrupt the overdue `stop` script.
+        if self.phase == TermPhase::LateStop {
+            rules.priority = 0;
+        }
         Candidacy {
             name: name.clone(),
-            rules: self.rules(),
+            rules,
             is_ending: self.is_removed,
             is_witness: *is_witness,
             address_digest: address.as_deref().map_or(0, AddressConfig::digest),

@@ -4,7 +4,7 @@ use super::config;
 use super::contest::{Contest, MS, S, STEP, add_address, election};
 use crate::host::Fact;
 use crate::setup::lan;
-use serf::election::{Reason, ScriptTimeout, Voters};
+use serf::election::{ScriptTimeout, Voters};
 use serf::model::{JobResult, Role};
 use serf::tasks::{ElectionScript, ScriptId};
 use std::time::Duration;
@@ -114,15 +114,29 @@ fn takeover_after_a_failure_waits_five_seconds_while_stop_runs_on() {
             assert!((S(5)..=delay + MS(5500)).contains(&took), "{case}: {took:?}");
             contest.world.hosts[0].is_service_down = false;
             contest.world.run_for(S(10));
-            let status = contest.status(0).unwrap();
-            assert_eq!((status.role, status.reason), (Role::Failed, Some(Reason::StopOverdue)), "{case}");
+            assert_eq!(contest.status(0).unwrap().role, Role::Failed, "{case}");
             assert_eq!(overdue_script(&contest), Some(ElectionScript::Stop), "{case}");
 
             contest.world.run_for(S(11));
             assert_eq!(results(&contest, ElectionScript::Stop), [JobResult::Ok], "{case}");
             assert_eq!(overdue_script(&contest), None, "{case}");
-            assert_ne!(contest.status(0).unwrap().reason, Some(Reason::StopOverdue), "{case}");
         }
+    }
+}
+
+#[test]
+fn host_whose_first_stop_hangs_takes_over_if_no_other_can() {
+    for voters in GROUPS {
+        let mut contest = start_group(voters, ScriptTimeout::Default);
+        for at in 1..contest.world.hosts.len() {
+            contest.world.hosts[at].stop_takes = S(1000);
+            contest.kill(at);
+            contest.boot(at, true);
+            contest.world.run_for(S(12));
+        }
+        contest.reload(0, |host| host.maintenance = Some("vip"));
+        let took = wait_for_successor(&mut contest);
+        assert!(took < S(5), "{voters:?}: {took:?}");
     }
 }
 
