@@ -87,7 +87,7 @@ fn describe_surplus(group: &Electorate, size: usize, voters: usize) -> String {
     match group.voters().find(|peer| peer.has_failed) {
         Some(failed) if group.num_alive() <= voters => format!(
             "{surplus}, because the failed member '{}' still counts; if it has been replaced, remove it with \
-             'serf force-leave -prune'",
+             'sudo serf force-leave -prune NAME'",
             failed.name
         ),
         _ => format!("{surplus}, which can lead to two leaders; raise it on all of them"),

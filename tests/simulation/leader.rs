@@ -543,7 +543,7 @@ fn address_does_not_outlast_a_lowered_stop_time() {
 
 #[test]
 fn voter_that_was_replaced_before_its_failure_was_detected_is_named_for_pruning() {
-    for (num_new, advice) in [(1, "'serf force-leave -prune'"), (2, "raise it on all of them")] {
+    for (num_new, advice) in [(1, "'sudo serf force-leave -prune NAME'"), (2, "raise it on all of them")] {
         let mut contest = Contest::settled(3, Some(3), 0, lan());
         let leader = contest.leader();
         let replaced = contest.all_but(&[leader])[0];

@@ -1,7 +1,8 @@
 //! Repeats a `stop` script that has failed, because the service may still act as the leader on this host.
 //!
 //! **A failed `stop` is repeated every five seconds until it succeeds, this member is elected, or the election's check
-//! has passed for five minutes.** Without a check, the repetitions end after five minutes.
+//! has passed for five minutes in all.** Without a check, the repetitions end after five minutes. After that time, they
+//! also pause while the check does not pass.
 //!
 //! The repetitions do not change this member's role, and delay no handover. Many scripts fail when they have nothing to
 //! undo, and the role `failed` would then keep a rollout from draining the leader.
@@ -13,8 +14,7 @@ use crate::model::{Moment, Text};
 impl ElectionSchedule {
     /// Returns the time of the next repetition, if the election is in a state in which one may begin.
     pub(super) fn next_repetition(&self) -> Option<Moment> {
-        let may_repeat = self.phase == TermPhase::Idle && !self.is_removed;
-        Some(self.repetition.as_ref().filter(|_| may_repeat)?.due)
+        Some(self.repetition.as_ref().filter(|_| self.phase == TermPhase::Idle)?.due)
     }
 
     /// Returns the script to run if a repetition is due.
@@ -23,12 +23,15 @@ impl ElectionSchedule {
         Some(&self.repetition.as_ref()?.command)
     }
 
-    /// Ends the repetitions if they would disturb a service that is meant to run on this host, or another `stop` script
-    /// replaces them. Returns whether they have ended now; the caller then has to interrupt a running one.
+    /// Ends the repetitions if they would disturb a service that is meant to run on this host, another `stop` script
+    /// replaces them, or the election ends. Returns whether they have ended now; the caller then has to interrupt a
+    /// running one.
     pub(super) fn cancel_unwanted_repetition(&mut self) -> bool {
         let is_taken = self.address.is_taken_by_other_program();
-        let is_unwanted =
-            is_taken || self.must_stop() || matches!(self.phase, TermPhase::Starting | TermPhase::Active);
+        let is_unwanted = is_taken
+            || self.is_removed
+            || self.must_stop()
+            || matches!(self.phase, TermPhase::Starting | TermPhase::Active);
         if self.repetition.take_if(|_| is_unwanted).is_none() {
             return false;
         }

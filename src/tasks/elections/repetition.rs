@@ -8,8 +8,9 @@ use std::time::Duration;
 /// can be hours.
 const REPETITION_DELAY: Duration = Duration::from_secs(5);
 
-/// Maximum time for which a failed `stop` script is repeated while the service is up. The limit exists because a script
-/// that has nothing to undo may fail for ever.
+/// Maximum total time for which a failed `stop` script is repeated while the service is up. While the service is down,
+/// the repetitions pause after the same time. The limits exist because a script that has nothing to undo may fail for
+/// ever.
 const MAX_REPETITION_TIME: Duration = Duration::from_mins(5);
 
 /// State of the service according to the election's check. A maintenance or a drain does not affect it.
@@ -26,14 +27,20 @@ pub(in crate::tasks) enum ServiceState {
 pub(super) struct StopRepetition {
     /// Script that has failed. A reload may have removed it from the configuration.
     pub(super) command: Text,
+    /// Time of the next repetition. [`Moment::NEVER`] during a pause.
     pub(super) due: Moment,
-    /// Time since which the script has been failing although the service is up. `None` while the service is down.
+    began: Moment,
+    /// Time since which the service has been up. `None` while it is down.
     service_up_since: Option<Moment>,
+    /// Total time for which the service was up before `service_up_since`. It is not reset, because a script that
+    /// restarts the service would then be repeated for ever.
+    earlier_uptime: Duration,
 }
 
 impl StopRepetition {
     pub(super) fn new(command: Text, now: Moment) -> StopRepetition {
-        StopRepetition { command, due: now + REPETITION_DELAY, service_up_since: None }
+        let due = now + REPETITION_DELAY;
+        StopRepetition { command, due, began: now, service_up_since: None, earlier_uptime: Duration::ZERO }
     }
 
     /// Schedules the next repetition, after a run or its launch has failed.
@@ -48,16 +55,34 @@ impl StopRepetition {
         }
     }
 
-    /// Restarts the time limit whenever the service is down. The script often needs the service, which can come up as
-    /// a leader long after the boot.
+    /// Pauses the repetitions if the service stays down, and resumes them when it is up. The script often needs the
+    /// service, which can come up as a leader long after the boot.
+    ///
+    /// A check may also pass only on a database's primary. The delay after a pause lets this member be elected, so that
+    /// the script does not undo a promotion.
     pub(super) fn observe_service(&mut self, service: ServiceState, now: Moment) {
-        self.service_up_since = match service {
-            ServiceState::PresumedUp => self.service_up_since.or(Some(now)),
-            ServiceState::Down => None,
-        };
+        match service {
+            ServiceState::PresumedUp => {
+                self.service_up_since.get_or_insert(now);
+                if self.due == Moment::NEVER {
+                    self.postpone(now);
+                }
+            }
+            ServiceState::Down => {
+                self.earlier_uptime = self.uptime(now);
+                self.service_up_since = None;
+                if now >= self.began + MAX_REPETITION_TIME {
+                    self.due = Moment::NEVER;
+                }
+            }
+        }
+    }
+
+    fn uptime(&self, now: Moment) -> Duration {
+        self.earlier_uptime + self.service_up_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     pub(super) fn has_timed_out(&self, now: Moment) -> bool {
-        self.service_up_since.is_some_and(|since| now >= since + MAX_REPETITION_TIME)
+        self.uptime(now) >= MAX_REPETITION_TIME
     }
 }

@@ -70,7 +70,7 @@ fn repetitions_end_when_the_check_has_passed_for_five_minutes() {
         contest.world.run_for(S(360));
         let times = stops(&contest, old);
         let length = times[times.len() - 1].since(times[0]);
-        assert!((expected - S(1)..expected + S(9)).contains(&length), "{name}: {length:?}");
+        assert!((expected - S(1)..expected + S(12)).contains(&length), "{name}: {length:?}");
         assert!(is_reported(&contest, old), "{name}");
     }
 }
@@ -93,15 +93,41 @@ fn repetition_neither_delays_nor_disturbs_the_next_term_of_its_host() {
 }
 
 #[test]
-fn stopping_agent_waits_for_a_running_repetition_but_begins_none() {
-    for (wait, has_stopped) in [(S(1), false), (S(6), true)] {
-        let (mut contest, old) = fail_stop(|host| (host.stop_fails, host.stop_takes) = (false, S(20)));
+fn stopping_agent_neither_waits_for_a_repetition_nor_begins_one() {
+    for (wait, num_stops) in [(S(1), 1), (S(6), 2)] {
+        let (mut contest, old) = fail_stop(|host| host.stop_takes = S(1000));
         contest.world.run_for(wait);
         contest.shut_down(old, false);
-        contest.world.run_for(S(10));
-        assert_eq!(contest.world.has_agent(old), has_stopped);
-        contest.world.run_for(S(10));
+        contest.world.run_for(S(2));
         assert!(!contest.world.has_agent(old));
-        assert_eq!(contest.world.hosts[old].has_effect, !has_stopped);
+        assert_eq!(stops(&contest, old).len(), num_stops);
     }
+}
+
+#[test]
+fn repetitions_end_even_if_the_check_keeps_failing_in_between() {
+    let (mut contest, old) = fail_stop(|_| ());
+    for round in 0..60 {
+        contest.world.hosts[old].is_service_down = round % 2 == 0;
+        contest.world.run_for(S(20));
+    }
+    let times = stops(&contest, old);
+    let length = times[times.len() - 1].since(times[0]);
+    assert!((S(550)..S(700)).contains(&length), "{length:?}");
+}
+
+/// The check may pass only on a primary, and `stop` may demote it.
+#[test]
+fn host_whose_check_passes_after_a_long_time_is_elected_before_the_next_repetition() {
+    let (mut contest, old) = fail_stop(|_| ());
+    contest.world.hosts[old].is_service_down = true;
+    contest.world.run_for(S(310));
+    let count = stops(&contest, old).len();
+    for at in contest.all_but(&[old]) {
+        contest.world.hosts[at].is_service_down = true;
+    }
+    contest.world.run_for(S(60));
+    contest.world.hosts[old].is_service_down = false;
+    contest.world.run_for(S(20));
+    assert_eq!((contest.status(old).unwrap().role, stops(&contest, old).len()), (Role::Active, count));
 }
