@@ -172,7 +172,10 @@ impl OwnTags {
         let mut new = OwnTags { configured, results, ..self.clone() };
         let known = self.results.iter().filter_map(|(name, result)| Some((name.clone(), (*result)?)));
         new.update_results(known.chain(self.ending.clone()).collect_map());
-        if !self.host_maintenance().is_empty() {
+        let old_maintenance = self.host_maintenance();
+        if !old_maintenance.is_empty() && !new.results.is_empty() {
+            // `serf maintenance off` would not delete the tag of a check or election that no longer exists.
+            new.set.retain(|name, _| !old_maintenance.contains(name));
             for name in new.results.keys() {
                 new.deleted.remove(name);
                 new.set.insert(name.clone(), ResultTag::Maintenance.as_str().into());
@@ -284,7 +287,8 @@ mod tests {
     fn new_check_starts_in_maintenance_only_if_the_whole_host_is_in_maintenance() {
         for (before, set, after, expected) in [
             ("api web", "api web", "api db web", "api db web"),
-            ("web", "web", "db", "db web"),
+            ("web", "web", "db", "db"),
+            ("api web", "api web", "web", "web"),
             ("api web", "web", "api db web", "web"),
             ("api web", "web", "db web", "web"),
             ("", "", "db", ""),
