@@ -448,7 +448,7 @@ impl Election {
     /// Returns this member's position in the order in which candidates start to request votes: the number of candidates
     /// that start earlier.
     fn candidate_rank(&self, ctx: &StepContext<'_>, last_holder: Option<&NodeName>) -> u32 {
-        let goes_last = matches!(self.candidacy.readiness, Readiness::Penalized | Readiness::LastResort)
+        let goes_last = matches!(self.candidacy.readiness, Readiness::Penalized(_) | Readiness::LastResort)
             || self.address_health.is_passed_over();
         let precedes = |peer: &&Peer| {
             let is_candidate = is_waiting(peer) && Some(&peer.name) != last_holder;

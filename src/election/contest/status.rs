@@ -20,7 +20,7 @@ impl Election {
         let own_reason = match self.candidacy.readiness {
             Readiness::Excluded(reason) => Some(reason),
             Readiness::LastResort => Some(Reason::CheckNotPassing),
-            Readiness::Ready | Readiness::Penalized => None,
+            Readiness::Ready | Readiness::Penalized(_) => None,
         };
         let (role, reason) = match (self.stage, self.candidacy.role) {
             (ContestStage::Resigning(reason), _) => (Role::Changing, reason),
@@ -37,6 +37,9 @@ impl Election {
             }
             (_, Role::Standby | Role::Witness) if self.reach.result == Reach::Untested => {
                 (Role::Starting, Reason::WaitsForVotes)
+            }
+            (_, Role::Failed) if let Readiness::Penalized(reason) = self.candidacy.readiness => {
+                (Role::Failed, reason)
             }
             (_, Role::Failed) => (Role::Failed, own_reason.unwrap_or(Reason::FailedEarlier)),
             (_, role) => (role, own_reason.unwrap_or(self.reason)),

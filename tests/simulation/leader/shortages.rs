@@ -91,7 +91,8 @@ impl Run {
         let is_penalized = |readiness| {
             matches!(
                 readiness,
-                Readiness::Penalized | Readiness::Excluded(Reason::StartFailed | Reason::StartNotLaunched)
+                Readiness::Penalized(Reason::FailedEarlier)
+                    | Readiness::Excluded(Reason::StartFailed | Reason::StartNotLaunched)
             )
         };
         host.is_healthy() && candidacy.is_some_and(|it| !is_penalized(it.readiness))

@@ -4,7 +4,7 @@ use super::config;
 use super::contest::{Contest, MS, S, STEP, add_address, election};
 use crate::host::Fact;
 use crate::setup::lan;
-use serf::election::{ScriptTimeout, Voters};
+use serf::election::{Reason, ScriptTimeout, Voters};
 use serf::model::{JobResult, Role};
 use serf::tasks::{ElectionScript, ScriptId};
 use std::time::Duration;
@@ -133,6 +133,7 @@ fn host_whose_first_stop_hangs_takes_over_if_no_other_can() {
             contest.kill(at);
             contest.boot(at, true);
             contest.world.run_for(S(12));
+            assert_eq!(contest.status(at).unwrap().reason, Some(Reason::StopOverdue));
         }
         contest.reload(0, |host| host.maintenance = Some("vip"));
         let took = wait_for_successor(&mut contest);
