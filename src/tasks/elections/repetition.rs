@@ -1,6 +1,7 @@
 //! Schedule by which `failed_stop.rs` repeats a `stop` script.
 
 use super::config::ElectionConfig;
+use super::effect::StartEffect;
 use crate::model::{Moment, Text};
 use std::time::Duration;
 
@@ -12,6 +13,11 @@ const REPETITION_DELAY: Duration = Duration::from_secs(5);
 /// the repetitions pause after the same time. The limits exist because a script that has nothing to undo may fail for
 /// ever.
 const MAX_REPETITION_TIME: Duration = Duration::from_mins(5);
+
+/// Time between the end of a pause and the next repetition of a `stop` that has ended a term. The check may pass only on
+/// a database's primary, and the script may demote it. The delay lets the previous primary's check fail, so that this
+/// member is elected first.
+const DELAY_AFTER_PAUSE: Duration = Duration::from_mins(1);
 
 /// State of the service according to the election's check. A maintenance or a drain does not affect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +36,7 @@ pub(super) struct StopRepetition {
     /// Time of the next repetition. [`Moment::NEVER`] during a pause.
     pub(super) due: Moment,
     began: Moment,
+    delay_after_pause: Duration,
     /// Time since which the service has been up. `None` while it is down.
     service_up_since: Option<Moment>,
     /// Total time for which the service was up before `service_up_since`. It is not reset, because a script that
@@ -38,9 +45,21 @@ pub(super) struct StopRepetition {
 }
 
 impl StopRepetition {
-    pub(super) fn new(command: Text, now: Moment) -> StopRepetition {
-        let due = now + REPETITION_DELAY;
-        StopRepetition { command, due, began: now, service_up_since: None, earlier_uptime: Duration::ZERO }
+    /// Begins the repetitions of a script whose failure has left this `effect`.
+    pub(super) fn new(command: Text, effect: StartEffect, now: Moment) -> StopRepetition {
+        StopRepetition {
+            command,
+            due: now + REPETITION_DELAY,
+            began: now,
+            // After a boot, a passing check usually means that the service has just started, perhaps as a leader.
+            delay_after_pause: if effect == StartEffect::Stuck {
+                DELAY_AFTER_PAUSE
+            } else {
+                REPETITION_DELAY
+            },
+            service_up_since: None,
+            earlier_uptime: Duration::ZERO,
+        }
     }
 
     /// Schedules the next repetition, after a run or its launch has failed.
@@ -57,15 +76,12 @@ impl StopRepetition {
 
     /// Pauses the repetitions if the service stays down, and resumes them when it is up. The script often needs the
     /// service, which can come up as a leader long after the boot.
-    ///
-    /// A check may also pass only on a database's primary. The delay after a pause lets this member be elected, so that
-    /// the script does not undo a promotion.
     pub(super) fn observe_service(&mut self, service: ServiceState, now: Moment) {
         match service {
             ServiceState::PresumedUp => {
                 self.service_up_since.get_or_insert(now);
                 if self.due == Moment::NEVER {
-                    self.postpone(now);
+                    self.due = now + self.delay_after_pause;
                 }
             }
             ServiceState::Down => {

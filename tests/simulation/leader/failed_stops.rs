@@ -123,11 +123,12 @@ fn host_whose_check_passes_after_a_long_time_is_elected_before_the_next_repetiti
     contest.world.hosts[old].is_service_down = true;
     contest.world.run_for(S(310));
     let count = stops(&contest, old).len();
+    contest.world.hosts[old].is_service_down = false;
+    // The check of the previous primary needs some time to fail.
+    contest.world.run_for(S(30));
     for at in contest.all_but(&[old]) {
         contest.world.hosts[at].is_service_down = true;
     }
     contest.world.run_for(S(60));
-    contest.world.hosts[old].is_service_down = false;
-    contest.world.run_for(S(20));
     assert_eq!((contest.status(old).unwrap().role, stops(&contest, old).len()), (Role::Active, count));
 }
