@@ -138,11 +138,11 @@ fn find_later_successes(
             if run.label.date <= earlier.label.date {
                 return Ok(repaired);
             }
+            let is_repair = makes_up_for(&run, retry) && !has_preceded(&run, earlier);
             for target in run.targets.iter().filter(|it| run.label.handler == retry.name && may_have_run(it))
             {
                 let is_latest = open.remove(&target.name);
-                let has_succeeded = judge(&target.state) == Verdict::Succeeded && makes_up_for(&run, retry);
-                if is_latest && has_succeeded && !precedes_on_target(target, earlier) {
+                if is_latest && is_repair && judge(&target.state) == Verdict::Succeeded {
                     repaired.insert(target.name.clone());
                 }
             }
@@ -162,11 +162,13 @@ fn makes_up_for(run: &RunSummary, retry: &RunCall) -> bool {
     has_same_payload && has_waited && !matches!(run.state, RunState::Stopped(_))
 }
 
-/// Returns whether a target has recorded its job before that of the run `other`. The dates of the runs themselves can
-/// be in the wrong order, because they come from the clocks of their callers.
-fn precedes_on_target(target: &TargetSummary, other: &RunSummary) -> bool {
-    let other = other.targets.binary_search_by(|it| it.name.cmp(&target.name)).map(|at| &other.targets[at]);
-    target.date.zip(other.ok().and_then(|it| it.date)).is_some_and(|(own, other)| own < other)
+/// Returns whether a target of both runs has recorded `run` before `other`. The dates of the runs themselves can be in
+/// the wrong order, because they come from the clocks of their callers.
+fn has_preceded(run: &RunSummary, other: &RunSummary) -> bool {
+    run.targets.iter().any(|target| {
+        let at = other.targets.binary_search_by(|it| it.name.cmp(&target.name)).ok();
+        target.date.zip(at.and_then(|at| other.targets[at].date)).is_some_and(|(own, other)| own < other)
+    })
 }
 
 fn may_have_run(target: &TargetSummary) -> bool {
@@ -232,5 +234,34 @@ fn fetch_run(client: &mut Client, id: u32, call: &RunCall) -> Result<RunSummary,
         ))
     } else {
         Ok(run)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::RunLabel;
+    use std::time::Duration;
+
+    /// Returns a run whose targets `a` and `b` have recorded it at these seconds.
+    fn run_recorded_at(seconds: [Option<u64>; 2]) -> RunSummary {
+        let target = |(name, second): (&str, Option<u64>)| TargetSummary {
+            name: name.into(),
+            state: TargetState::Running,
+            date: second.map(Duration::from_secs),
+            is_drained: false,
+        };
+        let targets = ["a", "b"].into_iter().zip(seconds).map(target).collect();
+        RunSummary { label: RunLabel::default(), state: RunState::Ended, flags: None, targets }
+    }
+
+    #[test]
+    fn one_common_target_decides_the_order_of_two_runs() {
+        let failed = run_recorded_at([Some(100), None]);
+        for (seconds, expected) in
+            [([Some(90), Some(500)], true), ([Some(110), Some(5)], false), ([None, Some(5)], false)]
+        {
+            assert_eq!(has_preceded(&run_recorded_at(seconds), &failed), expected, "{seconds:?}");
+        }
     }
 }
