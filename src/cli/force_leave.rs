@@ -38,7 +38,8 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let members = client.members().map_err(failure)?;
     for node in &flags.rest {
         client.force_leave(node, prune).map_err(failure)?;
-        // Warn if the member is unknown, or the command changes nothing. This is not an error, for compatibility with HashiCorp's Serf.
+        // Warn if the member is unknown, or the command changes nothing. This is not an error, for compatibility with
+        // HashiCorp's Serf.
         let why = match members.iter().find(|member| member.name == *node) {
             None => "is unknown to this agent",
             Some(member) if member.status == Status::Alive.as_str() => {

@@ -25,8 +25,8 @@ pub(super) fn check(command: &CommandSpec, flags: &Flags, console: &mut Console<
     Ok(())
 }
 
-/// Returns whether the flag exists in HashiCorp's Serf, which uses the last value. This is also assumed for all flags of
-/// the agent, so that an additional flag in a service's options cannot keep the agent from starting.
+/// Returns whether the flag exists in HashiCorp's Serf, which uses the last value. This is also assumed for all flags
+/// of the agent, so that an additional flag in a service's options cannot keep the agent from starting.
 fn may_be_overridden(command: &str, flag: &str) -> bool {
     matches!(
         (command, flag),

@@ -57,8 +57,8 @@ fn judge_result(result: JobResult) -> Verdict {
     }
 }
 
-/// Selects the members on which to retry run `id`, and takes over its flags. Prints a warning about members that did not
-/// succeed but are not retried.
+/// Selects the members on which to retry run `id`, and takes over its flags. Prints a warning about members that did
+/// not succeed but are not retried.
 pub(super) fn select_members(
     client: &mut Client,
     id: u32,

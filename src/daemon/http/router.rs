@@ -154,7 +154,8 @@ impl Router {
         let agent = self.agent_info(&Access::Restricted);
         // Work on a copy of the member list, so that the membership table is not locked during the analysis.
         let members = self.handle.matching_members(|_| true);
-        // An alert rule cannot wait for each member by itself. During a rolling reboot, some member is always shut down.
+        // An alert rule cannot wait for each member by itself. During a rolling reboot, some member is always shut
+        // down.
         let expectation = Expectation { allowed_shutdown: REBOOT_TIME, ..Expectation::default() };
         let table = TableCopy { members: &members, now: self.handle.now() };
         let cluster = ClusterSummary::with_expectation(&table, &agent, &expectation);

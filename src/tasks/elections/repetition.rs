@@ -14,9 +14,9 @@ const REPETITION_DELAY: Duration = Duration::from_secs(5);
 /// ever.
 const MAX_REPETITION_TIME: Duration = Duration::from_mins(5);
 
-/// Time between the end of a pause and the next repetition of a `stop` that has ended a term. The check may pass only on
-/// a database's primary, and the script may demote it. The delay lets the previous primary's check fail, so that this
-/// member is elected first.
+/// Time between the end of a pause and the next repetition of a `stop` that has ended a term. The check may pass only
+/// on a database's primary, and the script may demote it. The delay lets the previous primary's check fail, so that
+/// this member is elected first.
 const DELAY_AFTER_PAUSE: Duration = Duration::from_mins(1);
 
 /// State of the service according to the election's check. A maintenance or a drain does not affect it.

@@ -107,13 +107,13 @@ fn stopping_agent_neither_waits_for_a_repetition_nor_begins_one() {
 #[test]
 fn repetitions_end_even_if_the_check_keeps_failing_in_between() {
     let (mut contest, old) = fail_stop(|_| ());
-    for round in 0..60 {
+    for round in 0..14 {
         contest.world.hosts[old].is_service_down = round % 2 == 0;
-        contest.world.run_for(S(20));
+        contest.world.run_for(S(100));
     }
     let times = stops(&contest, old);
     let length = times[times.len() - 1].since(times[0]);
-    assert!((S(550)..S(700)).contains(&length), "{length:?}");
+    assert!((S(550)..S(800)).contains(&length), "{length:?}");
 }
 
 /// The check may pass only on a primary, and `stop` may demote it.

@@ -33,8 +33,8 @@ use serf::tasks::ScriptId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Time in which the caller has to learn that a target is ready, if no fault is in the way. It allows for a restart that
-/// may be followed by a reboot.
+/// Time in which the caller has to learn that a target is ready, if no fault is in the way. It allows for a restart
+/// that may be followed by a reboot.
 const REPORT_TIME: Duration = Duration::from_secs(12);
 
 pub(super) fn is_spared(outcome: &JobOutcome) -> bool {
