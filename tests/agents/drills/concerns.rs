@@ -85,16 +85,21 @@ fn read_field(site: &Site, host: u8, field: &str) -> Result<Vec<String>, String>
     Ok(concerns.iter().map(|concern| concern[field].as_str().expect("it is a text").into()).collect())
 }
 
-/// Checks that a server has concerns, and that its metrics count the same number of each kind as `serf status`.
+/// Checks that a server has concerns, and that its metrics count the same number of each kind as `serf status`. They
+/// must not count a shutdown, or the spare voter that it costs, because no drill lasts for ten minutes.
 fn compare_metrics(site: &Site, host: u8) -> Result<(), String> {
-    let kinds = read_field(site, host, "kind")?;
+    let mut kinds = read_field(site, host, "kind")?;
+    let has_concerns = !kinds.is_empty();
+    if kinds.iter().any(|kind| kind == "stopped-member") {
+        kinds.retain(|kind| kind != "stopped-member" && kind != "no-spare-voter");
+    }
     let to_line =
         |kind| format!("serf_concerns{{kind=\"{kind}\"}} {}", kinds.iter().filter(|it| *it == kind).count());
     let expected: BTreeSet<String> = kinds.iter().map(to_line).collect();
     let metrics = site.server(host).try_run(&format!("curl -fsS --noproxy '*' {METRICS_ADDR}/metrics"))?;
     let lines = metrics.lines().filter(|line| line.starts_with("serf_concerns") && !line.ends_with(" 0"));
     match lines.map(String::from).collect::<BTreeSet<_>>() {
-        found if found == expected && !found.is_empty() => Ok(()),
+        found if found == expected && has_concerns => Ok(()),
         found => Err(format!("n{host} has the concerns {kinds:?}, but the metrics {found:?}")),
     }
 }

@@ -44,7 +44,8 @@ impl Reasons {
                 (&[SILENT, EXPIRED, "did not reach it", "two leaders"], &[CUT_OFF])
             }
             // A standby runs its `start` only after a restart of the leader.
-            "no-start" | "slow-start" => (&["'start' failed", SHUTDOWN], &[]),
+            "no-start" => (&["'start' failed", SHUTDOWN], &[]),
+            "slow-start" => (&[SHUTDOWN], &[]),
             "maintenance" => (&["maintenance"], &[]),
             _ => (&[], &[]),
         };

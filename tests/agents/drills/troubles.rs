@@ -36,7 +36,7 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "stop",
         kind: Kind::Host,
-        signs: &["vip cannot lose another voter: 2 of 3", "The pair vip lacks its second host"],
+        signs: &["HOST was shut down"],
         cause: |site, host| site.service(host, "stop"),
         repair: |site, host| site.service(host, "start"),
     },
@@ -213,15 +213,12 @@ pub(super) const TROUBLES: &[Trouble] = &[
     Trouble {
         name: "slow-start",
         kind: Kind::Service,
-        signs: &["cannot be led on HOST"],
+        signs: &["'start' of vip is overdue"],
         cause: |site, host| {
             site.run(host, "touch /run/start-is-slow");
             web::provoke_start(site, host);
         },
-        repair: |site, host| {
-            site.run(host, "rm /run/start-is-slow");
-            site.signal(host, "HUP");
-        },
+        repair: |site, host| drop(site.run(host, "rm /run/start-is-slow")),
     },
     Trouble {
         name: "slow-launch",
