@@ -1,4 +1,4 @@
-//! The setting `rpc_users`. A thread of the test changes its user, so these tests need root.
+//! The setting `rpc_users`, and its default. A thread of the test changes its user, so these tests need root.
 
 use crate::harness::notes::skip;
 use crate::harness::{
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 const OTHER: u32 = 64_990;
 const NAMED: u32 = 64_991;
+const KEY_FLAG: &str = "-encrypt=enjTwAFRe4IE71bOFhirzQ==";
 
 fn is_root() -> bool {
     rustix::process::geteuid().is_root() || skip::<()>("changing the user needs root").is_some()
@@ -80,7 +81,7 @@ fn other_users_may_send_only_the_commands_that_read() {
         let body = (!cells[2].is_empty()).then(|| json!({}));
         let error = call(&mut connect(&agent, OTHER), &request(cells[1], body));
         if !error.contains(
-            "the user '64990' may only read from this agent. Use sudo, or add the user to rpc_users",
+            r#"the user '64990' may only read from this agent. Use sudo, or add "rpc_users": ["64990"]"#,
         ) {
             allowed.push(cells[1]);
         }
@@ -118,7 +119,8 @@ fn other_users_may_send_only_the_commands_that_read() {
     assert_eq!(call(&mut connect(&agent, NAMED), &event()), "");
     agent.wait_logged(1, "Command 'event' from the user '64991'");
     agent.ctl(&["run", "go", "hunter2"]).expect_success();
-    target.wait_logged(1, "begins for the user 'root'");
+    target.wait_logged(1, "begins for the user 'root', with a payload of 7 bytes");
+    assert_eq!(target.log_count("hunter2"), 0);
     assert_reader_gets_only_results(&agent);
 
     let _readers: Vec<TcpStream> = (0..200).map(|_| connect(&agent, OTHER)).collect();
@@ -208,6 +210,52 @@ fn named_users_need_no_auth_key_also_on_a_unix_socket() {
 }
 
 #[test]
+fn agent_with_a_key_lets_other_users_only_read_by_default() {
+    if !is_root() {
+        return;
+    }
+    let net = Network::claim();
+    let scratch = Scratch::new("default-users");
+    let bare = net.agent("bare", 1).start();
+    assert_eq!(call(&mut connect(&bare, OTHER), &event()), "");
+
+    let agent = net.agent("n2", 2).flag(KEY_FLAG).settings(&scratch, "{}").start();
+    let stream = request("stream", Some(json!({"Type": "*"})));
+    for (name, request) in [("event", event()), ("list-keys", request("list-keys", None)), ("stream", stream)]
+    {
+        assert!(call(&mut connect(&agent, OTHER), &request).starts_with("Permission denied"), "{name}");
+        agent.wait_logged(1, &format!("'{name}': Permission denied: the user '64990'"));
+    }
+    assert_eq!(call(&mut connect(&agent, OTHER), &request("members", None)), "");
+    assert_eq!(call(&mut connect(&agent, 0), &event()), "");
+
+    for (settings, expected) in [
+        (r#"{"rpc_users": ["*"]}"#, ""),
+        ("{}", "Permission denied"),
+        (r#"{"rpc_users": ["*"], "rpc_auth": "key"}"#, "Authentication required"),
+    ] {
+        scratch.file("serf.json", settings);
+        agent.ctl(&["reload"]).expect_success();
+        wait_until(soon(), settings, || {
+            let error = call(&mut connect(&agent, OTHER), &event());
+            if error.split(':').next() == Some(expected) { Ok(()) } else { Err(error) }
+        });
+    }
+}
+
+/// In a user namespace without a map, all users have the same number.
+#[test]
+fn agent_that_cannot_name_its_clients_stays_open_and_warns() {
+    if !is_root() {
+        return;
+    }
+    let net = Network::claim();
+    let agent = net.agent("n1", 1).flag(KEY_FLAG).also_run_through(&["unshare", "--user"]).start();
+    agent.wait_logged(1, "every user of this host can command the cluster; set rpc_auth");
+    assert_eq!(call(&mut connect(&agent, OTHER), &event()), "");
+}
+
+#[test]
 fn open_agents_and_unknown_names_cause_warnings() {
     let scratch = Scratch::new("open");
     let users = "every user of this host";
@@ -217,7 +265,9 @@ fn open_agents_and_unknown_names_cause_warnings() {
     for (settings, expected) in [
         (String::new(), vec![]),
         (handlers.into(), vec![users, hosts]),
-        (key.into(), vec![users]),
+        (key.into(), vec![]),
+        (format!(r#"{key}, "rpc_addr": "0.0.0.0""#), vec![users]),
+        (format!(r#"{key}, "rpc_users": ["*"]"#), vec![]),
         (format!(r#"{handlers}, "rpc_auth": "x""#), vec![hosts]),
         (format!(r#"{handlers}, "rpc_addr": "unix:x", "bind": "127.0.0.1""#), vec![]),
         (format!(r#"{handlers}, {key}, "rpc_users": []"#), vec![]),

@@ -264,9 +264,9 @@ fn complete_settings(facts: &InitFacts, bind: SocketAddr) -> OwnSettings {
     if !config.rejoin_after_leave && !facts.has_rejoin_setting {
         settings.set("rejoin_after_leave", true.into());
     }
-    // Always write `rpc_users`, even as an empty list, because every local user has full RPC access if no file sets it.
-    // Another file may set it today, but could be deleted later. The lists of all files are merged, so the empty list
-    // takes access away from nobody who is listed elsewhere.
+    // Always write `rpc_users`, even as an empty list, because the default checks users only at a loopback port without
+    // `rpc_auth`. Another file may set it today, but could be deleted later. The lists of all files are merged, so the
+    // empty list takes access away from nobody who is listed elsewhere.
     if !settings.contains("rpc_users") {
         settings.set("rpc_users", Value::Array(Vec::new()));
     }

@@ -132,17 +132,6 @@ fn log_levels_profiles_and_protocols_are_validated() {
     assert_eq!(load_error(&["-protocol=258"]), "Protocol version '258' too high. Must be in range: [2, 5]");
 }
 
-/// As in HashiCorp's Serf, an empty string means that the setting is unset. An empty encryption key would silently
-/// disable encryption, so it causes a warning.
-#[test]
-fn empty_key_causes_a_warning() {
-    let warnings = |arguments: &[&str]| build(arguments).unwrap().1;
-    assert_eq!(warnings(&["-encrypt="]), ["Warning: -encrypt is empty and has no effect"]);
-    assert_eq!(warnings(&["-keyring-file="]), ["Warning: -keyring-file is empty and has no effect"]);
-    let with_key = warnings(&["-keyring-file=", "-encrypt=enjTwAFRe4IE71bOFhirzQ=="]);
-    assert!(with_key.iter().all(|warning| !warning.contains("is empty")), "{with_key:?}");
-}
-
 #[test]
 fn invalid_addresses_to_join_cause_a_warning() {
     let given = build(&["-join=", "-join=a", "-retry-join= ", "-retry-join=127.0.0.1:http"]);

@@ -91,7 +91,7 @@ pub(crate) struct RpcServer {
     poll: Poll,
     pub(super) listener: Listener,
     auth_key: String,
-    /// Value of `rpc_users`.
+    /// Users and groups that may send commands, or `None` if the agent does not check users.
     pub(crate) users: Option<Vec<String>>,
     sender: RpcSender,
     receiver: RpcReceiver,

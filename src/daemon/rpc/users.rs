@@ -9,7 +9,8 @@ use crate::system::socket_owner::TcpOwners;
 
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    /// Value of `rpc_users`. If it is unset, a client's user is looked up only to record who started a `serf run` job.
+    /// Users and groups that may send commands. If all may, a client's user is looked up only to record who started a
+    /// `serf run` job.
     pub(super) allowed: Option<Vec<String>>,
     owners: TcpOwners,
 }

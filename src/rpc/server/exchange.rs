@@ -28,7 +28,7 @@ pub enum AgentRequest {
     /// List the members that match the filter.
     Members(MemberFilter),
     Stats {
-        /// Whether the client has full rather than read-only access. `None` if `rpc_users` is not set.
+        /// Whether the client has full rather than read-only access. `None` if users are not checked.
         may_command: Option<bool>,
     },
     /// Return whether the agent is ready.

@@ -51,6 +51,45 @@ fn ignored_text_is_found_at_every_depth() {
 }
 
 #[test]
+fn secret_that_a_mistake_has_lost_prevents_the_start() {
+    const KEY: &str = "cg8StVXbQJ0gPvMd9o7yrg==";
+    const IGNORED: Result<&str, &str> = Err("Look for a surplus brace or a repeated key");
+    const NO_EFFECT: Result<&str, &str> = Ok("is empty and has no effect");
+    let scratch = Scratch::new();
+    for (text, flag, expected) in [
+        (r#"{"tags": {}}, "encrypt_key": "KEY"}"#, "", IGNORED),
+        (r#"{} {"Keyring_File" : "ring"}"#, "", IGNORED),
+        (r#"{}, "tags": {"url": "a:b"}, "encrypt_key_file": "key"}"#, "", IGNORED),
+        (r#"{"encrypt_key": "KEY"}, "rpc_auth": "secret"}"#, "", IGNORED),
+        (r#"{"encrypt_key": "KEY", "encrypt_key": ""}"#, "", IGNORED),
+        (r#"{"rpc_auth": "secret", "rpc_auth": null}"#, "", IGNORED),
+        (r#"{"rpc_addr": "0.0.0.0", "rpc_auth": ""}"#, "", Err("other hosts could control this agent")),
+        ("{}", "-encrypt=", Err("-encrypt is empty")),
+        ("{}", "-keyring-file=", Err("-keyring-file is empty")),
+        (r#"{"encrypt_key": "KEY"}"#, "-encrypt=", Ok("")),
+        (r#"{}, "encrypt_key": "KEY"}"#, "-encrypt=KEY", Ok("after the JSON object")),
+        (r#"{}, "encrypt_key": "", "rpc_auth": null}"#, "", Ok("after the JSON object")),
+        (r#"{"encrypt_key": "KEY"}}"#, "", Ok("after the JSON object")),
+        (r#"{"encrypt_key": "", "encrypt_key": "KEY"}"#, "", Ok("is set again")),
+        (r#"{"tags": {"rpc_auth": "a", "rpc_auth": "b"}}"#, "", Ok("is set again")),
+        (r#"{"encrypt_key": ""}"#, "", NO_EFFECT),
+        (r#"{"rpc_auth": ""}"#, "", NO_EFFECT),
+        (r#"{"rpc_addr": "0.0.0.0", "rpc_auth": "", "rpc_users": []}"#, "", NO_EFFECT),
+    ] {
+        let file = format!("-config-file={}", scratch.file("one.json", text.replace("KEY", KEY)));
+        let flag = flag.replace("KEY", KEY);
+        let arguments: Vec<&str> = [&*file, &*flag].into_iter().filter(|it| !it.is_empty()).collect();
+        match (build(&arguments), expected) {
+            (Ok((_, warnings)), Ok(part)) => {
+                assert!(warnings.concat().contains(part), "{text}: {warnings:?}")
+            }
+            (Err(why), Err(part)) => assert!(why.to_string().contains(part), "{text} {flag}: {why}"),
+            (found, _) => panic!("{text} {flag}: {:?}", found.map(|(_, warnings)| warnings)),
+        }
+    }
+}
+
+#[test]
 fn doubtful_handlers_cause_a_warning() {
     let scratch = Scratch::new();
     for (first, second, expected) in [

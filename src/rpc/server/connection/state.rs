@@ -84,7 +84,7 @@ pub struct Connection {
     pub(crate) handshaken: bool,
     /// Whether the client has sent the current value of `auth_key`.
     pub(super) has_auth_key: bool,
-    /// User of the client, if `rpc_users` is set.
+    /// User of the client, if the agent checks users.
     pub(super) user: Option<ClientUser>,
     pub(super) auth_failures: u32,
     /// Reason for which the client is rejected, if any. It is sent as the reply to the first request.
@@ -122,7 +122,7 @@ pub struct Connection {
 impl Connection {
     /// Creates the state for a client that connected at `now`. `id` must be unique. `auth_key` is the value of
     /// `rpc_auth`, or empty if no auth key is required. Later changes to `rpc_auth` affect this connection only if
-    /// `rpc_users` is set.
+    /// the agent checks users.
     pub fn new(id: u64, auth_key: Arc<str>, now: Moment) -> Connection {
         Connection { id, auth_key, opened: now, ..Connection::default() }
     }
