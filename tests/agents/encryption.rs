@@ -2,8 +2,8 @@
 //! encryption in a running cluster.
 
 use crate::harness::{
-    Agent, AgentSpec, Network, Relay, Scratch, Signal, check_exact_members, check_statuses, poll_until, soon,
-    wait_until,
+    Agent, AgentSpec, Network, Relay, Scratch, Signal, check_exact_members, check_statuses, poll_until, serf,
+    soon, wait_until,
 };
 use std::net::UdpSocket;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -131,6 +131,21 @@ fn send_repeatedly(net: &Network, sample: &[u8], target: &Agent, counter: &str) 
             count => Err(format!("{count} of {DATAGRAM_COUNT}")),
         }
     });
+}
+
+#[test]
+fn script_gets_no_key_and_cannot_start_an_unencrypted_agent_by_mistake() {
+    let net = Network::claim();
+    let script = format!(
+        "true\necho \"[${{SERF_ENCRYPT_KEY-unset}}]\"; grep -c hunter2 /proc/$$/cmdline\n\
+         {} agent -check-config -config-file=/dev/null 2>&1; true",
+        serf().display()
+    );
+    let spec = net.agent("n1", 1).flag(format!("-event-handler=query:show={script}"));
+    let agent = spec.env("SERF_ENCRYPT_KEY", KEY).start();
+    let output = agent.ctl(&["query", "-timeout=30s", "show"]);
+    assert!(output.expect_success().contains("[]\n0\n"), "{output}");
+    assert!(output.stdout.contains("SERF_ENCRYPT_KEY: it is empty"), "{output}");
 }
 
 #[test]
