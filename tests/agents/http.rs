@@ -206,6 +206,46 @@ fn requests_get_the_correct_http_status() {
 }
 
 #[test]
+fn foreign_host_names_get_only_the_paths_for_probes_at_any_address() {
+    let Some(hosts) = Hosts::claim(1) else { return };
+    let [machine] = boot(&hosts);
+    let _agent = machine.agent(&hosts, 1, &["-http-addr=0.0.0.0"]);
+    let host_name = machine.run("uname -n");
+    for (host, path, status) in [
+        ("www.example.com", "/", "421"),
+        ("www.example.com", "/members", "421"),
+        ("www.example.com", "/prometheus/sd?port=1", "421"),
+        ("n1.example.com", "/status", "421"),
+        ("www.example.com", "/metrics", "200"),
+        ("www.example.com", "/healthz", "200"),
+        ("www.example.com", "/readyz", "200"),
+        ("10.0.0.1:7374", "/members", "200"),
+        ("N1:7374", "/members", "200"),
+        ("n1.local", "/members", "200"),
+        (host_name.trim(), "/members", "200"),
+    ] {
+        let curl = format!(
+            "curl -s --noproxy '*' -o /dev/null -w '%{{http_code}}' -H 'Host: {host}' '127.0.0.1:7374{path}'"
+        );
+        assert_eq!(machine.run(&curl), status, "{host}{path}");
+    }
+}
+
+#[test]
+fn prometheus_gets_no_targets_before_the_first_join() {
+    let net = Network::claim();
+    let addr = SocketAddr::new(net.ip(1).into(), PORT);
+    let seed = format!("-retry-join={}", net.gossip(2));
+    let _n1 = net.agent("n1", 1).flag(format!("-http-addr={}", net.ip(1))).flag(seed).start();
+    assert_eq!(get(addr, "/prometheus/sd?port=9100").0, "HTTP/1.1 503 Service Unavailable");
+    let _n2 = net.agent("n2", 2).join(net.gossip(1)).start();
+    wait_until(soon(), "both hosts are targets", || {
+        let (_, _, body) = get(addr, "/prometheus/sd?port=9100");
+        if body.matches(":9100").count() == 2 { Ok(()) } else { Err(body) }
+    });
+}
+
+#[test]
 fn configured_key_is_required() {
     let net = Network::claim();
     let scratch = Scratch::new("http-key");
@@ -260,9 +300,10 @@ fn status_page_shows_a_client_without_the_auth_key_only_what_other_users_can_rea
     n1.ctl(&["query", "-timeout=100ms", "secret-query"]).expect_success();
     let secrets = ["hunter2", "404 Not Found", "secret-event", "secret-query"];
     for (settings, expected) in [
-        ("{}", &secrets[..]),
-        (r#"{"rpc_users": []}"#, &[]),
+        (r#"{"rpc_auth": "key"}"#, &secrets[..]),
+        ("{}", &[]),
         (r#"{"rpc_users": [], "rpc_auth": "key"}"#, &secrets),
+        (r#"{"rpc_users": ["*"]}"#, &[]),
         (r#"{"rpc_users": []}"#, &[]),
     ] {
         scratch.file("serf.json", settings);

@@ -20,12 +20,6 @@ const DEPLOY: &str = "A deploy, one host after the other";
 /// Heading of the recipe for patches, in the topic `hosts`.
 const PATCH: &str = "Patch and reboot: upgrade the packages of all hosts";
 
-/// Returns the only example below a heading.
-fn recipe(heading: &str) -> String {
-    let [recipe] = steps(heading);
-    recipe
-}
-
 /// Returns the examples below a heading: the preparation, then the script.
 fn steps<const N: usize>(heading: &str) -> [String; N] {
     // The virtual hosts have no systemd.
@@ -145,14 +139,20 @@ fn load_balancers_and_name_server_follow_healthy_members() {
 
 #[test]
 fn a_proxy_serves_the_status_page_and_checks_the_agent() {
-    if ["haproxy", "nginx", "curl"].iter().any(|program| tool(program).is_none()) {
+    if ["haproxy", "nginx", "curl", "openssl"].iter().any(|program| tool(program).is_none()) {
         return;
     }
     let Some(hosts) = Hosts::claim(1) else { return };
     let machine = Machine::boot(&hosts, 1);
     let _agent = machine.agent(&hosts, 1, &["-http-addr=127.0.0.1"]);
-    machine.write("etc/nginx/conf.d/serf.conf", &recipe("The status page behind a proxy"));
-    machine.run("service nginx start");
+    let [password, config] = steps("The status page behind a proxy");
+    machine.write("etc/nginx/conf.d/serf.conf", &config);
+    machine.run(&format!(
+        "echo secret | {{ {}; }}; service nginx start",
+        password.trim().replace("passwd -6", "passwd -6 -stdin")
+    ));
+    let anonymous = "curl -s -o /dev/null -w '%{http_code}' localhost:8009/members";
+    assert_eq!(wait_until(soon(), "nginx responds", || machine.try_run(anonymous)), "401");
     let printed = run(&serf(), ["help", "recipes"]);
     let set_host = "http-request set-header Host localhost";
     assert!(printed.expect_success().contains(set_host));
@@ -163,8 +163,10 @@ fn a_proxy_serves_the_status_page_and_checks_the_agent() {
     machine.write("etc/haproxy/haproxy.cfg", &balancer);
     machine.run("service haproxy start");
     for port in [8009, 8008] {
-        let get =
-            |path: &str| machine.try_run(&format!("curl -fsS -H 'Host: example.com' localhost:{port}{path}"));
+        let get = |path: &str| {
+            machine
+                .try_run(&format!("curl -fsS -u admin:secret -H 'Host: example.com' localhost:{port}{path}"))
+        };
         wait_until(soon(), "the proxy responds", || get("/healthz"));
         // The proxy runs several health checks in this time. If they failed, it would no longer respond.
         check_throughout(Duration::from_secs(1), "the proxy responds", || get("/healthz").map(drop));

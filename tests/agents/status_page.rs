@@ -238,22 +238,14 @@ fn hostile_names_and_tags_stay_text_also_on_a_narrow_screen() {
 }
 
 #[test]
-fn rpc_users_hides_the_output_of_checks_in_all_parts() {
+fn output_of_checks_is_hidden_in_all_parts_without_an_auth_key() {
     let net = Network::claim();
-    let scratch = Scratch::new("page-readers");
     let spec = net.agent("n1", 1).flag(format!("-http-addr={}", net.ip(1)));
-    let n1 = spec.flag("-check=db=echo hunter2; exit 2").settings(&scratch, "{}").start();
+    let _n1 = spec.flag("-check=db=echo hunter2; exit 2").start();
     let addr = SocketAddr::new(net.ip(1).into(), 7374);
     let Some(browser) = Browser::new(fetch(addr, "/")) else { return };
     let current = || vec![wait_for_data(addr, &["db is critical"])];
-    browser.expect(current, "", &[("concerns", "hunter2"), ("checks", "hunter2"), ("restricted", "")]);
-    scratch.file("serf.json", r#"{"rpc_users": []}"#);
-    n1.ctl(&["reload"]).expect_success();
-    browser.expect(
-        current,
-        "",
-        &[("concerns", "run there: sudo serf status"), ("restricted", "hides the output")],
-    );
+    browser.expect(current, "", &[("concerns", "run there: sudo serf status"), ("restricted", "is hidden")]);
     assert!(!current()[0].contains("hunter2"));
 }
 
