@@ -40,7 +40,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     client.stream("*").map_err(|e| Failure::from_request("Error starting stream", e))?;
     client.monitor(&level).map_err(|e| Failure::from_request("Error starting monitor", e))?;
     interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::with_context("Error starting monitor", e))?;
-    console.use_json_lines();
+    console.begin_endless_output();
     loop {
         let record = next_record(&mut client)?;
         if let Some(line) = RecordLine::from_record(&record) {

@@ -324,7 +324,7 @@ fn endless_command_prints_its_json_warning_at_once() {
     let mut console = Console::new(&mut out, &mut err);
     console.format = OutputFormat::Json;
     console.warn(b"odd");
-    console.use_json_lines();
+    console.begin_endless_output();
     assert_eq!(err, b"{\"warning\":\"odd\"}\n");
 }
 

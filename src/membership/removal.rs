@@ -102,6 +102,12 @@ impl Members {
         }
     }
 
+    /// Returns the members that were removed only because they stayed away for too long. Their hosts may just be off.
+    pub fn reaped_members(&self) -> impl Iterator<Item = &NodeName> {
+        let reaps = self.removed.removals.iter().filter(|(_, removal)| removal.cause == RemovalCause::Reaped);
+        reaps.map(|(name, _)| name)
+    }
+
     /// Cancels the removal of a member if `joined`, the Lamport time of its join, is later than the removal.
     pub(super) fn end_removal(
         &mut self,

@@ -156,6 +156,20 @@ fn agent_denies_no_name_until_it_has_found_its_seeds_or_the_members_of_its_snaps
 }
 
 #[test]
+fn unknown_services_and_tags_are_denied_only_when_other_members_had_time_to_reconnect() {
+    let net = Network::claim();
+    let scratch = Scratch::new("dns-new-list");
+    let _patient = with_dns(&net, "a", 1).start();
+    let quick = with_dns(&net, "b", 2).settings(&scratch, r#"{"reconnect_interval": "1s"}"#);
+    let _quick = quick.join(net.gossip(1)).start();
+    wait_for(dns_addr(&net, 1), "b.node.serf", "2");
+    for name in ["web.service.serf", "web.role.tag.serf"] {
+        wait_for(dns_addr(&net, 1), name, "ServerFailure");
+        wait_for(dns_addr(&net, 2), name, "NameError");
+    }
+}
+
+#[test]
 fn invalid_settings_and_a_port_in_use_stop_the_start() {
     let net = Network::claim();
     for (flag, expected) in [

@@ -7,7 +7,7 @@ use crate::harness::notes::{note, note_skipped};
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{
     Agent, Network, RunningCommand, Scratch, Signal, check_statuses, check_throughout, poll_until, rpc,
-    serf_ctl, soon, wait_until,
+    serf_ctl, soon, wait_until, within,
 };
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -490,6 +490,32 @@ fn an_agent_that_has_not_found_the_members_of_its_snapshot_changes_no_file() {
     let output = format!("-output={}", directory.file("servers", "n2\n"));
     let said = agent.ctl(&["members", "-name=n2", "-format=names", &output]).expect_failure();
     assert!(said.contains("not found any other member"), "{said}");
+}
+
+#[test]
+fn agents_that_have_only_found_each_other_keep_a_file_for_a_while() {
+    let net = Network::claim();
+    let directory = Scratch::new("new-list");
+    let [lb1, lb2] = net.cluster(["lb1", "lb2"]);
+    let [pool, other] = [(&lb1, "-tag=role=web"), (&lb2, "-tag=role=db")].map(|(agent, filter)| {
+        directory.file(&format!("{}-list", agent.name()), "old\n");
+        WatchedFile::start(agent, &directory, &["-format=names", filter])
+    });
+    let has_text =
+        |file: &WatchedFile, text: &str| if file.text() == text { Ok(()) } else { Err(file.text()) };
+    check_throughout(Duration::from_secs(2), "the file stays", || has_text(&pool, "old\n"));
+    let mut web = net.agent("web", 3).tag("role", "web").join(lb1.gossip()).start();
+    wait_until(soon(), "the server is listed", || has_text(&pool, "web\n"));
+    web.stop(Signal::Interrupt);
+    wait_until(within(40), "the departure is written", || has_text(&pool, ""));
+    assert_eq!(other.text(), "old\n");
+
+    // The wait takes two intervals of reconnects.
+    let spec = net.agent("lb3", 4).settings(&directory, r#"{"reconnect_interval": "1s"}"#);
+    let lb3 = spec.join(lb1.gossip()).start();
+    directory.file("lb3-list", "old\n");
+    let empty = WatchedFile::start(&lb3, &directory, &["-format=names", "-tag=role=db"]);
+    wait_until(soon(), "the empty list is written", || has_text(&empty, ""));
 }
 
 #[test]

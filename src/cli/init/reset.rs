@@ -97,8 +97,8 @@ pub(super) fn run(console: &mut Console<'_>) -> Result<(), Failure> {
         Ok(()) => start_closed_service(agent, &is_interrupted),
         Err(_) => Err("The reset is incomplete.".into()),
     };
-    // Do not print anything until the service has been restarted or disabled. A write to a closed pipe would abort the
-    // reset halfway.
+    // Do not print anything until the service has been restarted or disabled. A failed write would abort the reset
+    // halfway.
     let report = service.or_else(disable_service);
 
     for id in running_jobs {

@@ -36,7 +36,7 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let mut client = open_event_stream(flags)?;
     interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::with_context("Error starting stream", e))?;
-    console.use_json_lines();
+    console.begin_endless_output();
     let mut before = Vec::new();
     loop {
         let now = fetch_members(&mut client, filter)?;

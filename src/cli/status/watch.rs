@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the process is interrupted.
 pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console<'_>) -> Result<(), Failure> {
-    console.use_json_lines();
+    console.begin_endless_output();
     let mut command =
         flags.text_value(&RUN).map(|it| RunCommand::new(it, run_command::DEFAULT_TIMEOUT, None));
     match &command {
