@@ -1,11 +1,12 @@
 //! Client commands, as used by people and scripts.
 
 use crate::harness::{
-    Agent, Network, RunningCommand, Scratch, check_exact_members, run, serf, serf_ctl, soon, wait_until,
-    within,
+    Agent, Network, RunningCommand, Scratch, check_exact_members, run, serf, serf_ctl, soon, wait_or_kill,
+    wait_until, within,
 };
 use serde_json::Value;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// Commands that every release has to provide.
 const COMMANDS: [&str; 11] = [
@@ -226,6 +227,35 @@ fn closed_pipe_is_not_an_error() {
         .unwrap();
     assert_eq!(String::from_utf8_lossy(&piped.stdout).lines().count(), 1);
     assert_eq!(String::from_utf8_lossy(&piped.stderr), "");
+}
+
+#[test]
+fn closed_pipe_changes_neither_work_nor_status_and_ends_endless_commands() {
+    let net = Network::claim();
+    let scratch = Scratch::new("closed-pipe");
+    let [old, new] = ["enjTwAFRe4IE71bOFhirzQ==", "cg8StVXbQJ0gPvMd9o7yrg=="];
+    let ring = scratch.file("ring", &format!("[\"{old}\"]"));
+    let agent = net.agent("n1", 1).flag(format!("-keyring-file={ring}")).start();
+    let marker = scratch.path().join("ran");
+    for (line, code) in [
+        (format!("keys -install={new}"), 0),
+        (format!("members -format=names -output=/dev/fd/1 -run=>{}", marker.display()), 0),
+        ("query -node=n22 -timeout=100ms load".into(), 1),
+        ("status -expect=2".into(), 1),
+        ("monitor".into(), 0),
+        ("members -watch".into(), 0),
+        ("members -watch -format=names -output=/dev/stdout".into(), 0),
+        ("status -watch".into(), 0),
+    ] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = Command::new(serf_ctl());
+        command.args(line.split(' ')).env("SERF_RPC_ADDR", agent.rpc().to_string());
+        let mut child = command.stdout(writer).stderr(Stdio::null()).spawn().unwrap();
+        assert_eq!(wait_or_kill(&mut child, Duration::from_secs(60)).code(), Some(code), "{line}");
+    }
+    assert!(std::fs::read_to_string(ring).unwrap().contains(new));
+    assert!(marker.exists());
 }
 
 /// `monitor` prints earlier and new log lines of the requested level until the command is stopped.

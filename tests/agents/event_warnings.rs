@@ -1,9 +1,9 @@
-//! `serf event` on an agent that is alone: when the command waits, when it warns, and whether the warning comes true.
+//! `serf event` on an agent that is alone: when the command waits, when it warns or fails, and whether the warning comes true.
 
 use crate::harness::event_records::EventRecords;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::{Agent, CommandOutput, Network, Signal, check_statuses, soon, wait_until};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{slice, thread};
 
 /// Sends an event with `serf-ctl`, checks the exit status and the standard output, and returns standard error.
@@ -30,14 +30,15 @@ fn event_of_an_agent_that_has_never_joined_stays_on_its_host() {
     // Both commands wait for the join, so they run at the same time.
     let as_json: CommandOutput = thread::scope(|scope| {
         let as_json = scope.spawn(|| lone.ctl(&["event", "-format=json", "-coalesce=false", "early", "p"]));
-        let warning = send(&lone, "early");
-        assert!(warning.starts_with("Warning: ") && warning.contains("only this host"), "{warning}");
+        let error = lone.ctl(&["event", "-coalesce=false", "early", "p"]).expect_failure();
+        assert!(error.contains("only this host"), "{error}");
         as_json.join().unwrap()
     });
-    let result: Value = serde_json::from_str(as_json.expect_success()).unwrap();
-    assert_eq!(result, json!({"name": "early", "coalesce": false}));
+    assert_eq!(as_json.code(), Some(1));
     let report: Value = serde_json::from_str(&as_json.stderr).unwrap();
-    assert!(report["warning"].as_str().unwrap().contains("only this host"), "{report}");
+    assert!(report["error"].as_str().unwrap().contains("only this host"), "{report}");
+    let own_seed = net.agent("own-seed", 3).flag(format!("-retry-join={}", net.gossip(3))).start();
+    assert!(send(&own_seed, "first").contains("only this host"));
 
     lone.ctl(&["join", &cluster.gossip().to_string()]).expect_success();
     assert_eq!(send(&lone, "late"), "");

@@ -40,7 +40,7 @@ pub(crate) use network::{Network, free_ipv6_addresses};
 pub(crate) use notes::is_long_run;
 pub(crate) use program::{
     CommandOutput, RunningCommand, command, run, run_command, run_with_env, serf, serf_ctl,
-    show_stderr_after_failure,
+    show_stderr_after_failure, wait_or_kill,
 };
 pub(crate) use relay::Relay;
 pub(crate) use scratch::Scratch;

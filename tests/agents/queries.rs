@@ -254,3 +254,25 @@ fn large_responses_of_local_handlers_arrive_even_if_they_end_together() {
         }
     });
 }
+
+#[test]
+fn query_fails_only_if_it_reaches_none_of_the_named_members() {
+    let net = Network::claim();
+    let [n1, _n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], |spec| spec.flag("-detection-time=30s"));
+    n3.signal(Signal::Stop);
+    for (flags, expected) in [
+        ("-node=n22", "no live member matches -node"),
+        ("-node=n22 -no-ack", "no live member matches -node"),
+        ("-node=n22 -format=json", "no live member matches -node"),
+        ("-node=n3", "no member of -node has confirmed it"),
+        ("-node=n1 -node=n22 -node=n3", ""),
+        ("-node=n2 -no-ack", ""),
+        ("-tag=role=none", ""),
+    ] {
+        let words: Vec<&str> =
+            ["query", "-timeout=1s"].into_iter().chain(flags.split(' ')).chain(["load"]).collect();
+        let output = n1.ctl(&words);
+        assert_eq!(output.code(), Some(i32::from(!expected.is_empty())), "{flags}: {output}");
+        assert!(output.stderr.contains(expected), "{flags}: {output}");
+    }
+}
