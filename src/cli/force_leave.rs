@@ -36,11 +36,13 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     let mut client = connect(flags)?;
     let failure = |e| Failure::from_request("Error force leaving", e);
     let members = client.members().map_err(failure)?;
+    let info = client.agent_info().map_err(failure)?;
     for node in &flags.rest {
         client.force_leave(node, prune).map_err(failure)?;
         // Warn if the member is unknown, or the command changes nothing. This is not an error, for compatibility with
         // HashiCorp's Serf.
         let why = match members.iter().find(|member| member.name == *node) {
+            None if prune && info.reaped_members().any(|name| name == node) => continue,
             None => "is unknown to this agent",
             Some(member) if member.status == Status::Alive.as_str() => {
                 "counts as alive, and stays a member if it is"

@@ -381,21 +381,50 @@ fn key_command_reports_what_it_has_not_changed() {
 }
 
 #[test]
-fn single_steps_and_rotation_name_a_member_that_has_left() {
+fn changes_refuse_to_lock_out_a_member_that_has_left_and_can_be_undone() {
     let net = Network::claim();
     let scratch = Scratch::new("left");
     let mut agents = start_with_keyrings(&net, &scratch, 2);
     wait_for_all(&agents);
-    agents[1].signal(Signal::Interrupt);
-    agents[1].wait_exit(soon());
-    for step in [format!("-install={NEW}"), format!("-use={NEW}"), format!("-remove={UNKNOWN}")] {
-        let output = agents[0].ctl(&["keys", &step]);
-        output.expect_success();
-        assert!(output.stderr.starts_with("Warning: n2 may have missed this change"), "{output}");
+    agents[1].stop(Signal::Interrupt);
+    let output = agents[0].ctl(&["keys", "-install", NEW]);
+    output.expect_success();
+    assert!(output.stderr.starts_with("Warning: n2 may have missed this change"), "{output}");
+    for (step, key) in [("-use", NEW), ("-remove", NEW)] {
+        let refusal = agents[0].ctl(&["keys", step, key]).expect_failure();
+        assert!(refusal.contains("n2 would miss") && refusal.contains("add -expect=1"), "{refusal}");
+        agents[0].ctl(&["keys", "-expect=2", step, key]).expect_failure();
     }
     let refusal = agents[0].ctl(&["keys", "-rotate", "-expect=2"]).expect_failure();
     assert!(refusal.contains("n2 (left)") && refusal.contains("force-leave -prune"), "{refusal}");
-    assert_eq!(read_keyring(&scratch, 1), [NEW, OLD]);
+    assert_eq!(read_keyring(&scratch, 1), [OLD, NEW]);
+
+    for key in [NEW, OLD] {
+        agents[0].ctl(&["keys", "-expect=1", "-use", key]).expect_success();
+        assert_eq!(read_keyring(&scratch, 1)[0], key);
+    }
+    agents[1] = agents[1].spec().start();
+    wait_for_all(&agents);
+}
+
+#[test]
+fn rotation_names_a_reaped_host_until_it_is_pruned() {
+    let net = Network::claim();
+    let scratch = Scratch::new("reaped");
+    let settings = scratch.file("settings.json", r#"{"tombstone_timeout": "1s"}"#);
+    let [n1, _n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], |spec| {
+        let name = spec.gossip().ip();
+        let ring = scratch.file(&format!("ring-{name}"), &format!("[\"{OLD}\"]"));
+        let snapshot = format!("-snapshot={}/{name}", scratch.path().display());
+        spec.flag(format!("-keyring-file={ring}")).flag(snapshot).flag(format!("-config-file={settings}"))
+    });
+    n3.stop(Signal::Interrupt);
+    wait_until(soon(), "n3 is reaped", || check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "alive")]));
+    let refusal = n1.ctl(&["keys", "-rotate"]).expect_failure();
+    assert!(refusal.contains("locked out, such as n3") && refusal.contains("add -expect=2"), "{refusal}");
+    let pruned = n1.ctl(&["force-leave", "-prune", "n3"]);
+    assert_eq!((pruned.code(), pruned.stderr.as_str()), (Some(0), ""));
+    assert!(n1.info("reaped", "n3").is_err());
 }
 
 fn read_keyring(scratch: &Scratch, host: u8) -> Vec<String> {
