@@ -187,6 +187,26 @@ fn leave_intent_is_broadcast_before_the_leave() {
 }
 
 #[test]
+fn retirement_prunes_only_without_active_hashicorp_agents() {
+    let hashicorp = Versions { protocol_max: 5, ..Versions::OURS };
+    for (versions, has_left, expected) in [
+        (Versions::OURS, false, "prune me 1"),
+        (hashicorp, false, "leave me 1"),
+        (hashicorp, true, "prune me 1"),
+    ] {
+        let mut b = TestMember::with(&["a"]);
+        b.receive_message(Message::from(Alive { versions, ..alive("other", 1) }));
+        if has_left {
+            b.dead("other", 1, "other");
+        }
+        b.clear_effects();
+        b.members.make_leave_final();
+        b.apply_rule(|m, _, effects| m.begin_leave(effects));
+        assert_eq!(b.take_broadcasts(), [expected], "{versions:?}, has left: {has_left}");
+    }
+}
+
+#[test]
 fn leave_without_a_leave_intent_is_not_a_failure() {
     for has_intent in [true, false] {
         let mut b = TestMember::with(&["a"]);

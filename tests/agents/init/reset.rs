@@ -2,8 +2,9 @@
 
 use super::{INIT_SCRIPT, LIST_FILES, install, wait_for_members};
 use crate::harness::netns::Hosts;
-use crate::harness::peers::tool;
+use crate::harness::peers::{hashicorp_serf, tool};
 use crate::harness::virtual_host::Machine;
+use crate::harness::{soon, wait_until};
 
 pub(super) const RESET: &str = "serf init -reset < /dev/null 2>&1";
 pub(super) const IS_CLOSED: &str =
@@ -28,6 +29,26 @@ fn user_at_a_terminal_is_asked_first() {
     assert_eq!(machine.run(LIST_FILES), before);
     ask("y", "serf init -reset").unwrap();
     machine.run(IS_CLOSED);
+}
+
+#[test]
+fn hashicorp_agent_runs_its_handler_for_a_retired_host() {
+    let (Some(hashicorp), Some(hosts)) = (hashicorp_serf(), Hosts::claim(2)) else { return };
+    let [retired] = &install(&hosts);
+    retired.run("serf init");
+    let balancer = Machine::boot(&hosts, 2);
+    balancer.write("etc/keyring", &retired.run("cat /var/lib/serf/keyring"));
+    let _agent = balancer.start_recipe(&format!(
+        "exec {} agent -bind={} -join={} -keyring-file=/etc/keyring -event-handler='member-leave=cat > /etc/left'",
+        hashicorp.display(),
+        hosts.ip(2),
+        hosts.ip(1)
+    ));
+    wait_for_members(retired, "", "n1 n2");
+
+    let output = retired.run(RESET);
+    assert!(output.contains("could not ask") && output.contains("serf force-leave -prune n1"), "{output}");
+    wait_until(soon(), "the handler has run", || balancer.try_run("grep ^n1 /etc/left"));
 }
 
 #[test]

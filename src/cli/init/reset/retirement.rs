@@ -9,7 +9,7 @@ use crate::config::{AgentConfig, BesideSnapshot};
 use crate::membership::Contact;
 use crate::model::{Problem, Text};
 use crate::newcomer::RefusalReason;
-use crate::rpc::record::RetireCall;
+use crate::rpc::record::{MemberInfo, RetireCall};
 use crate::system::links;
 use crate::system::service::WORKING_FOLDER;
 use std::fs;
@@ -22,6 +22,7 @@ pub(super) enum Departure {
     /// The agent was connected to other members, and asked them to remove it from their member lists.
     Announced,
     /// The members may not have been told, because the agent was cut off, runs an earlier release, or has not replied.
+    /// The agent also leaves without this request if it lists a HashiCorp agent.
     Unannounced,
     NotRunning,
     /// No leave was announced, because another running member, at this address, has the same name as this host.
@@ -77,7 +78,8 @@ pub(super) fn retire(
         return Departure::Unannounced;
     }
     let is_connected = agent.has_other_members() && agent.info.contact == Some(Contact::Connected);
-    if is_connected { Departure::Announced } else { Departure::Unannounced }
+    let are_all_native = agent.members.iter().all(|member| member.dialect() == MemberInfo::NATIVE);
+    if is_connected && are_all_native { Departure::Announced } else { Departure::Unannounced }
 }
 
 /// Returns the ids of `serf run` jobs whose scripts are still running after the agent has exited. While a script runs,
