@@ -82,6 +82,44 @@ fn failed_row_in_push_pull_starts_a_suspicion_that_can_be_refuted() {
 }
 
 #[test]
+fn leave_from_before_the_last_join_of_a_hashicorp_agent_starts_a_suspicion() {
+    let hashicorp = Versions { protocol_max: 5, ..Versions::OURS };
+    // Columns: the versions of `a`, which has joined at the time 7 in incarnation 2, whether it is leaving, the time
+    // and the incarnation of the received row, and the result. A HashiCorp agent sends the time 0 for a pruned member.
+    for (versions, is_leaving, ltime, incarnation, expected) in [
+        (hashicorp, false, 0, 2, "suspect 2"),
+        (hashicorp, false, 6, 4, "suspect 4"),
+        (hashicorp, false, 0, 1, "alive 2"),
+        (hashicorp, false, 7, 2, "left 2"),
+        (hashicorp, false, 8, 2, "left 2"),
+        (hashicorp, true, 0, 2, "left 2"),
+        (Versions::OURS, false, 0, 2, "left 2"),
+    ] {
+        let mut b = TestMember::with_many(5);
+        b.receive_message(Message::from(Alive { versions, ..alive("a", 2) }));
+        b.join("a", 7);
+        if is_leaving {
+            b.leave("a", 8);
+        }
+        b.clear_effects();
+        let row = PeerRow {
+            versions,
+            status_ltime: LamportTime(ltime),
+            ..peer_row("a", incarnation, PeerState::Left)
+        };
+        b.merge(vec![row.clone()]);
+        assert_eq!(state(&b, "a"), expected, "{row:?}, is leaving: {is_leaving}");
+        if b.is_suspect("a") {
+            assert_eq!(b.take_broadcasts(), [format!("suspect a {incarnation} by me")]);
+            b.receive_message(Message::from(Alive { versions, ..alive("a", incarnation + 1) }));
+            b.merge(vec![row]);
+            assert_eq!(state(&b, "a"), format!("alive {}", incarnation + 1));
+            assert_eq!(b.take_events(), [""; 0]);
+        }
+    }
+}
+
+#[test]
 fn invalid_rows_do_not_block_a_join() {
     let mut b = TestMember::alone();
     let good = || peer_row("good", 1, PeerState::Alive);
