@@ -112,20 +112,20 @@ fn load_balancers_and_name_server_follow_healthy_members() {
         Ok(found) => Err(found),
     });
 
-    // The configurations of haproxy and nginx are valid even without any web server.
-    fs::remove_file(&health).unwrap();
-    n2.ctl(&["tags", "-delete", "role"]).expect_success();
-    wait_until(soon(), "no server is left", || {
-        balancer.try_run("! grep 10.99 /etc/haproxy/haproxy.cfg /etc/nginx/web.servers")
+    // The last web server stays in the pools when its agent stops, also after a restart of the load balancers.
+    n2.ctl(&["leave"]).expect_success();
+    wait_until(soon(), "the recipes have handled the empty list", || {
+        balancer.try_run(
+            "cd /etc; [ -z \"$(grep 10.99 haproxy/next.cfg nginx/web.next; find haproxy nginx -name '*.serf-run')\" ]",
+        )
     });
-    balancer.run("haproxy -c -f /etc/haproxy/haproxy.cfg; nginx -t");
-    for (port, status) in [(8080, "503"), (8008, "502")] {
-        let result = format!("curl -s -o /dev/null -w '%{{http_code}}' localhost:{port}/name");
-        wait_until(soon(), "the load balancer responds", || match balancer.try_run(&result) {
-            Ok(found) if found == status => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
-    }
+    // `service nginx restart` would wait in vain, because process 1 of a virtual host does not reap the old nginx.
+    balancer.run("service haproxy restart; nginx -s stop");
+    wait_until(soon(), "nginx starts again", || {
+        balancer.try_run("test ! -e /run/nginx.pid; service nginx start")
+    });
+    wait_for(balancer, 8080, "n2");
+    wait_for(balancer, 8008, "n2");
 
     // A mistake in the head is explained, and does not reach the file with which haproxy starts.
     drop(haproxy_recipe);
