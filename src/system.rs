@@ -4,6 +4,7 @@
 
 pub(crate) mod acceptor;
 pub(crate) mod accounts;
+mod acl;
 pub(crate) mod atomic_file;
 pub(crate) mod capabilities;
 pub(crate) mod change_reports;

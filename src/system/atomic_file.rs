@@ -2,10 +2,11 @@
 //! only by their owner, except files that other programs read.
 //!
 //! If the path is a symbolic link, the link is kept and its target is replaced. When running as root, some links are
-//! refused (see `links.rs`). Some files cannot be replaced, because they are mount points or because their directory is
-//! not writable. Such a file is overwritten in place, so a crash during the write may leave it incomplete.
+//! refused (see `links.rs`). Some files cannot be replaced, because they are mount points, because their directory is
+//! not writable, or because a new file cannot get their owner or ACL. Such a file is overwritten in place, so a crash
+//! during the write may leave it incomplete.
 
-use super::links;
+use super::{acl, links};
 use rustix::fs::{Access, OFlags};
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -23,8 +24,8 @@ const TEMP_FILE_SUFFIX: &str = ".serf-new";
 enum FileAccess {
     /// Only the owner can read and write the file.
     Owner,
-    /// The file keeps its owner and permissions. A new file gets the permissions that the umask allows.
-    KeepPermissions,
+    /// The file keeps its owner, permissions and ACL. A new file gets `new_mode`, as far as the umask allows.
+    KeepPermissions { new_mode: u32 },
 }
 
 /// Replaces the file at `path` atomically. Readers see either the complete old content or the complete new content,
@@ -41,9 +42,20 @@ pub(crate) fn is_replaceable(path: &Path) -> bool {
     [parent_directory(&path), &path].iter().any(|path| rustix::fs::access(*path, Access::WRITE_OK).is_ok())
 }
 
-/// Replaces a file that other programs read. The file keeps its owner and permissions.
-pub(crate) fn replace_keeping_permissions(path: &Path, content: &[u8]) -> io::Result<()> {
-    replace_or_overwrite(&links::resolve_named(path)?, content, FileAccess::KeepPermissions).map(drop)
+/// Replaces a file that other programs read. The file keeps its owner, permissions and ACL.
+///
+/// `sources` are the files from which parts of the content were copied. Unless all users may read them, a new file is
+/// readable only by its owner.
+pub(crate) fn replace_keeping_permissions(path: &Path, content: &[u8], sources: &[&Path]) -> io::Result<()> {
+    let new_mode = if sources.iter().all(|source| is_readable_by_all(source)) { 0o666 } else { MODE };
+    replace_or_overwrite(&links::resolve_named(path)?, content, FileAccess::KeepPermissions { new_mode })
+        .map(drop)
+}
+
+fn is_readable_by_all(path: &Path) -> bool {
+    const GROUP_AND_OTHERS_READ: u32 = 0o044;
+    fs::metadata(path).is_ok_and(|file| file.mode() & GROUP_AND_OTHERS_READ == GROUP_AND_OTHERS_READ)
+        && acl::denies_reading(path).is_ok_and(|denies| !denies)
 }
 
 /// Replaces the file at `path` as [`replace`] does, and returns the new file, opened for appending.
@@ -58,7 +70,10 @@ fn replace_or_overwrite(path: &Path, content: &[u8], readers: FileAccess) -> io:
     }
     links::in_folder(&path, |path| replace_atomically(path, content, readers)).or_else(|why| {
         match why.kind() {
-            io::ErrorKind::PermissionDenied
+            // `InvalidInput` is the error for an owner or an ACL with a user from outside this user namespace.
+            io::ErrorKind::InvalidInput
+            | io::ErrorKind::Unsupported
+            | io::ErrorKind::PermissionDenied
             | io::ErrorKind::ReadOnlyFilesystem
             | io::ErrorKind::ResourceBusy => overwrite(&path, content).map_err(|_| why),
             _ => Err(why),
@@ -79,13 +94,18 @@ fn replace_atomically(path: &Path, content: &[u8], readers: FileAccess) -> io::R
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
         _ => {}
     }
-    let before =
-        fs::symlink_metadata(path).ok().filter(|it| it.is_file() && readers == FileAccess::KeepPermissions);
-    let mode = if readers == FileAccess::KeepPermissions && before.is_none() { 0o666 } else { MODE };
+    let before = fs::symlink_metadata(path).ok().filter(|it| it.is_file() && readers != FileAccess::Owner);
+    let mode = match readers {
+        FileAccess::KeepPermissions { new_mode } if before.is_none() => new_mode,
+        _ => MODE,
+    };
     let written = create_with_mode(&temporary, mode).and_then(|mut file| {
         file.write_all(content)?;
         if let Some(before) = before {
             fchown(&file, Some(before.uid()), Some(before.gid()))?;
+            // The ACL comes before the permissions. Otherwise the group, or the users in the default ACL of the
+            // directory, could open the file in between.
+            acl::copy(path, &file)?;
             file.set_permissions(before.permissions())?;
         }
         file.sync_all()?;
@@ -170,14 +190,83 @@ mod tests {
         let path = scratch.path().join("hosts");
         let described =
             || fs::metadata(&path).map(|m| (m.uid(), m.gid(), m.permissions().mode() & 0o777)).unwrap();
-        replace_keeping_permissions(&path, b"one").unwrap();
+        replace_keeping_permissions(&path, b"one", &[]).unwrap();
         assert_ne!(described().2, MODE, "other users must be able to read a new file");
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
         // Only root can change the owner of a file.
         let _ = std::os::unix::fs::chown(&path, Some(7), Some(8));
         let before = described();
-        replace_keeping_permissions(&path, b"two").unwrap();
+        replace_keeping_permissions(&path, b"two", &[]).unwrap();
         assert_eq!((described(), fs::read(&path).unwrap()), (before, b"two".to_vec()));
+    }
+
+    /// Sets an ACL with which the owner may read and write, and user 33, the group and others have the given rights.
+    /// Returns false if the file system has no ACLs.
+    #[cfg(target_os = "linux")]
+    fn set_acl(path: &Path, kind: &str, [user, group, others]: [u16; 3]) -> bool {
+        const NO_ID: u32 = u32::MAX;
+        let mut acl = 2_u32.to_le_bytes().to_vec();
+        for (tag, rights, id) in [
+            (1_u16, 6, NO_ID),
+            (2, user, 33),
+            (4, group, NO_ID),
+            (16, user | group, NO_ID),
+            (32, others, NO_ID),
+        ] {
+            acl.extend([&tag.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat());
+        }
+        rustix::fs::setxattr(path, format!("system.posix_acl_{kind}"), &acl, rustix::fs::XattrFlags::empty())
+            .is_ok()
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn file_keeps_its_acl_and_inherits_none() {
+        for (own_acl, default_acl) in
+            [(Some([4, 0, 0]), None), (None, Some([4, 4, 4])), (Some([0, 4, 4]), Some([4, 4, 4]))]
+        {
+            let scratch = tempfile::tempdir().unwrap();
+            let path = scratch.path().join("peers");
+            fs::write(&path, "old").unwrap();
+            fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
+            if !own_acl.is_none_or(|rights| set_acl(&path, "access", rights))
+                || !default_acl.is_none_or(|rights| set_acl(scratch.path(), "default", rights))
+            {
+                return;
+            }
+            let access = || (fs::metadata(&path).unwrap().mode(), acl::read(&path).unwrap());
+            let before = access();
+            assert_eq!(before.1.is_some(), own_acl.is_some());
+            replace_keeping_permissions(&path, b"new", &[]).unwrap();
+            assert_eq!(access(), before, "{own_acl:?}, {default_acl:?}");
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn new_file_is_private_unless_all_may_read_its_sources() {
+        for (mode, own_acl, is_private) in [
+            (0o644, None, false),
+            (0o600, None, true),
+            (0o640, None, true),
+            (0o604, None, true),
+            (0o644, Some([6, 4, 4]), false),
+            (0o644, Some([0, 4, 4]), true),
+        ] {
+            let scratch = tempfile::tempdir().unwrap();
+            let [source, path] = ["head", "peers"].map(|name| scratch.path().join(name));
+            fs::write(&source, "secret").unwrap();
+            fs::set_permissions(&source, Permissions::from_mode(mode)).unwrap();
+            // The default ACL takes the place of the umask.
+            if !set_acl(scratch.path(), "default", [4, 4, 4])
+                || !own_acl.is_none_or(|rights| set_acl(&source, "access", rights))
+            {
+                return;
+            }
+            replace_keeping_permissions(&path, b"secret", &[&source]).unwrap();
+            let expected = if is_private { MODE } else { 0o644 };
+            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, expected, "{mode:o}, {own_acl:?}");
+        }
     }
 
     #[test]

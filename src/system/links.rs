@@ -309,7 +309,7 @@ mod tests {
         with_folders(|at| {
             symlink("sub", at("state/current")).unwrap();
             symlink("current/file", at("state/link")).unwrap();
-            atomic_file::replace_keeping_permissions(&at("state/link"), b"new").unwrap();
+            atomic_file::replace_keeping_permissions(&at("state/link"), b"new", &[]).unwrap();
             assert_eq!(fs::read(at("state/sub/file")).unwrap(), b"new");
         });
     }

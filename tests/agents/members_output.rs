@@ -68,6 +68,25 @@ impl WatchedFile {
 }
 
 #[test]
+fn new_file_is_as_private_as_its_head_or_tail() {
+    let net = Network::claim();
+    let directory = Scratch::new("output");
+    let n1 = net.agent("n1", 1).start();
+    let [public, secret] = [("public", 0o644), ("secret", 0o600)].map(|(name, mode)| {
+        let path = directory.file(name, name);
+        fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+        path
+    });
+    for (head, tail) in [(&secret, &public), (&public, &secret)] {
+        let file = directory.path().join("servers");
+        let flags = [format!("-head={head}"), format!("-tail={tail}"), format!("-output={}", file.display())];
+        n1.ctl(&["members", LINE, &flags[0], &flags[1], &flags[2]]).expect_success();
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600, "{flags:?}");
+        fs::remove_file(file).unwrap();
+    }
+}
+
+#[test]
 fn file_is_only_replaced_when_its_content_changes() {
     let net = Network::claim();
     let directory = Scratch::new("output");

@@ -143,7 +143,7 @@ fn create_folders() -> io::Result<()> {
 fn write_own_file(content: &[u8]) -> io::Result<()> {
     let path = Path::new(OWN_FILE);
     let is_new = !Path::new(OWN_FILE).exists();
-    atomic_file::replace_keeping_permissions(path, content)
+    atomic_file::replace_keeping_permissions(path, content, &[])
         .and_then(|()| if is_new { fs::set_permissions(path, Permissions::from_mode(0o644)) } else { Ok(()) })
         .map_err(with_context(&format!("Error writing {OWN_FILE}")))
 }
