@@ -96,7 +96,25 @@ fn members_services_tags_and_leaders_have_names() {
         (&ipv6, PTR, "db-2.example.com.node.serf"),
         ("serf", SOA, "SOA serf"),
         ("serf", NS, "localhost"),
-        ("passing.web.east.dc.tag.serf", SRV, "web-1.node.serf:81"),
+    ]);
+}
+
+#[test]
+fn tags_with_one_passing_check_have_the_port_of_its_service() {
+    Agent::with(&[
+        "a 10.0.0.1 web=passing web_port=8080 db=passing db_port=5432 port=81 dc=east",
+        "b 10.0.0.2 web=passing port=82 dc=east",
+        "c 10.0.0.3 web=passing web_port=8083 dc=west",
+        "d 10.0.0.4 web=critical web_port=8084 port=84 dc=west",
+    ])
+    .check(&[
+        ("passing.web.tag.serf", SRV, "a.node.serf:8080 b.node.serf:82 c.node.serf:8083"),
+        ("passing.web.east.dc.tag.serf", SRV, "a.node.serf:8080 b.node.serf:82"),
+        ("west.dc.passing.web.tag.serf", SRV, "c.node.serf:8083"),
+        ("west.dc.passing.web.tag.serf", A, "10.0.0.3"),
+        ("passing.db.east.dc.tag.serf", SRV, "a.node.serf:5432"),
+        ("passing.db.passing.web.tag.serf", SRV, "a.node.serf:81"),
+        ("critical.web.tag.serf", SRV, "d.node.serf:84"),
     ]);
 }
 
@@ -471,6 +489,17 @@ fn names_that_differ_only_in_case_share_their_records() {
         ("s.service.serf", SRV, "web-2.node.serf:80 web.node.serf:80"),
         ("1.0.0.10.in-addr.arpa", PTR, "web.node.serf"),
     ]);
+}
+
+#[test]
+fn failed_member_resolves_only_without_an_alive_namesake() {
+    let mut agent = Agent::with(&["WEB-1 10.0.0.1 port=81", "other 10.0.0.9"]);
+    agent.fail("WEB-1");
+    agent.check(&[("web-1.node.serf", A, "10.0.0.1")]);
+    agent.announce("web-1 10.0.0.2 port=82");
+    agent.check(&[("web-1.node.serf", A, "10.0.0.2"), ("web-1.node.serf", SRV, "web-1.node.serf:82")]);
+    agent.fail("web-1");
+    agent.check(&[("web-1.node.serf", A, "10.0.0.1 10.0.0.2")]);
 }
 
 proptest! {

@@ -71,7 +71,7 @@ pub(super) struct ListedHost {
     /// Port for the SRV record, or 0 if there is none.
     pub port: u16,
     /// Whether the member is alive. For a leader name (`<election>.leader`), the member must also have the role
-    /// `active`. For a node name (`<member>.node`), the flag is always true, so that even a failed member resolves.
+    /// `active`. A member without the flag is in a reply only if no member with the flag is.
     pub is_current: bool,
 }
 
@@ -113,6 +113,8 @@ struct OwnedName {
 pub(super) struct Selection<'a> {
     /// Entry of the name. `None` if the name exists only because there are names below it.
     entry: Option<&'a NameEntry>,
+    /// Entry of the service whose ports the SRV records have, if the query asks for one tag `passing.<service>`.
+    service: Option<&'a NameEntry>,
     /// Hashes of the additional tags that a member must have, if the query asks for several tags.
     tag_hashes: Vec<u64>,
     /// Name of the election, if the query asks for its leader (`<election>.leader.<domain>`).
@@ -123,7 +125,11 @@ impl<'a> Selection<'a> {
     /// Returns the members that the name resolves to for one record type. The caller has to filter them with
     /// [`Selection::contains`], because the query may require additional tags.
     pub(super) fn candidates(&self, list: ListKind) -> &'a [ListedHost] {
-        self.entry.map_or(&[], |entry| &entry.lists[list as usize])
+        let entry = match list {
+            ListKind::Srv => self.service.or(self.entry),
+            ListKind::Ipv4 | ListKind::Ipv6 => self.entry,
+        };
+        entry.map_or(&[], |entry| &entry.lists[list as usize])
     }
 
     /// Returns whether the name exists only because there are names below it.
@@ -264,7 +270,7 @@ impl Zone {
         let select = |name: &[u8]| {
             let (name, entry) = names.get_key_value(name)?;
             let election = (kind == NameKind::Leader && entry.owners > 0).then_some(&**name);
-            Some(Selection { entry: Some(entry), tag_hashes: Vec::new(), election })
+            Some(Selection { entry: Some(entry), election, ..Selection::default() })
         };
         let protocol = || strip_parent(name, b"\x04_tcp").or_else(|| strip_parent(name, b"\x04_udp"));
         match kind {
@@ -306,9 +312,19 @@ impl Zone {
         }
         let size = |entry: &NameEntry| entry.lists.iter().map(Vec::len).sum::<usize>();
         let (rarest, entry) = *tags.iter().min_by_key(|(_, entry)| size(entry))?;
-        let others = tags.iter().filter(|(tag, _)| *tag != rarest);
+        let service = self.find_only_service(tags.iter().map(|(tag, _)| *tag));
+        // The members of the service need not have the rarest tag.
+        let others = tags.iter().filter(|(tag, _)| *tag != rarest || service.is_some());
         let tag_hashes = others.map(|(tag, _)| self.tag_hash(tag)).collect();
-        Some(Selection { entry: Some(entry), tag_hashes, election: None })
+        Some(Selection { entry: Some(entry), service, tag_hashes, election: None })
+    }
+
+    /// Returns the entry of a service if exactly one of the tags has the form `passing.<service>`.
+    fn find_only_service<'t>(&self, tags: impl Iterator<Item = &'t [u8]>) -> Option<&NameEntry> {
+        let passing = ResultTag::PASSING.as_str().as_bytes();
+        let mut checks = tags.filter_map(split_first_label).filter(|(value, _)| *value == passing);
+        let (_, service) = checks.next().filter(|_| checks.next().is_none())?;
+        self.names[NameKind::Service as usize].get(service).filter(|entry| entry.owners > 0)
     }
 }
 
@@ -343,7 +359,7 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
     let mut owned = Vec::new();
     let mut add = |kind, name, listing, port| owned.push(OwnedName { kind, name, listing, port });
     if let Some(name) = name::encode(member.name.as_bytes()).filter(|_| member.status != Status::Left) {
-        add(NameKind::Node, name, Some(true), default_port);
+        add(NameKind::Node, name, Some(is_alive), default_port);
     }
     for (key, value) in &tags.0 {
         let Some(name) = name::encode(key.as_bytes()) else { continue };
