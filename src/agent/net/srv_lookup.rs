@@ -242,9 +242,19 @@ impl Query {
     /// Parses a reply. Returns `None` if the message is not a reply to this query.
     fn parse_reply(&self, message: &[u8]) -> Option<Reply> {
         let is_reply = header_buffer::has_flags(message, PacketFlag::RESPONSE).ok()?;
-        // A reply repeats the name and the type of the query.
-        let repeats_query = message.get(HEADER_BYTES..)?.starts_with(self.bytes.get(HEADER_BYTES..)?);
-        if !is_reply || !repeats_query || header_buffer::id(message).ok()? != self.id {
+        if !is_reply || header_buffer::id(message).ok()? != self.id {
+            return None;
+        }
+        // Some servers leave out the question when they refuse a query. Such a reply states nothing about the name.
+        if header_buffer::questions(message).ok()? == 0 {
+            return match header_buffer::rcode(message).ok()? {
+                RCODE::NoError | RCODE::NameError => None,
+                code => Some(Reply::ErrorCode(code.into())),
+            };
+        }
+        // Other replies repeat the name and the type of the query, in any letter case.
+        let question = message.get(HEADER_BYTES..self.bytes.len())?;
+        if !question.eq_ignore_ascii_case(self.bytes.get(HEADER_BYTES..)?) {
             return None;
         }
         if header_buffer::has_flags(message, PacketFlag::TRUNCATION).ok()? {

@@ -164,6 +164,33 @@ fn replies_to_other_queries_are_ignored() {
 }
 
 #[test]
+fn reply_may_change_the_case_of_the_question_and_a_refusal_may_lack_it() {
+    let query = Query::new(NAME, TYPE::SRV, &mut Rng::with_seed(1));
+    let found = || Some(Reply::Targets(vec![target(1, 1, "a.example.net", 1, &[])]));
+    let upper_case = NAME.to_uppercase();
+    for (id, question, code, expected) in [
+        (query.id, Some((upper_case.as_str(), TYPE::SRV)), RCODE::NoError, found()),
+        (query.id, Some((upper_case.as_str(), TYPE::A)), RCODE::NoError, None),
+        (query.id, Some(("_serf._udp.example.com", TYPE::SRV)), RCODE::Refused, None),
+        (query.id, None, RCODE::Refused, Some(Reply::ErrorCode(5))),
+        (query.id, None, RCODE::ServerFailure, Some(Reply::ErrorCode(2))),
+        (query.id, None, RCODE::NameError, None),
+        (query.id, None, RCODE::NoError, None),
+        (query.id ^ 1, None, RCODE::Refused, None),
+    ] {
+        let mut reply = match question {
+            Some((name, kind)) => new_query(id, Name::new_unchecked(name), kind).into_reply(),
+            None => Packet::new_reply(id),
+        };
+        *reply.rcode_mut() = code;
+        if code == RCODE::NoError {
+            reply.answers.push(record(NAME, srv(1, 1, 1, "a.example.net")));
+        }
+        assert_eq!(query.parse_reply(&reply.build_bytes_vec().unwrap()), expected, "{reply:?}");
+    }
+}
+
+#[test]
 fn targets_are_ordered_by_priority_and_weight() {
     let all = [
         target(2, 9, "backup", 1, &[]),
