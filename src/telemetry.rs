@@ -21,6 +21,8 @@ pub(crate) mod unwritten;
 pub(crate) mod wall_clock;
 mod writer;
 
+#[cfg(feature = "programs")]
+pub(crate) use lines::level_name;
 pub use lines::{LogLine, parse_level};
 pub(crate) use logger::explain_spawn_error;
 pub use logger::{LogOptions, Logger};

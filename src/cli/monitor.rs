@@ -9,6 +9,7 @@ use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingK
 use crate::model::{Text, decode_utf8_lossy};
 use crate::rpc::Record;
 use crate::rpc::record::{MemberInfo, QueryEventRecord, UserEventRecord};
+use crate::telemetry::{level_name, parse_level};
 use serde::Serialize;
 use std::borrow::Cow;
 
@@ -36,9 +37,11 @@ const LOG_LEVEL: Flag<Text> = option(
 /// Prints records until SIGINT, which ends the command with success, or until the agent closes the connection.
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let level = flags.text_value(&LOG_LEVEL).map_or("INFO".into(), Text::to_lossy);
+    // HashiCorp's agent and earlier releases accept only the short names of the levels.
+    let level = parse_level(&level).and_then(|level| level.to_level()).map_or(&*level, |it| level_name(it));
     let mut client = connect(flags)?;
     client.stream("*").map_err(|e| Failure::from_request("Error starting stream", e))?;
-    client.monitor(&level).map_err(|e| Failure::from_request("Error starting monitor", e))?;
+    client.monitor(level).map_err(|e| Failure::from_request("Error starting monitor", e))?;
     interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::with_context("Error starting monitor", e))?;
     console.begin_endless_output();
     loop {

@@ -27,6 +27,16 @@ pub(super) fn read_event_handlers(raw: &mut RawConfig) -> Result<Vec<EventScript
                  around '='"
             ));
         }
+        for filter in &handler.filters {
+            if let EventFilter::User(Some(name)) | EventFilter::Query(Some(name)) = filter
+                && name.as_bytes().contains(&b'*')
+            {
+                warnings.push(format!(
+                    "{source}: the handler runs only for the name '{name}', because '*' is no wildcard in a name; \
+                     list the names, or write only 'user' or 'query'"
+                ));
+            }
+        }
         if handler.script.as_bytes().trim_ascii().is_empty() {
             warnings.push(format!("{source}: a handler {EMPTY_SCRIPT_WARNING}"));
         }

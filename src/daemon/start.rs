@@ -10,7 +10,7 @@ use super::messages::ToMain;
 use super::notify::{self, Notifier};
 use super::services::Services;
 use super::signals::{EarlyReload, Signals};
-use super::tags::restore_tags;
+use super::tags::{check_tags_folder, restore_tags};
 use super::terminal::{print_banner, print_line};
 use super::withdrawal_limits::WithdrawalLimits;
 use crate::agent::{Hooks, KeyringStore, PreparedMember, Sockets, missing_address_error};
@@ -46,6 +46,9 @@ pub(super) fn start(
     let (mut tags, num_stored) = restore_tags(&config, log_warning)?;
     if let Some(path) = config.tags_file.as_ref().filter(|path| path.exists()) {
         log::info!(target: "agent", "Restored {num_stored} tag(s) from {}", path.display());
+    }
+    if let Err(why) = check_tags_folder(&config) {
+        log_warning(why.to_string());
     }
     tags.update_results(initial_tags(&config.leader));
     let notifier = Notifier::from_environment();

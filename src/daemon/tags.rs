@@ -27,6 +27,19 @@ pub(super) fn restore_tags(
     Ok((tags, num_stored))
 }
 
+/// Fails if the folder of the tags file does not exist. The agent starts nevertheless, but cannot store any tag.
+pub(super) fn check_tags_folder(config: &AgentConfig) -> Result<(), Problem> {
+    let folder = config.tags_file.as_deref().and_then(Path::parent).filter(|folder| *folder != Path::new(""));
+    match folder {
+        Some(folder) if matches!(folder.try_exists(), Ok(false)) => Err(problem!(
+            "The folder '{}' of 'tags_file' does not exist, so a restart would undo 'serf tags' and a maintenance; \
+             create it",
+            folder.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Reads the tags file. A missing file is treated as empty. Warnings about the content are passed to `warn`.
 fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::Result<BTreeMap<Text, Text>> {
     if fs::metadata(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound) {

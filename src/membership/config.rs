@@ -36,7 +36,7 @@ impl std::str::FromStr for Profile {
     fn from_str(s: &str) -> Result<Self, Problem> {
         [Profile::Lan, Profile::Wan, Profile::Local]
             .into_iter()
-            .find(|p| p.as_str() == s)
+            .find(|p| p.as_str().eq_ignore_ascii_case(s))
             .ok_or_else(|| problem!("Unknown profile: {s} (expected lan, wan or local)"))
     }
 }
@@ -342,7 +342,8 @@ mod tests {
         for p in [Profile::Lan, Profile::Wan, Profile::Local] {
             assert_eq!(p.as_str().parse(), Ok(p));
         }
-        assert!("LAN".parse::<Profile>().is_err());
+        assert_eq!("WAN".parse::<Profile>().ok(), Some(Profile::Wan));
+        assert!("fast".parse::<Profile>().is_err());
         assert_eq!(Config::for_profile(Profile::Wan).probe_interval, Duration::from_secs(5));
         assert_eq!(Config::for_profile(Profile::Local).indirect_checks, 1);
     }

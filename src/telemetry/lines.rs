@@ -205,14 +205,16 @@ pub(super) fn build_filter(level: LevelFilter, directives: Option<&str>) -> env_
     filter
 }
 
-/// Parses the name of a level in upper or lower case: `trace`, `debug`, `info`, `warn` or `err`.
+/// Parses the name of a level in any letter case: `trace`, `debug`, `info`, `warn` or `warning`, `err` or `error`.
 pub fn parse_level(text: &str) -> Option<LevelFilter> {
-    let level = Level::iter().find(|level| level_name(*level).eq_ignore_ascii_case(text))?;
+    let names = Level::iter().map(|level| (level_name(level), level));
+    let mut names = names.chain([("warning", Level::Warn), ("error", Level::Error)]);
+    let (_, level) = names.find(|(name, _)| name.eq_ignore_ascii_case(text))?;
     Some(level.to_level_filter())
 }
 
 /// Returns the name of the level, as shown in square brackets in log lines.
-pub(super) fn level_name(level: Level) -> &'static str {
+pub(crate) fn level_name(level: Level) -> &'static str {
     if level == Level::Error { "ERR" } else { level.as_str() }
 }
 
@@ -235,6 +237,6 @@ mod tests {
             assert_eq!(parse_level(level_name(level)), Some(level.to_level_filter()));
             assert_eq!(parse_level(&level_name(level).to_lowercase()), Some(level.to_level_filter()));
         }
-        assert_eq!(["loud", "error", ""].map(parse_level), [None; 3], "only ERR is a valid name for errors");
+        assert_eq!(["loud", "off", ""].map(parse_level), [None; 3]);
     }
 }

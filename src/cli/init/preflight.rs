@@ -28,7 +28,9 @@ pub(super) fn examine_plan(facts: &InitFacts, sources: &ConfigSources, plan: &Pl
         config.keys = KeySource::None;
     }
     if !facts.state_folder.exists() {
-        config.snapshot_path.take_if(|path| path.parent() == Some(facts.state_folder));
+        for file in [&mut config.snapshot_path, &mut config.tags_file] {
+            file.take_if(|path| path.parent() == Some(facts.state_folder));
+        }
     }
     let startup = facts.agent.as_ref().and_then(|agent| agent.info.startup());
     let ports = startup.map_or_else(Ports::default, |startup| Ports {

@@ -105,21 +105,43 @@ fn role_takes_precedence_over_the_tag_role() {
 }
 
 #[test]
+fn port_tags_and_handler_names_without_effect_cause_a_warning() {
+    for (flags, cause) in [
+        ("-tag=web_port=8080/tcp", Some("'web_port=8080/tcp' is no port number")),
+        ("-tag=port=80800", Some("'port=80800' is no port number")),
+        ("-tag=web_port=http -check=web=true", Some("'web_port=http' is no port number")),
+        ("-tag=web_port=8080 -check=web=true", None),
+        ("-tag=serial_port=/dev/ttyS0", None),
+        ("-tag=support=24x7", None),
+        ("-event-handler=user:deploy*=true", Some("only for the name 'deploy*'")),
+        ("-event-handler=query:*,member-join=true", Some("only for the name '*'")),
+        ("-event-handler=*=true", None),
+    ] {
+        let (_, mut warnings) = build(&flags.split(' ').collect::<Vec<_>>()).unwrap();
+        warnings.retain(|warning| !warning.contains("serf help security"));
+        assert_eq!(warnings.len(), usize::from(cause.is_some()), "{flags}: {warnings:?}");
+        assert!(cause.is_none_or(|cause| warnings[0].contains(cause)), "{flags}: {warnings:?}");
+    }
+}
+
+#[test]
 fn log_levels_profiles_and_protocols_are_validated() {
     for (text, level) in [
         ("trace", LevelFilter::Trace),
         ("DEBUG", LevelFilter::Debug),
         ("Info", LevelFilter::Info),
         ("warn", LevelFilter::Warn),
+        ("Warning", LevelFilter::Warn),
         ("ERR", LevelFilter::Error),
+        ("error", LevelFilter::Error),
     ] {
         assert_eq!(config(&["-log-level", text]).log_level, level);
     }
     assert_eq!(
-        load_error(&["-log-level=error"]),
-        "Invalid log level: error. Valid log levels are: [TRACE DEBUG INFO WARN ERR]"
+        load_error(&["-log-level=loud"]),
+        "Invalid log level: loud. Valid log levels are: [TRACE DEBUG INFO WARN ERR]"
     );
-    assert_eq!(config(&["-profile=wan"]).profile, Profile::Wan);
+    assert_eq!(["-profile=wan", "-profile=WAN"].map(|flag| config(&[flag]).profile), [Profile::Wan; 2]);
     assert_eq!(load_error(&["-profile=xx"]), "Unknown profile: xx (expected lan, wan or local)");
     for n in 2..=5 {
         assert_eq!(config(&[&format!("-protocol={n}")]).protocol, n);

@@ -4,7 +4,7 @@ use super::verdict::{Entrance, FindingKind, Findings};
 use crate::agent::{KeyringStore, Snapshot};
 use crate::config::text_file::is_stream;
 use crate::config::{AgentConfig, StoredFiles};
-use crate::daemon::tags::restore_tags;
+use crate::daemon::tags::{check_tags_folder, restore_tags};
 use crate::model::{Problem, problem};
 use crate::system::links;
 use rustix::fs::{Access, access};
@@ -22,6 +22,7 @@ pub(super) fn examine_files(config: &AgentConfig, findings: &mut Findings<'_>) {
     if tags.as_deref().is_none_or(may_read) {
         findings.add_error(FindingKind::Invalid, restore_tags(config, |text| remarks.push(text)));
     }
+    findings.add_error(FindingKind::Remark, check_tags_folder(config));
     if let Some(path) = keyring.filter(|path| may_read(path)) {
         findings
             .add_error(kind_of_failure(&path), KeyringStore::read(&config.keys, |text| remarks.push(text)));
