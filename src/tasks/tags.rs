@@ -2,7 +2,7 @@
 //!
 //! Run-time changes are kept separately from the configured tags, so that a reload does not revert them. The tags file
 //! stores only the tags that were set, not the deletions. A configured tag that was deleted therefore comes back at the
-//! next start.
+//! next start. A tag that is set to its configured value is no longer a change, and follows the configuration again.
 //!
 //! The results of health checks and the roles in elections are tags, too, but they are not written to the file. An
 //! operator can set such a tag to `maintenance`. Until the operator deletes it, this value hides the result of the
@@ -150,7 +150,11 @@ impl OwnTags {
         }
         for (key, value) in set {
             new.deleted.remove(&key);
-            new.set.insert(key, value);
+            if new.configured.value(&key) == Some(&value) {
+                new.set.remove(&key);
+            } else {
+                new.set.insert(key, value);
+            }
         }
         new.check_size()?;
         *self = new;
@@ -161,7 +165,8 @@ impl OwnTags {
     /// exceed the size limit.
     ///
     /// `names` lists all checks and elections. If the whole host is in maintenance, new ones start in maintenance.
-    /// `warn` is called if a tag that was set at run time has one of these names.
+    /// `warn` is called if a tag that was set at run time has one of these names, or hides a change of the
+    /// configuration.
     pub fn with_config<'a>(
         &self,
         configured: Tags,
@@ -189,7 +194,27 @@ impl OwnTags {
                 format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
             });
         }
+        let changed_at_run_time = new.set.keys().chain(&new.deleted);
+        changed_at_run_time
+            .filter_map(|name| new.describe_hidden_change(name, &self.configured))
+            .for_each(warn);
         Ok(new)
+    }
+
+    /// Returns a warning if the configuration of a tag differs from `previous`, but has no effect. `name` is a tag that
+    /// was set or deleted at run time.
+    fn describe_hidden_change(&self, name: &Text, previous: &Tags) -> Option<String> {
+        let configured = self.configured.value(name);
+        let shown = self.set.get(name);
+        if configured == previous.value(name) || configured == shown || self.results.contains_key(name) {
+            return None;
+        }
+        let state = shown.map_or("deleted".into(), |value| format!("'{value}'"));
+        let remedy = configured.map_or(format!("-delete {name}"), |value| format!("-set {name}={value}"));
+        Some(format!(
+            "The tag '{name}' stays {state}, because 'serf tags' overrides the configuration; 'serf tags {remedy}' \
+             applies the change"
+        ))
     }
 
     /// Returns the tags for the tags file.
@@ -225,6 +250,37 @@ mod tests {
         assert_eq!(reloaded.effective_tags(), tags(&["dc=b", "new=y", "role=db"]));
         let back = reloaded.with_config(Tags::default(), &[], drop).unwrap();
         assert_eq!(back.effective_tags(), tags(&["new=y", "role=db"]));
+    }
+
+    #[test]
+    fn reload_applies_a_changed_tag_or_names_the_command_that_does() {
+        // The host starts with `role=web`. Each step sets the tag to a value, or deletes it.
+        for (steps, reloaded, shown, remedy) in [
+            ("spare web", "role=db", "role=db", None),
+            ("delete web", "role=db", "role=db", None),
+            ("db", "role=db", "role=db", None),
+            ("spare", "role=web", "role=spare", None),
+            ("delete", "", "", None),
+            ("spare", "role=db", "role=spare", Some("'serf tags -set role=db'")),
+            ("delete", "role=db", "", Some("'serf tags -set role=db'")),
+            ("spare", "", "role=spare", Some("'serf tags -delete role'")),
+        ] {
+            let mut own = OwnTags::new(tags(&["role=web"]), Some(BTreeMap::new()));
+            for step in steps.split(' ') {
+                match step {
+                    "delete" => change(&mut own, &[], &["role"]).unwrap(),
+                    value => change(&mut own, &[&format!("role={value}")], &[]).unwrap(),
+                };
+            }
+            assert_ne!(own.tags_to_store(), tags(&["role=web"]), "{steps}");
+            let configured = Tags::from_pairs(reloaded.split_whitespace()).unwrap();
+            let mut warning = None;
+            let own = own.with_config(configured, &[], |text| warning = Some(text)).unwrap();
+            let case = format!("{steps}; {reloaded}: {warning:?}");
+            assert_eq!(own.effective_tags().to_string(), shown, "{case}");
+            assert_eq!(warning.is_some(), remedy.is_some(), "{case}");
+            assert!(warning.unwrap_or_default().contains(remedy.unwrap_or_default()), "{case}");
+        }
     }
 
     #[test]
