@@ -7,8 +7,8 @@ use crate::election::SharedElections;
 use crate::membership::{ChangeFlag, Changes, FirstJoin, Members};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    ClusterAttachment, EventProgress, JobId, JobUpdate, LamportTime, Member, MemberHistory, Moment, NodeName,
-    QueryKey, Tags, TagsError,
+    ClusterAttachment, EventProgress, JobId, JobUpdate, LamportTime, Member, MemberHistory, Meta, Moment,
+    NodeName, QueryKey,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
@@ -133,10 +133,8 @@ impl Handle {
 
 impl Handle {
     /// Replaces the tags of this member, and announces them to the cluster.
-    pub(crate) fn set_tags(&self, tags: Tags) -> Result<(), TagsError> {
-        let mut result = Ok(());
-        self.0.change_members(|members, now, effects| result = members.set_tags(tags, now, effects));
-        result
+    pub(crate) fn set_tags(&self, tags: Meta) {
+        self.0.change_members(|members, now, effects| members.set_meta(tags, now, effects));
     }
 
     pub(crate) fn force_leave(&self, name: &NodeName, prune: bool) {

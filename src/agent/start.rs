@@ -29,7 +29,7 @@ use crate::messaging::Gossip;
 use crate::messaging::events::event_rule::PastEvents;
 use crate::messaging::events::user_events::{UserEventSettings, UserEvents};
 use crate::messaging::queries::QueryLimits;
-use crate::model::{Ceilings, Moment, StoredEvents, Tags};
+use crate::model::{Ceilings, Meta, Moment, StoredEvents};
 use crate::node::choose_former_members;
 use crate::node::datagram_protocol::DatagramProtocol;
 use crate::node::event_protocol::EventSettings;
@@ -68,7 +68,7 @@ impl<'a> PreparedMember<'a> {
     /// the failed and left members of its snapshot.
     pub(crate) fn new(
         config: &'a AgentConfig,
-        tags: Tags,
+        tags: Meta,
         keys: Option<KeyringStore>,
         mut sockets: Sockets,
     ) -> io::Result<PreparedMember<'a>> {
@@ -80,7 +80,11 @@ impl<'a> PreparedMember<'a> {
         let open = |path| Snapshot::open(path, config.rejoin_after_leave, &config.node_name.to_lossy());
         let snapshot = config.snapshot_path.as_deref().map(open).transpose()?.flatten();
         let restored_clocks = snapshot.as_ref().map(|snapshot| snapshot.state.clocks()).unwrap_or_default();
-        let me = SelfDescription { name: config.node_name.clone(), addr: sockets.endpoints.advertise, tags };
+        let me = SelfDescription {
+            name: config.node_name.clone(),
+            addr: sockets.endpoints.advertise,
+            tags: tags.tags(),
+        };
 
         let rules = protocol_config(config, &envelope);
         let now = clock.now();
@@ -88,6 +92,7 @@ impl<'a> PreparedMember<'a> {
         let user_events =
             UserEvents::new(user_event_settings(config, &rules, &envelope, snapshot.as_ref()), now, &mut rng);
         let mut members = Members::new(rules.clone(), me, now, &mut effects).map_err(io::Error::other)?;
+        members.set_first_meta(tags);
         members.restore_lamport_clock(restored_clocks.member, now);
         let listed = snapshot.as_ref().map(Snapshot::previous_members).unwrap_or_default();
         members.restore(listed, user_events.cluster_attachment(), now, &mut effects);

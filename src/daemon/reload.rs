@@ -86,9 +86,7 @@ impl Daemon {
         } else {
             ReloadOutcome::Applied
         };
-        if tags.effective_tags() != self.tags.effective_tags() {
-            self.handle.set_tags(tags.effective_tags()).map_err(Problem::new)?;
-        }
+        self.handle.set_tags(tags.encode()?);
         let old_maintenance = self.tags.host_maintenance();
         self.tags = tags;
         self.store_changed_maintenance(&old_maintenance);

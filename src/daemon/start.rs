@@ -62,7 +62,8 @@ pub(super) fn start(
     let reload = early_reload.is_requested();
     let (mailbox, messages) = Mailbox::with_wake_fn(bounded(256), Signals::wake);
     limits::resource_limit_warnings().into_iter().for_each(log_warning);
-    let mut prepared = PreparedMember::new(&config, tags.effective_tags(), keys.clone(), sockets)?;
+    let first_tags = tags.encode().map_err(|why| io::Error::other(why.to_string()))?;
+    let mut prepared = PreparedMember::new(&config, first_tags, keys.clone(), sockets)?;
     prepared.let_scripts_record_events();
     let handle = prepared.handle().clone();
     let services = Services::start(&config, &flags, &prepared, &mailbox, logger)?;

@@ -12,7 +12,7 @@ use crate::channel::Receiver;
 use crate::config::KeySource;
 use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
-use crate::model::{Lock, NodeName, Status, Tags};
+use crate::model::{Lock, Meta, NodeName, Status, Tags};
 use crate::node::inputs::EventRequest;
 use crate::node::output::EventReply;
 use crate::node::stream_protocol::{JoinError, JoinOrigin};
@@ -72,8 +72,8 @@ impl Agent {
         }
         let warn = |warning| log::warn!(target: "agent", "{warning}");
         let keys = KeyringStore::load(&config.keys, warn).map_err(Error::Start)?;
-        let prepared =
-            PreparedMember::new(&config, config.tags.clone(), keys, sockets).map_err(Error::Start)?;
+        let tags = encode_tags(&config.tags)?;
+        let prepared = PreparedMember::new(&config, tags, keys, sockets).map_err(Error::Start)?;
         let handle = prepared.handle().clone();
         let subscriptions = Subscriptions::new(handle.clone());
         let subscription = subscribe(&subscriptions);
@@ -177,7 +177,8 @@ impl Agent {
     ) -> Result<(), Error> {
         self.check_is_running()?;
         let tags = tags.into_iter().map(|(key, value)| (key.into().into(), value.into().into()));
-        self.handle.set_tags(Tags(tags.collect())).map_err(Error::from_tags)
+        self.handle.set_tags(encode_tags(&Tags(tags.collect()))?);
+        Ok(())
     }
 
     /// Sends a user event to all members, without waiting until they have received it. The whole event can have up to
@@ -355,4 +356,9 @@ impl fmt::Debug for Agent {
             .field("stop_reason", &self.stop_reason())
             .finish_non_exhaustive()
     }
+}
+
+/// Encodes the tags of an embedded member, which has neither checks nor elections.
+fn encode_tags(tags: &Tags) -> Result<Meta, Error> {
+    Meta::declare(tags, |_| false).map_err(Error::from_tags)
 }

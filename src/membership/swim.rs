@@ -7,7 +7,7 @@ use super::row::{AliveCause, ProbeRecord, Row, State};
 use super::suspicion::Suspicion;
 use super::table::{LocalStatus, Members};
 use crate::model::{
-    Incarnation, MAX_META_LEN, MemberEvent, MemberEventKind, Moment, NodeName, Tags, TagsError, Versions,
+    Incarnation, MAX_META_LEN, MemberEvent, MemberEventKind, Meta, Moment, NodeName, Tags, Versions,
     canonical_addr, is_unicast,
 };
 use crate::telemetry::counters;
@@ -565,19 +565,34 @@ impl Members {
         }
     }
 
+    /// Like [`Members::set_meta`], for tags without a declaration.
+    #[cfg(any(test, feature = "internals"))]
+    pub fn set_tags(
+        &mut self,
+        tags: Tags,
+        now: Moment,
+        effects: &mut Effects,
+    ) -> Result<(), crate::model::TagsError> {
+        self.set_meta(tags.encode()?.into(), now, effects);
+        Ok(())
+    }
+
+    /// Replaces this agent's encoded tags without an event or a broadcast. Call this only before any message is sent.
+    pub(crate) fn set_first_meta(&mut self, meta: Meta) {
+        self.change_local_row(|row| row.meta = meta);
+    }
+
     /// Changes this agent's tags and broadcasts them. After a leave, the tags are only stored until the agent joins
     /// again: an alive message with a new incarnation would make other members consider the agent active.
-    pub fn set_tags(&mut self, tags: Tags, now: Moment, effects: &mut Effects) -> Result<(), TagsError> {
-        let meta = tags.encode()?;
-        let has_changed = self.local_row().meta.as_bytes() != meta;
-        self.change_local_row(|row| row.meta = meta.into());
+    pub fn set_meta(&mut self, meta: Meta, now: Moment, effects: &mut Effects) {
+        let has_changed = self.local_row().meta != meta;
+        self.change_local_row(|row| row.meta = meta);
         if has_changed && self.local_status != LocalStatus::Left {
             self.change_local_row(|row| row.alive_cause = AliveCause::Change);
             self.raise_incarnation(Incarnation::default(), now, effects);
             let member = self.local_row().to_member();
             self.emit_event(MemberEvent::new(MemberEventKind::Update, member), effects);
         }
-        Ok(())
     }
 
     /// Joins the cluster again after a leave. This is the only way back to [`LocalStatus::Alive`].

@@ -1,8 +1,8 @@
 //! Values of the tags that health checks and elections publish.
 //!
-//! These are ordinary tags, which HashiCorp agents also propagate. They carry no special marker. A member on which a
-//! check or an election is not configured therefore has to recognise its tag by the values that the tag has across the
-//! cluster.
+//! These are ordinary tags, which HashiCorp agents also propagate. A member on which a check or an election is not
+//! configured recognises its tag by the values that the tag has across the cluster. Status reports prefer the kind that
+//! a member declares for its own tag (`wire/tags.rs`).
 
 use super::role::Role;
 use super::text::Text;
@@ -115,7 +115,7 @@ impl From<Role> for ResultTag {
     }
 }
 
-/// Source of a tag, as inferred from its values in the cluster.
+/// Source of a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TagKind {
     Check,
@@ -125,6 +125,31 @@ pub enum TagKind {
 }
 
 impl TagKind {
+    /// All kinds. If members declare different kinds for one tag, the earliest in this list counts.
+    pub const ALL: [TagKind; 3] = [TagKind::Election, TagKind::Check, TagKind::Plain];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            TagKind::Check => "check",
+            TagKind::Election => "election",
+            TagKind::Plain => "plain",
+        }
+    }
+
+    /// Returns the kind that a member declares for one of its tags, or `None` if it leaves the tag to the guess of
+    /// others. `is_result` is true if a check or an election of the member publishes the tag.
+    ///
+    /// `maintenance` fits both checks and elections. And a user's tag with the value of a check stays undeclared,
+    /// because other programs may report the health of a service that way.
+    pub fn for_declaration(value: &Text, is_result: bool) -> Option<TagKind> {
+        match ResultTag::parse(value)? {
+            ResultTag::Role(_) if is_result => Some(TagKind::Election),
+            ResultTag::Role(_) => Some(TagKind::Plain),
+            ResultTag::Check(_) | ResultTag::Drained => is_result.then_some(TagKind::Check),
+            ResultTag::Maintenance => None,
+        }
+    }
+
     /// Guesses whether a tag is set by a health check, an election or a user, from its values on all members that have
     /// not left.
     ///
@@ -142,6 +167,7 @@ impl TagKind {
 pub struct TagTally {
     total: usize,
     passing: usize,
+    critical: usize,
     /// Number of members whose tag has a value that a health check can publish.
     of_checks: usize,
     /// Number of members whose tag has a value that an election can publish.
@@ -162,6 +188,10 @@ impl TagTally {
             Some(ResultTag::PASSING) => {
                 self.of_checks += 1;
                 self.passing += 1;
+            }
+            Some(ResultTag::Check(CheckState::Critical)) => {
+                self.of_checks += 1;
+                self.critical += 1;
             }
             Some(ResultTag::Check(_) | ResultTag::Drained) => self.of_checks += 1,
             Some(ResultTag::Maintenance) => {
@@ -195,6 +225,18 @@ impl TagTally {
     /// because a false alarm does less harm than a hidden outage.
     pub fn kind_for_report(&self) -> TagKind {
         if self.total == 1 && self.stuck_voters == 1 { TagKind::Election } else { self.kind() }
+    }
+
+    /// Returns the kind for `serf status`. `declared` is the kind that members declare for the tag, if any does. The
+    /// value `critical` counts as a check whatever values other members have.
+    pub fn kind_for_status(&self, declared: Option<TagKind>) -> TagKind {
+        let guess = self.kind_for_report();
+        match declared {
+            Some(kind @ (TagKind::Check | TagKind::Election)) => kind,
+            _ if self.critical > 0 || guess == TagKind::Check => TagKind::Check,
+            Some(TagKind::Plain) => TagKind::Plain,
+            None => guess,
+        }
     }
 }
 

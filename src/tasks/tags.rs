@@ -10,7 +10,7 @@
 //! them.
 
 use crate::model::compact::CollectMap;
-use crate::model::{Problem, ResultTag, Tags, Text, problem};
+use crate::model::{Meta, Problem, ResultTag, Tags, Text, problem};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The current tags and their sources.
@@ -58,6 +58,12 @@ impl OwnTags {
         let ending = self.ending.iter().map(|(name, role)| (name.clone(), role.as_str().into()));
         let all = Tags(tags.0.clone().into_iter().chain(ending).collect_map());
         if all.encode().is_ok() { all } else { tags }
+    }
+
+    /// Encodes the effective tags, and declares which of them belong to checks and elections.
+    pub fn encode(&self) -> Result<Meta, Problem> {
+        let is_result = |name: &Text| self.results.contains_key(name) || self.ending.contains_key(name);
+        Meta::declare(&self.effective_tags(), is_result).map_err(Problem::new)
     }
 
     /// Returns what the tag of a health check or an election shows, or `None` if the tag is omitted.

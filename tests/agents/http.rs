@@ -341,7 +341,10 @@ fn data_of_the_status_page_names_failing_checks_and_leaders() {
     let net = Network::claim();
     let (n1, addr) = start_with_http(&net, "n1", 1);
     n1.ctl(&["tags", "-set=web=critical", "-set=primary=active"]).expect_success();
-    net.agent("n2", 2).tag("web", "passing").tag("primary", "standby").join(net.gossip(1)).start().kill();
+    // This voter declares the tag `primary` as an election.
+    let scratch = Scratch::new("page-data");
+    let n2 = net.agent("n2", 2).settings(&scratch, r#"{"leader": {"primary": {"voters": 3}}}"#);
+    n2.tag("web", "passing").join(net.gossip(1)).start().kill();
     wait_until(within(60), "n2 has failed", || {
         let data = json(addr, "/status");
         if data["members"][1]["status"] == "failed" { Ok(()) } else { Err(data.to_string()) }

@@ -44,6 +44,25 @@ fn status_follows_a_failure_until_its_advice_has_been_followed() {
 }
 
 #[test]
+fn tag_is_an_election_only_if_its_member_declares_that() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-declared");
+    let viewer = net.agent("n1", 1).tag("job", "client").start();
+    let plain = net.agent("n2", 2).tag("role", "standby").tag("disk", "failed").join(net.gossip(1)).start();
+    let voter = net.agent("n3", 3).settings(&scratch, r#"{"leader": {"job": {"voters": 1}}}"#);
+    let voter = voter.join(net.gossip(1)).start();
+    voter.ctl(&["tags", "-set=role=standby"]).expect_success();
+    wait_until(soon(), "both tags have arrived", || {
+        let members = viewer.ctl(&["members", "-tag=role=standby"]).stdout;
+        if members.lines().count() == 2 { Ok(()) } else { Err(members) }
+    });
+    wait_for_status(&viewer, &format!("encrypted.\nElections: job is led by n3\n{ALL_CLEAR}"));
+
+    plain.ctl(&["tags", "-set=job=critical"]).expect_success();
+    wait_for_status(&viewer, "job is critical on n2");
+}
+
+#[test]
 fn status_names_a_missing_cluster_and_events_that_a_handler_has_missed() {
     let net = Network::claim();
     let lone = net.agent("lone", 1).flag(format!("-retry-join={}", net.gossip(9)));

@@ -142,7 +142,10 @@ fn page_answers_the_questions_in_order_and_its_rows_filter_the_members() {
     n1.wait_logged(1, "Received event: member-update");
     let n2 = net.agent("n2", 2).flag("-check=web=exit 2").tag("job", "standby").tag("state", "active");
     let _n2 = n2.join(net.gossip(1)).start();
-    net.agent("n3", 3).tag("web", "passing").tag("tier", "critical").join(net.gossip(1)).start().kill();
+    // This voter declares the tag `job` as an election.
+    let scratch = Scratch::new("page-order");
+    let n3 = net.agent("n3", 3).settings(&scratch, r#"{"leader": {"job": {"voters": 3}}}"#);
+    n3.tag("web", "passing").tag("tier", "critical").join(net.gossip(1)).start().kill();
     // A member whose tags are nearly full publishes its maintenance in this form.
     let _n4 = net.agent("n4", 4).tag("job", "excluded").join(net.gossip(1)).start();
     wait_for_data(addr, &["n3 failed", "web is critical", "n4 is in maintenance"]);
@@ -173,7 +176,7 @@ fn page_answers_the_questions_in_order_and_its_rows_filter_the_members() {
             seen.push(names())
         }
         find('#byline').textContent = seen.join(' | ')";
-    browser.expect(current, clicks, &[("byline", "n3 | n2 | n3,n2,n1 | n2,n1,n4 | n3,n2,n1,n4")]);
+    browser.expect(current, clicks, &[("byline", "n3 | n2 | n3,n2,n1 | n3,n2,n1,n4 | n3,n2,n1,n4")]);
 }
 
 #[test]
@@ -207,7 +210,8 @@ fn hostile_names_and_tags_stay_text_also_on_a_narrow_screen() {
     let net = Network::claim();
     let (n1, addr) = start_with_http(&net, IMAGE, 1);
     let Some(mut browser) = Browser::new(fetch(addr, "/")) else { return };
-    let long = format!("-set={}=passing", "w".repeat(150));
+    // This name leaves no room to declare the kinds of the tags, so `<i>job` is taken for an election.
+    let long = format!("-set={}=passing", "w".repeat(434));
     n1.ctl(&[
         "tags",
         "-set=<i>web=critical",

@@ -1,8 +1,8 @@
 //! Determines which member tags represent checks and elections.
 //!
 //! Members publish check results and election roles as ordinary tags, such as `web=critical` and `primary=active`. The
-//! agent reports the names of its own checks and elections. Any other tag is classified by looking at its values across
-//! the cluster.
+//! agent reports the names of its own checks and elections, and the kinds that other members declare. Any other tag is
+//! classified by looking at its values across the cluster.
 
 use super::member_source::MemberSource;
 use crate::model::compact::CollectMap;
@@ -48,7 +48,8 @@ impl ClassifiedTags {
             tallies.get_mut(name).into_iter().for_each(|tally| tally.add(value));
         });
         let classify = |(name, tally): (Text, TagTally)| {
-            let kind = agent.kind_of_own_tag(&name).unwrap_or(tally.kind_for_report());
+            let kind =
+                agent.kind_of_own_tag(&name).unwrap_or(tally.kind_for_status(agent.declared_kind(&name)));
             (name, kind)
         };
         ClassifiedTags(tallies.into_iter().map(classify).collect())
@@ -115,8 +116,9 @@ mod tests {
         // Each word is the value of the tag `x` on one member, which is alive unless a status follows.
         for (values, expected, num_elections) in [
             ("passing critical warning:leaving", "- Critical Warning", 0),
-            ("low critical", "- -", 0),
-            ("low:left critical", "- Critical", 0),
+            ("low critical", "- Critical", 0),
+            ("low warning", "- -", 0),
+            ("low:left warning", "- Warning", 0),
             ("passing:failed passing:left critical:failed", "outdated outdated -", 0),
             ("excluded active", "- Leader", 1),
             ("active:failed standby", "outdated -", 1),

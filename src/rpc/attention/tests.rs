@@ -38,7 +38,8 @@ fn checks_and_elections_are_judged_by_the_tags_of_all_members() {
         ("passing maintenance critical:failed critical:left", "m2 has failed, m1 is in maintenance"),
         ("a:failed a:failed a:failed a:failed", "4 members have failed: m0, m1, m2, and 1 more"),
         ("warning warning warning warning warning", "x has a warning on m0, m1, m2, and 2 more"),
-        ("info warning critical", ""),
+        ("info warning", ""),
+        ("client critical", "x is critical on m1"),
         ("standby active witness", ""),
         ("active maintenance failed", "x cannot be led on m2, m1 is in maintenance"),
         ("active:failed standby isolated", "x has no leader, m0 has failed, x reaches no majority on m2"),
@@ -169,12 +170,30 @@ fn host_that_is_wholly_in_maintenance_has_one_concern() {
 
 #[test]
 fn ordinary_tag_of_another_member_hides_no_check_or_election_of_the_agent() {
-    assert_eq!(messages("critical client", ""), "");
-    assert_eq!(messages("critical client", "checks.x=critical"), "x is critical on m0");
+    assert_eq!(messages("warning client", ""), "");
+    assert_eq!(messages("warning client", "checks.x=warning"), "x has a warning on m0");
     assert_eq!(
         messages("active failed client", "leader.x=active leader_names.x=m0"),
         "x cannot be led on m1"
     );
+}
+
+#[test]
+fn declared_kind_of_a_tag_replaces_the_guess() {
+    for (values, declared, expected) in [
+        ("standby standby", "plain=other", "x has no leader"),
+        ("standby standby", "plain=other~x", ""),
+        ("failed", "plain=x", ""),
+        ("standby critical", "plain=x", "x is critical on m1"),
+        ("standby client", "election=x", "x has no leader"),
+        ("standby standby", "election=x plain=x", "x has no leader"),
+        ("active active", "election=x", "x has 2 leaders"),
+        ("active critical", "election=x check=x", "x is critical on m1"),
+        ("warning client", "check=x", "x has a warning on m0"),
+    ] {
+        let entries: String = declared.split(' ').map(|entry| format!("declared_tags.{entry} ")).collect();
+        assert_eq!(messages(values, &entries), expected, "{values}; {declared}");
+    }
 }
 
 #[test]
