@@ -121,6 +121,7 @@ const HOST_COMMANDS: &[CliCommand] = &[
 fn run_assistant(arguments: &[OsString]) -> Option<ExitCode> {
     match arguments {
         [flag, rest @ ..] if flag == CHECK_FLAG => Some(service_check::run(rest)),
+        [flag] if flag == service_check::SKIPPED_FLAG => Some(service_check::report_skipped_restart()),
         _ => crate::daemon::run_assistant(arguments),
     }
 }

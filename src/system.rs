@@ -15,6 +15,8 @@ pub(crate) mod connections;
 pub(crate) mod getent;
 pub(crate) mod links;
 pub(crate) mod netlink;
+#[cfg(feature = "programs")]
+pub(crate) mod outdated_agent;
 pub(crate) mod privileges;
 pub(crate) mod process;
 pub(crate) mod process_groups;

@@ -7,6 +7,7 @@ use crate::config::options::{DefaultValue, Flag, SettingKind, option};
 use crate::model::{Text, lookalike_hint};
 use crate::rpc::record::MemberInfo;
 use crate::rpc::{Client, ClientConfig, ClientError, Record};
+use crate::system::sockets::is_local_address;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStringExt;
 use std::time::{Duration, Instant};
@@ -121,6 +122,15 @@ fn names_host(word: &str, member: &MemberInfo) -> bool {
 /// Returns the RPC address and the auth key of the agent that the flags or environment variables select.
 pub(super) fn client_config(flags: &Flags) -> ClientConfig {
     client_config_with_env(flags, env_variable)
+}
+
+/// Returns whether the address of an agent belongs to this host. Names other than `localhost` are not resolved.
+pub(super) fn is_on_this_host(ClientConfig { addr, .. }: &ClientConfig) -> bool {
+    let without_port = addr.parse().map(|ip| SocketAddr::new(ip, 0));
+    match addr.parse().or(without_port) {
+        Ok(addr) => is_local_address(addr),
+        Err(_) => matches!(addr.split(':').next(), Some("unix" | "localhost")),
+    }
 }
 
 /// Connects to an agent. The error message explains how to correct the address or the auth key.

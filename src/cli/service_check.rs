@@ -13,6 +13,8 @@
 //!
 //! If the agent would not start, the exit status is [`REFUSAL_STATUS`], and the last line of standard error gives the
 //! cause. Callers proceed on any other status, so that a broken check never blocks the service.
+//!
+//! An installer that leaves the old agent running after a refusal then calls `serf --report-skipped-restart`.
 
 use super::console::Console;
 use crate::agent::find_snapshot_holder;
@@ -22,6 +24,7 @@ use crate::daemon::copy_to_syslog;
 use crate::daemon::findings::{Entrance, FindingKind, Findings, Ports, examine};
 use crate::model::{Context, Problem, problem};
 use crate::system::accounts::Accounts;
+use crate::system::outdated_agent;
 use crate::system::privileges::{
     Capability, ProcessRights, become_user, has_file_capabilities, lowest_own_port,
 };
@@ -29,9 +32,14 @@ use crate::system::process::Process;
 use crate::system::restart_check::REFUSAL_STATUS;
 use crate::system::service;
 use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;
+
+pub(super) const SKIPPED_FLAG: &str = "--report-skipped-restart";
+/// File in which the init script stores the process ID of the agent.
+const PID_FILE: &str = "/run/serf.pid";
 
 /// Conditions under which the agent would be started, as input for the check.
 struct PlannedStart {
@@ -62,6 +70,18 @@ pub(super) fn run(arguments: &[OsString]) -> ExitCode {
         }
     }
     ExitCode::SUCCESS
+}
+
+/// Makes it a concern that an upgrade has left the agent of the service running.
+///
+/// The note reaches only commands on this host. So the agent also gets a reload, after which it shows the mistake in
+/// its metrics and on its status page. That alone would not do, because the old version may accept the files.
+pub(super) fn report_skipped_restart() -> ExitCode {
+    let Some((agent, _)) = find_agent() else { return ExitCode::FAILURE };
+    let noted = outdated_agent::write_note(agent);
+    let id = agent.0.try_into().ok().and_then(Pid::from_raw);
+    let is_reloading = id.is_some_and(|id| kill_process(id, Signal::HUP).is_ok());
+    if noted.is_ok() && is_reloading { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn check(start: PlannedStart, console: &mut Console<'_>) -> Result<(), CheckError> {
@@ -193,7 +213,8 @@ fn is_read_only(entry: &str) -> bool {
 fn find_agent() -> Option<(Process, Vec<OsString>)> {
     let main_process = service::read_property("MainPID").and_then(|id| id.trim().parse().ok());
     let snapshot_holder = find_snapshot_holder(&service::state_folder().join("snapshot"));
-    main_process.into_iter().chain(snapshot_holder).map(Process).find_map(|process| {
+    let in_pid_file = std::fs::read_to_string(PID_FILE).ok().and_then(|id| id.trim().parse().ok());
+    main_process.into_iter().chain(snapshot_holder).chain(in_pid_file).map(Process).find_map(|process| {
         let arguments = process.arguments()?;
         let (command, flags) = arguments.split_first()?;
         (command == AGENT.name).then(|| (process, flags.to_vec()))

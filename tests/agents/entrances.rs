@@ -85,6 +85,28 @@ fn restart_follows_the_table() {
 }
 
 #[test]
+fn upgrade_that_leaves_the_old_agent_running_is_a_concern_until_a_restart() {
+    let Some((_hosts, machine)) = install_service() else { return };
+    machine.write("etc/installations", include_str!("../../scripts/packaging/installations"));
+    let wait_for_status = |text: &str| {
+        wait_until(soon(), text, || machine.try_run(&format!("serf status | grep '{text}'")));
+    };
+    machine.run("/etc/init.d/serf start");
+    for (mistake, own_concern) in [
+        (r#"{"tag": {"role": "web"}}"#, "last reload of this agent has failed"),
+        (r#"{"dns_addr": "192.0.2.7"}"#, "would not start again with the files"),
+    ] {
+        wait_for_status("Nothing needs attention");
+        machine.write("etc/serf/web.json", mistake);
+        machine.run("chmod 644 /etc/serf/web.json; . /etc/installations; ! may_restart /usr/local/bin/serf");
+        wait_for_status(own_concern);
+        machine.run("rm /etc/serf/web.json; serf reload; serf status | grep 'left the old agent running'");
+        machine.run("/etc/init.d/serf restart");
+    }
+    wait_for_status("Nothing needs attention");
+}
+
+#[test]
 fn text_that_was_ignored_at_the_start_is_a_concern_but_prevents_no_reload() {
     let Some((_hosts, machine)) = install_service() else { return };
     machine.write("etc/serf/web.json", r#"{"checks": {"web": {"script": "true"}}}, "leader": {}}"#);

@@ -1,5 +1,6 @@
 //! The report of `serf status`, as text and as JSON.
 
+use crate::cli::connection::is_on_this_host;
 use crate::cli::console::{Console, Failure};
 use crate::cli::date::Date;
 use crate::cli::format::OutputReader;
@@ -7,7 +8,8 @@ use crate::model::compact::{self, CollectMap};
 use crate::model::{ResultTag, Status, TagKind, Text, shorten_list};
 use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, Expectation, find_concerns, shorten};
 use crate::rpc::record::{AgentInfo, ElectionEvent, MemberInfo};
-use crate::rpc::{Client, ClientError};
+use crate::rpc::{Client, ClientConfig, ClientError};
+use crate::system::outdated_agent;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -104,9 +106,10 @@ struct CheckCount {
 }
 
 impl Report {
-    /// Requests the report from the agent.
+    /// Requests the report from the agent, to which `client` is connected with the settings `config`.
     pub(super) fn fetch(
         client: &mut Client,
+        config: &ClientConfig,
         expectation: &Expectation,
         purpose: Purpose,
     ) -> Result<Report, ClientError> {
@@ -115,7 +118,15 @@ impl Report {
         if purpose == Purpose::Alert {
             agent.hide_script_output();
         }
-        Ok(Report::new(&members, &agent, expectation))
+        let mut report = Report::new(&members, &agent, expectation);
+        if outdated_agent::is_running() && is_on_this_host(config) {
+            report.attention.push(Concern::new(
+                ConcernKind::SkippedUpgrade,
+                "An upgrade has left the old agent running, because the new one would not have started",
+                "Correct the error that 'sudo serf agent -check-config' prints, and then restart the service",
+            ));
+        }
+        Ok(report)
     }
 
     fn new(members: &[MemberInfo], agent: &AgentInfo, expectation: &Expectation) -> Report {

@@ -108,7 +108,7 @@ struct ReportSource {
 impl ReportSource {
     fn fetch(&mut self) -> Result<Report, ClientError> {
         let mut client = self.client.take().map_or_else(|| Client::connect(&self.config), Ok)?;
-        let report = Report::fetch(&mut client, &self.expectation, Purpose::Alert)?;
+        let report = Report::fetch(&mut client, &self.config, &self.expectation, Purpose::Alert)?;
         self.client = Some(client);
         self.name.clone_from(&report.name);
         Ok(report)
