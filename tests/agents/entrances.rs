@@ -17,12 +17,16 @@ const SETUP: &str = r#"
 fn install_service() -> Option<(Hosts, Machine)> {
     let hosts = tool("start-stop-daemon").and_then(|_| Hosts::claim(1))?;
     let machine = Machine::boot(&hosts, 1);
+    install_service_on(&machine);
+    Some((hosts, machine))
+}
+
+fn install_service_on(machine: &Machine) {
     let script = include_str!("../../scripts/packaging/serf.init").replace("@BIN@", "/usr/local/bin");
     machine.run("mkdir -p /etc/init.d");
     machine.write("etc/init.d/serf", &script);
     machine.write("etc/serf/agent.json", include_str!("../../scripts/packaging/agent.json"));
     machine.run(SETUP);
-    Some((hosts, machine))
 }
 
 fn check_entrances(entrances: &[&str]) {
@@ -104,6 +108,21 @@ fn upgrade_that_leaves_the_old_agent_running_is_a_concern_until_a_restart() {
         machine.run("/etc/init.d/serf restart");
     }
     wait_for_status("Nothing needs attention");
+}
+
+#[test]
+fn restart_with_the_settings_of_the_package_keeps_the_cluster_and_a_maintenance() {
+    let Some(hosts) = tool("start-stop-daemon").and_then(|_| Hosts::claim(2)) else { return };
+    let [other, machine] = boot(&hosts);
+    let _other = other.agent(&hosts, 1, &[]);
+    install_service_on(&machine);
+    machine.write("etc/serf/own.json", r#"{"bind": "10.99.0.2", "checks": {"web": {"script": "true"}}}"#);
+    machine.run(
+        "chmod 644 /etc/serf/own.json; /etc/init.d/serf start; serf ready -wait=1m; serf join 10.99.0.1",
+    );
+    machine.run("serf tags -set web=maintenance; /etc/init.d/serf restart");
+    wait_until(soon(), "the cluster", || machine.try_run("serf members -status=alive | grep 10.99.0.1"));
+    machine.run("serf members -status=alive | grep web=maintenance");
 }
 
 #[test]

@@ -65,6 +65,8 @@ fn three_commands_make_a_cluster_that_survives_restarts_and_its_first_host() {
     first.run("rm /etc/serf/users.json; /etc/init.d/serf restart");
     wait_until(soon(), "rpc_users", || first.try_run("serf info | grep 'has_rpc_users = true'"));
     let token = first.run("serf init -token");
+    // The packages of 1.10.0 and earlier set no tags file.
+    second.run("sed -i /tags_file/d /etc/serf/agent.json; /etc/init.d/serf restart; serf ready -wait=1m");
     second.run("serf tags -set web=maintenance -set rack=7");
     assert!(join(second, &token).unwrap_err().contains("would end the maintenance of 'web'"));
     let output = second.run(&format!("serf tags -delete web; echo {} | serf init -join 2>&1", token.trim()));
