@@ -94,7 +94,7 @@ fn check_is_unused(config: &AddressConfig, entrance: Entrance<'_>) -> Result<(),
 ///
 /// Newly skipped text is an error in two cases. In the first, the reload would remove an election, a check or a
 /// floating address. In the second, the text comes after the end of the JSON object and contains a setting. That
-/// setting could be `rpc_auth`, and losing it would leave RPC open.
+/// setting could be `rpc_users`, and losing it could leave RPC open.
 fn check_nothing_is_dropped(
     config: &AgentConfig,
     sources: &ConfigSources,

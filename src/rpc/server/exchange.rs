@@ -28,8 +28,8 @@ pub enum AgentRequest {
     /// List the members that match the filter.
     Members(MemberFilter),
     Stats {
-        /// Whether the client has full rather than read-only access. `None` if users are not checked.
-        may_command: Option<bool>,
+        /// Whether the client has full rather than read-only access.
+        may_command: bool,
     },
     /// Return whether the agent is ready.
     Ready,
