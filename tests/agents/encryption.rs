@@ -138,7 +138,7 @@ fn script_gets_no_key_and_cannot_start_an_unencrypted_agent_by_mistake() {
     let net = Network::claim();
     let script = format!(
         "true\necho \"[${{SERF_ENCRYPT_KEY-unset}}]\"; grep -c hunter2 /proc/$$/cmdline\n\
-         {} agent -check-config -config-file=/dev/null 2>&1; true",
+         {} agent -check-config -node=other 2>&1; true",
         serf().display()
     );
     let spec = net.agent("n1", 1).flag(format!("-event-handler=query:show={script}"));

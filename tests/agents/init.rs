@@ -119,7 +119,9 @@ fn host_that_has_missed_a_key_change_gives_no_token() {
     first.run("serf init");
     join(second, &first.run("serf init -token")).unwrap();
     second.run("/etc/init.d/serf stop");
-    first.run("serf keygen > /etc/new; serf keys -install=- < /etc/new; serf keys -use=- < /etc/new");
+    first.run(
+        "serf keygen > /etc/new; serf keys -install=- < /etc/new; serf keys -expect=1 -use=- < /etc/new",
+    );
     assert!(first.try_run("echo | serf keys -remove=-").unwrap_err().contains("contains no key"));
     second.run("/etc/init.d/serf start");
     wait_for_members(second, "", "n2");

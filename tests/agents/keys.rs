@@ -412,12 +412,14 @@ fn rotation_names_a_reaped_host_until_it_is_pruned() {
     let net = Network::claim();
     let scratch = Scratch::new("reaped");
     let settings = scratch.file("settings.json", r#"{"tombstone_timeout": "1s"}"#);
-    let [n1, _n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], |spec| {
+    let [n1, n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], |spec| {
         let name = spec.gossip().ip();
         let ring = scratch.file(&format!("ring-{name}"), &format!("[\"{OLD}\"]"));
         let snapshot = format!("-snapshot={}/{name}", scratch.path().display());
         spec.flag(format!("-keyring-file={ring}")).flag(snapshot).flag(format!("-config-file={settings}"))
     });
+    let all_alive = ["n1", "n2", "n3"].map(|name| (name, "alive"));
+    wait_until(soon(), "all agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
     n3.stop(Signal::Interrupt);
     wait_until(soon(), "n3 is reaped", || check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "alive")]));
     let refusal = n1.ctl(&["keys", "-rotate"]).expect_failure();

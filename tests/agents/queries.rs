@@ -259,6 +259,8 @@ fn large_responses_of_local_handlers_arrive_even_if_they_end_together() {
 fn query_fails_only_if_it_reaches_none_of_the_named_members() {
     let net = Network::claim();
     let [n1, _n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], |spec| spec.flag("-detection-time=30s"));
+    let all_alive = ["n1", "n2", "n3"].map(|name| (name, "alive"));
+    wait_until(soon(), "n1 lists all agents", || check_exact_members(&[&n1], &all_alive));
     n3.signal(Signal::Stop);
     for (flags, expected) in [
         ("-node=n22", "no live member matches -node"),

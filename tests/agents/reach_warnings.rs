@@ -38,7 +38,7 @@ fn commands_agree_on_a_missing_join_and_on_empty_values() {
     }
     let only_before_the_join = [Warns, Silent, Silent, Silent];
     for (line, expected) in [
-        ("event hello", [Warns, Warns, Warns, Silent]),
+        ("event hello", [Refuses, Warns, Warns, Silent]),
         ("run hello", [Refuses, Silent, Silent, Silent]),
         ("run -format=json hello", [Refuses, Silent, Silent, Silent]),
         ("query hello", only_before_the_join),

@@ -181,7 +181,7 @@ fn our_event_and_query_commands_print_the_same_as_hashicorps() {
         &["query", "-timeout=1s", "-no-ack", "-node=h1", "load"],
         &["query", "-timeout=1s", "-format=json", "load"],
         &["query", "-timeout=1s", "-format=json", "-node=h2", "raw"],
-        &["query", "-timeout=1s", "-format=json", "-node=nobody", "load"],
+        &["query", "-timeout=1s", "-format=json", "-tag", "role=nobody", "load"],
         &["reachability"],
     ] {
         // The responses of two members can arrive in any order.

@@ -29,6 +29,7 @@ const IGNORED: &str = "names the ignored arguments";
 const VARIABLE: &str = "names the environment variable that contains the wrong value";
 const LATE: &str = "rejects flags after the first argument instead of treating them as arguments";
 const UNKNOWN: &str = "warns that the member is unknown";
+const UNREACHED: &str = "fails if the query reaches none of the named members";
 const SEVERAL: &str = "accepts several names";
 const ALONE: &str = "warns that the agent is still alone";
 const EMPTY_TAG: &str = "warns that an empty expression matches every member";
@@ -222,8 +223,8 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, r"serf event b $'\x01\xff'"),
     same(Agent, r"serf event $'b\xfe' $'\xff'"),
     same(Agent, r"serf query -timeout=1s $'q\xff' $'\xfe'"),
-    same(Agent, r"serf query -timeout=1s -node $'n\xff' q"),
-    same(Agent, "serf query -timeout=1s -node= q"),
+    otherwise(Agent, r"serf query -timeout=1s -node $'n\xff' q", UNREACHED),
+    otherwise(Agent, "serf query -timeout=1s -node= q", UNREACHED),
     same(Agent, "serf query -timeout=1s -node=n1 -node=$(xs 600) q"),
     same(Agent, r"serf query -timeout=1s -tag $'r\xff=\xff' q"),
     same(Agent, r"serf members -tag $'r\xff=.*'"),
@@ -241,7 +242,7 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, "serf query -timeout=1s -no-ack foo"),
     same(Agent, "serf query -timeout=1s -format=json foo"),
     same(Agent, "serf query -timeout=1s -node=n1 foo"),
-    same(Agent, "serf query -timeout=1s -node=nobody foo"),
+    otherwise(Agent, "serf query -timeout=1s -node=nobody foo", UNREACHED),
     same(Agent, "serf query -timeout=1s -tag role=web foo"),
     same(Agent, "serf query -timeout=1s -tag role=db foo"),
     otherwise(Agent, "serf query -timeout=1s -tag role='(' foo", QUERY_FILTERS),
@@ -353,9 +354,9 @@ pub(super) const ROWS: &[Row] = &[
     same(Agent, "serf query -timeout=1s -tag role=w.* foo"),
     same(Agent, "serf query -timeout=1s -tag nosuch=x foo"),
     same(Agent, "serf query -timeout=1s -format=json -no-ack foo"),
-    same(Agent, "serf query -timeout=1s -format=json -node=nobody foo"),
+    otherwise(Agent, "serf query -timeout=1s -format=json -node=nobody foo", UNREACHED),
     same(Agent, "serf query -timeout=1s -format= foo"),
-    same(Agent, "serf query -timeout=0 -node=nobody foo"),
+    otherwise(Agent, "serf query -timeout=0 -node=nobody foo", UNREACHED),
     same(Agent, "serf query -timeout=1s -relay-factor=255 foo"),
     meant(Agent, "serf query -timeout=1s -relay-factor= foo", FLAG),
     meant(Agent, "serf query -timeout= foo", FLAG),
