@@ -1,22 +1,27 @@
 //! Refuses a configuration that lacks an encryption key or an auth key because of a mistake. The agent would work
 //! without the secret, so nobody would notice that it is open.
 
-use super::agent::AgentConfig;
-use super::encryption::KeySource;
+use super::ignored_text::SECRET_SETTINGS;
 use super::raw::{RawConfig, ValueSource};
 use crate::model::{Problem, problem};
 
-/// Settings that give the agent an encryption key or an auth key.
-pub(super) const SECRET_SETTINGS: [&str; 4] =
-    ["encrypt_key", "encrypt_key_file", "keyring_file", AUTH_SETTING];
 const AUTH_SETTING: &str = "rpc_auth";
+
+/// Protection that a configuration results in.
+#[derive(Clone, Copy)]
+pub(super) struct Secrets {
+    pub(super) has_key: bool,
+    pub(super) has_auth_key: bool,
+    /// Whether other hosts can send commands without an auth key.
+    pub(super) is_rpc_open: bool,
+}
 
 /// Fails if a secret is missing, although ignored text or an empty value shows that it was meant to be set. Returns
 /// warnings about the other empty values in files, which are accepted because templates write `""` for "none".
-pub(super) fn check_missing_secrets(config: &AgentConfig, raw: &RawConfig) -> Result<Vec<String>, Problem> {
+pub(super) fn check_missing_secrets(secrets: Secrets, raw: &RawConfig) -> Result<Vec<String>, Problem> {
     let is_missing = |setting: &&str| match *setting {
-        AUTH_SETTING => config.rpc_auth.is_none(),
-        _ => config.keys == KeySource::None,
+        AUTH_SETTING => !secrets.has_auth_key,
+        _ => !secrets.has_key,
     };
     let mut warnings = Vec::new();
     for setting in SECRET_SETTINGS.into_iter().filter(is_missing) {
@@ -32,7 +37,7 @@ pub(super) fn check_missing_secrets(config: &AgentConfig, raw: &RawConfig) -> Re
                     "{source} is empty. Give it a value, or leave it out to run unencrypted"
                 ));
             }
-            Some(source) if setting == AUTH_SETTING && config.is_rpc_open() => {
+            Some(source) if setting == AUTH_SETTING && secrets.is_rpc_open => {
                 return Err(problem!(
                     "{source} is empty, so other hosts could control this agent. Write an auth key, or remove the \
                      setting to allow that"
