@@ -408,7 +408,32 @@ fn changes_refuse_to_lock_out_a_member_that_has_left_and_can_be_undone() {
 }
 
 #[test]
-fn rotation_names_a_reaped_host_until_it_is_pruned() {
+fn step_waits_for_a_member_that_has_missed_the_previous_one() {
+    let net = Network::claim();
+    let scratch = Scratch::new("missed-step");
+    let mut agents = start_with_keyrings(&net, &scratch, 2);
+    for (missed, next, expected) in [
+        (&["-install", NEW][..], ["-use", NEW], "only 1 of 2 members have this key"),
+        (&["-expect=1", "-use", NEW], ["-remove", OLD], "1 of 2 members still encrypt with this key"),
+    ] {
+        wait_for_all(&agents);
+        agents[1].stop(Signal::Interrupt);
+        let run = |agent: &Agent, flags: &[&str]| agent.ctl(&[&["keys"], flags].concat());
+        run(&agents[0], missed).expect_success();
+        agents[1] = agents[1].spec().start();
+        wait_for_all(&agents);
+        let before = read_keyring(&scratch, 1);
+        let refusal = run(&agents[0], &next).expect_failure();
+        assert!(refusal.contains(expected), "{refusal}");
+        assert_eq!(read_keyring(&scratch, 1), before);
+        run(&agents[0], missed).expect_success();
+    }
+    agents[0].ctl(&["keys", "-remove", OLD]).expect_success();
+    assert_eq!(read_keyring(&scratch, 2), [NEW]);
+}
+
+#[test]
+fn changes_name_a_reaped_host_until_it_is_pruned() {
     let net = Network::claim();
     let scratch = Scratch::new("reaped");
     let settings = scratch.file("settings.json", r#"{"tombstone_timeout": "1s"}"#);
@@ -422,8 +447,10 @@ fn rotation_names_a_reaped_host_until_it_is_pruned() {
     wait_until(soon(), "all agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
     n3.stop(Signal::Interrupt);
     wait_until(soon(), "n3 is reaped", || check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "alive")]));
-    let refusal = n1.ctl(&["keys", "-rotate"]).expect_failure();
-    assert!(refusal.contains("locked out, such as n3") && refusal.contains("add -expect=2"), "{refusal}");
+    for flag in ["-rotate".into(), format!("-use={OLD}"), format!("-remove={NEW}")] {
+        let refusal = n1.ctl(&["keys", &flag]).expect_failure();
+        assert!(refusal.contains("locked out, such as n3") && refusal.contains("add -expect=2"), "{refusal}");
+    }
     let pruned = n1.ctl(&["force-leave", "-prune", "n3"]);
     assert_eq!((pruned.code(), pruned.stderr.as_str()), (Some(0), ""));
     assert!(n1.info("reaped", "n3").is_err());

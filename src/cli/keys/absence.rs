@@ -6,7 +6,9 @@ use crate::cli::format::OutputReader;
 use crate::config::Flags;
 use crate::config::options::{Flag, SettingKind, option};
 use crate::model::{Status, Text};
+use crate::rpc::KeyAction;
 use crate::rpc::record::{AgentInfo, KeyResponse, MemberInfo};
+use crate::wire::key_text::KeyText;
 use std::collections::BTreeMap;
 
 pub(super) const EXPECT: Flag<i64> = option(
@@ -54,6 +56,9 @@ pub(super) fn find_lockout(
             format_names(&absent)
         ));
     }
+    if let Some(why) = describe_reaped_hosts(info) {
+        return Some(format!("{why}. No key has changed.\nTo go on without them, add -expect={alive}."));
+    }
     info.first_join().is_some_and(|join| join.is_pending()).then(|| {
         "this agent has not joined its cluster, and could lock itself out. No key has changed.\nTo change only its \
          own keys, add -expect=1."
@@ -61,18 +66,45 @@ pub(super) fn find_lockout(
     })
 }
 
+/// Returns why a step would succeed only on some members, and so cut the others off. That happens if a member was absent
+/// during the previous step. `listing` is the reply to `list-keys`.
+pub(super) fn find_missed_step(action: KeyAction, key: &str, listing: &KeyResponse) -> Option<String> {
+    // A message of a member means that its list is missing or incomplete, so the counts prove nothing.
+    let key = KeyText::parse(key).ok().filter(|_| listing.messages.is_empty())?;
+    let members = listing.num_nodes;
+    let count_if_partial = |counts: &Option<BTreeMap<String, i64>>| {
+        counts.as_ref()?.get(key.as_str()).copied().filter(|count| (1..members).contains(count))
+    };
+    match action {
+        KeyAction::Use => count_if_partial(&listing.keys).map(|count| {
+            format!("only {count} of {members} members have this key. No key has changed. Repeat -install first.")
+        }),
+        KeyAction::Remove => count_if_partial(&listing.primary_keys).map(|count| {
+            format!(
+                "{count} of {members} members still encrypt with this key. No key has changed. Repeat -use with the \
+                 new key first."
+            )
+        }),
+        KeyAction::Install | KeyAction::List => None,
+    }
+}
+
 /// Returns why hosts that are off may be missing from the agent's list, or `None` if the list is complete.
 pub(super) fn describe_unlisted_hosts(info: &AgentInfo) -> Option<String> {
+    let lost_list = (info.has_lost_list == Some(true))
+        .then(|| "this agent cannot tell whether its list of members has all stopped hosts".into());
+    describe_reaped_hosts(info).or(lost_list)
+}
+
+fn describe_reaped_hosts(info: &AgentInfo) -> Option<String> {
     let reaped: Vec<&Text> = info.reaped_members().collect();
-    if !reaped.is_empty() {
-        return Some(format!(
-            "hosts that have been absent for long are no longer listed, and can be locked out, such as {} (if a host will not \
-             return, run 'serf force-leave -prune NAME')",
+    (!reaped.is_empty()).then(|| {
+        format!(
+            "hosts that have been absent for long are no longer listed, and can be locked out, such as {} (if a host \
+             will not return, run 'serf force-leave -prune NAME')",
             format_names(&reaped)
-        ));
-    }
-    (info.has_lost_list == Some(true))
-        .then(|| "this agent cannot tell whether its list of members has all stopped hosts".into())
+        )
+    })
 }
 
 fn format_names(names: &[&Text]) -> String {
@@ -148,6 +180,8 @@ mod tests {
             (JOINED, "a=alive b=alive c=left", None, Some("add -expect=2")),
             (JOINED, "a=alive b=alive c=left", Some(2), None),
             (JOINED, "a=alive b=alive c=left", Some(3), Some("only 2 of the 3")),
+            ("serf.has_joined=true reaped.c=true", "a=alive b=alive", None, Some("such as c")),
+            ("serf.has_joined=true reaped.c=true", "a=alive b=alive", Some(2), None),
             (JOINING, "a=alive", None, Some("has not joined")),
             (JOINING, "a=alive", Some(1), None),
             ("serf.has_joined=false serf.expects_peers=false", "a=alive", None, None),
