@@ -32,7 +32,6 @@ use crate::system::process::Process;
 use crate::system::restart_check::REFUSAL_STATUS;
 use crate::system::service;
 use rustix::fs::{StatVfsMountFlags, statvfs};
-use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -74,14 +73,10 @@ pub(super) fn run(arguments: &[OsString]) -> ExitCode {
 
 /// Makes it a concern that an upgrade has left the agent of the service running.
 ///
-/// The note reaches only commands on this host. So the agent also gets a reload, after which it shows the mistake in
-/// its metrics and on its status page. That alone would not do, because the old version may accept the files.
+/// The agent gets no signal to reload its files. It could be HashiCorp's, whose reload erases the stored tags.
 pub(super) fn report_skipped_restart() -> ExitCode {
-    let Some((agent, _)) = find_agent() else { return ExitCode::FAILURE };
-    let noted = outdated_agent::write_note(agent);
-    let id = agent.0.try_into().ok().and_then(Pid::from_raw);
-    let is_reloading = id.is_some_and(|id| kill_process(id, Signal::HUP).is_ok());
-    if noted.is_ok() && is_reloading { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let is_noted = find_agent().is_some_and(|(agent, _)| outdated_agent::write_note(agent).is_ok());
+    if is_noted { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn check(start: PlannedStart, console: &mut Console<'_>) -> Result<(), CheckError> {

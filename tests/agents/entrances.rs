@@ -96,14 +96,11 @@ fn upgrade_that_leaves_the_old_agent_running_is_a_concern_until_a_restart() {
         wait_until(soon(), text, || machine.try_run(&format!("serf status | grep '{text}'")));
     };
     machine.run("/etc/init.d/serf start");
-    for (mistake, own_concern) in [
-        (r#"{"tag": {"role": "web"}}"#, "last reload of this agent has failed"),
-        (r#"{"dns_addr": "192.0.2.7"}"#, "would not start again with the files"),
-    ] {
+    for mistake in [r#"{"tag": {"role": "web"}}"#, r#"{"dns_addr": "192.0.2.7"}"#] {
         wait_for_status("Nothing needs attention");
         machine.write("etc/serf/web.json", mistake);
         machine.run("chmod 644 /etc/serf/web.json; . /etc/installations; ! may_restart /usr/local/bin/serf");
-        wait_for_status(own_concern);
+        wait_for_status("left the old agent running");
         machine.run("rm /etc/serf/web.json; serf reload; serf status | grep 'left the old agent running'");
         machine.run("/etc/init.d/serf restart");
     }
