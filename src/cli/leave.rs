@@ -13,7 +13,8 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     operands: Operands::None,
     synopsis: "Leaves the cluster and stops the agent",
     about: "Makes a running agent leave the cluster and exit. The other members then list it as 'left', and \
-            not as 'failed'.",
+            not as 'failed'. With rejoin_after_leave, which the installer sets, the agent joins again at its next \
+            start. To remove a host for good, see 'serf help retire'.",
     options: &[FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 

@@ -67,10 +67,14 @@ impl Daemon {
         let ports = Ports { held, starting_agent: None, lowest_allowed: lowest_own_port() };
         let findings = examine(&new, &sources, entrance, &ports);
         findings.check_is_accepted()?;
-        let tags =
-            self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), |it| warnings.push(it));
-        let tags = tags.map_err(|why| why.to_string())?;
         warnings.extend(findings.warnings());
+        // The findings already include the warnings about tags that are in the tags file.
+        let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), |text| {
+            if !warnings.iter().any(|known| known.ends_with(&text)) {
+                warnings.push(text);
+            }
+        });
+        let tags = tags.map_err(|why| why.to_string())?;
         let mut edited_keys = Vec::new();
         for (key, path) in self.find_edited_files() {
             edited_keys.push(key);

@@ -171,8 +171,7 @@ impl OwnTags {
     /// exceed the size limit.
     ///
     /// `names` lists all checks and elections. If the whole host is in maintenance, new ones start in maintenance.
-    /// `warn` is called if a tag that was set at run time has one of these names, or hides a change of the
-    /// configuration.
+    /// `warn` is called if a tag that was set at run time has one of these names, or hides the configuration.
     pub fn with_config<'a>(
         &self,
         configured: Tags,
@@ -207,19 +206,23 @@ impl OwnTags {
         Ok(new)
     }
 
-    /// Returns a warning if the configuration of a tag differs from `previous`, but has no effect. `name` is a tag that
-    /// was set or deleted at run time.
+    /// Returns a warning if a tag that was set or deleted at run time hides the configuration. `previous` has the tags
+    /// that were configured until now.
+    ///
+    /// An edit can also come with a restart, after which the earlier configuration is unknown. So a set tag that differs
+    /// from its configured value is always reported.
     fn describe_hidden_change(&self, name: &Text, previous: &Tags) -> Option<String> {
         let configured = self.configured.value(name);
         let shown = self.set.get(name);
-        if configured == previous.value(name) || configured == shown || self.results.contains_key(name) {
+        let is_notable = configured != previous.value(name) || configured.is_some() && shown.is_some();
+        if !is_notable || configured == shown || self.results.contains_key(name) {
             return None;
         }
         let state = shown.map_or("deleted".into(), |value| format!("'{value}'"));
         let remedy = configured.map_or(format!("-delete {name}"), |value| format!("-set {name}={value}"));
         Some(format!(
             "The tag '{name}' stays {state}, because 'serf tags' overrides the configuration; 'serf tags {remedy}' \
-             applies the change"
+             ends that"
         ))
     }
 
@@ -265,7 +268,7 @@ mod tests {
             ("spare web", "role=db", "role=db", None),
             ("delete web", "role=db", "role=db", None),
             ("db", "role=db", "role=db", None),
-            ("spare", "role=web", "role=spare", None),
+            ("spare", "role=web", "role=spare", Some("'serf tags -set role=web'")),
             ("delete", "", "", None),
             ("spare", "role=db", "role=spare", Some("'serf tags -set role=db'")),
             ("delete", "role=db", "", Some("'serf tags -set role=db'")),
