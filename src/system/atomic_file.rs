@@ -54,8 +54,12 @@ pub(crate) fn replace_keeping_permissions(path: &Path, content: &[u8], sources: 
 
 fn is_readable_by_all(path: &Path) -> bool {
     const GROUP_AND_OTHERS_READ: u32 = 0o044;
-    fs::metadata(path).is_ok_and(|file| file.mode() & GROUP_AND_OTHERS_READ == GROUP_AND_OTHERS_READ)
-        && acl::denies_reading(path).is_ok_and(|denies| !denies)
+    const GROUP_AND_OTHERS_SEARCH: u32 = 0o011;
+    let grants = |path: &Path, rights| fs::metadata(path).is_ok_and(|found| found.mode() & rights == rights);
+    let Ok(path) = fs::canonicalize(path) else { return false };
+    grants(&path, GROUP_AND_OTHERS_READ)
+        && path.ancestors().skip(1).all(|folder| grants(folder, GROUP_AND_OTHERS_SEARCH))
+        && acl::denies_reading(&path).is_ok_and(|denies| !denies)
 }
 
 /// Replaces the file at `path` as [`replace`] does, and returns the new file, opened for appending.
@@ -245,15 +249,18 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn new_file_is_private_unless_all_may_read_its_sources() {
-        for (mode, own_acl, is_private) in [
-            (0o644, None, false),
-            (0o600, None, true),
-            (0o640, None, true),
-            (0o604, None, true),
-            (0o644, Some([6, 4, 4]), false),
-            (0o644, Some([0, 4, 4]), true),
+        for (folder_mode, mode, own_acl, is_private) in [
+            (0o755, 0o644, None, false),
+            (0o700, 0o644, None, true),
+            (0o755, 0o600, None, true),
+            (0o755, 0o640, None, true),
+            (0o755, 0o604, None, true),
+            (0o755, 0o644, Some([6, 4, 4]), false),
+            (0o755, 0o644, Some([0, 4, 4]), true),
         ] {
-            let scratch = tempfile::tempdir().unwrap();
+            // The folder in `TMPDIR` can be private.
+            let scratch = tempfile::tempdir_in("/tmp").unwrap();
+            fs::set_permissions(&scratch, Permissions::from_mode(folder_mode)).unwrap();
             let [source, path] = ["head", "peers"].map(|name| scratch.path().join(name));
             fs::write(&source, "secret").unwrap();
             fs::set_permissions(&source, Permissions::from_mode(mode)).unwrap();
