@@ -413,7 +413,7 @@ fn step_waits_for_a_member_that_has_missed_the_previous_one() {
     let scratch = Scratch::new("missed-step");
     let mut agents = start_with_keyrings(&net, &scratch, 2);
     for (missed, next, expected) in [
-        (&["-install", NEW][..], ["-use", NEW], "only 1 of 2 members have this key"),
+        (&["-install", NEW][..], ["-use", NEW], "only 1 of 2 members report this key"),
         (&["-expect=1", "-use", NEW], ["-remove", OLD], "1 of 2 members still encrypt with this key"),
     ] {
         wait_for_all(&agents);

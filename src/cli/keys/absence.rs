@@ -77,7 +77,7 @@ pub(super) fn find_missed_step(action: KeyAction, key: &str, listing: &KeyRespon
     };
     match action {
         KeyAction::Use => count_if_partial(&listing.keys).map(|count| {
-            format!("only {count} of {members} members have this key. No key has changed. Repeat -install first.")
+            format!("only {count} of {members} members report this key. No key has changed. Repeat -install first.")
         }),
         KeyAction::Remove => count_if_partial(&listing.primary_keys).map(|count| {
             format!(
