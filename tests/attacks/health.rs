@@ -143,7 +143,9 @@ fn check_key_rotation(cluster: &Cluster) {
     for (step, key) in [("install", new.as_str()), ("use", &new), ("remove", KEY)] {
         wait_until(within(TIMEOUT), &format!("all agents {step} a key"), || {
             // The command exits with an error if invented members are listed.
-            let result = cluster.agents[0].ctl(&["keys", &format!("-{step}={key}"), "-format=json"]);
+            let mut words = vec!["keys".into(), format!("-{step}={key}"), "-format=json".into()];
+            words.extend((step != "install").then(|| format!("-expect={}", cluster.agents.len())));
+            let result = cluster.agents[0].ctl(&words);
             let report: Value =
                 serde_json::from_str(&result.stdout).map_err(|why| format!("{why}: {result}"))?;
             let is_done = report["answered"] == cluster.agents.len() && report["failed"] == 0;

@@ -68,10 +68,16 @@ pub(super) fn find_lockout(
 
 /// Returns why a step would succeed only on some members, and so cut the others off. That happens if a member was absent
 /// during the previous step. `listing` is the reply to `list-keys`.
-pub(super) fn find_missed_step(action: KeyAction, key: &str, listing: &KeyResponse) -> Option<String> {
+pub(super) fn find_missed_step(
+    action: KeyAction,
+    key: &str,
+    listing: &KeyResponse,
+    expected: Option<u64>,
+) -> Option<String> {
     // A message of a member means that its list is missing or incomplete, so the counts prove nothing.
     let key = KeyText::parse(key).ok().filter(|_| listing.messages.is_empty())?;
-    let members = listing.num_nodes;
+    // With `-expect`, the operator accepts that members are absent, and those that do not respond count as such.
+    let members = if expected.is_some() { listing.num_resp } else { listing.num_nodes };
     let count_if_partial = |counts: &Option<BTreeMap<String, i64>>| {
         counts.as_ref()?.get(key.as_str()).copied().filter(|count| (1..members).contains(count))
     };
@@ -194,6 +200,19 @@ mod tests {
                 found.unwrap_or_default().contains(refusal.unwrap_or_default()),
                 "{members} {expected:?}"
             );
+        }
+    }
+
+    #[test]
+    fn silent_member_blocks_a_step_only_without_expect() {
+        const KEY: &str = "enjTwAFRe4IE71bOFhirzQ==";
+        for (installed, num_resp, expected, is_refused) in
+            [(3, 3, None, false), (2, 3, Some(2), true), (2, 2, None, true), (2, 2, Some(2), false)]
+        {
+            let keys = Some(BTreeMap::from([(KEY.to_string(), installed)]));
+            let listing = KeyResponse { keys, num_resp, num_nodes: 3, ..KeyResponse::default() };
+            let refusal = find_missed_step(KeyAction::Use, KEY, &listing, expected);
+            assert_eq!(refusal.is_some(), is_refused, "{installed} of {num_resp}, {expected:?}");
         }
     }
 

@@ -22,7 +22,9 @@ fn former_name_of_a_host_is_no_seed() {
     wait_until(soon(), "the snapshot", || first.try_run("grep 'alive: n2' /var/lib/serf/snapshot"));
     first.write("etc/serf/seed.json", r#"{"retry_join": ["127.0.0.1:7946"]}"#);
     first.run("/etc/init.d/serf stop");
-    second.run("serf keygen > /etc/new; serf keys -install=- < /etc/new; serf keys -use=- < /etc/new");
+    second.run(
+        "serf keygen > /etc/new; serf keys -install=- < /etc/new; serf keys -expect=1 -use=- < /etc/new",
+    );
     first.run("/etc/init.d/serf start");
     wait_for_members(first, "", "web-1");
     assert!(first.try_run("serf init -token").unwrap_err().contains("This host is alone, because"));
