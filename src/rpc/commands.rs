@@ -102,8 +102,8 @@ commands! {
     "join" Join(JoinCall) -> JoinReply, Long;
     /// Leaves the cluster and stops the agent.
     "leave" Leave(LeaveCall) -> (), Long;
-    /// The same as `leave`, but the other members also remove the agent from their lists, unless one of them runs HashiCorp's Serf. With `SkipLeave`, the
-    /// agent only exits, and does not reply.
+    /// The same as `leave`, but the other members also remove the agent from their lists, unless one of them runs
+    /// HashiCorp's Serf. With `SkipLeave`, the agent only exits, and does not reply.
     "retire" Retire(RetireCall) -> (), Long;
     /// Reads the configuration files again, like SIGHUP, and replies when they have been applied or refused.
     "reload" Reload(ReloadCall) -> ReloadReply, Long;

@@ -209,8 +209,8 @@ impl OwnTags {
     /// Returns a warning if a tag that was set or deleted at run time hides the configuration. `previous` has the tags
     /// that were configured until now.
     ///
-    /// An edit can also come with a restart, after which the earlier configuration is unknown. So a set tag that differs
-    /// from its configured value is always reported.
+    /// An edit can also come with a restart, after which the earlier configuration is unknown. So a set tag that
+    /// differs from its configured value is always reported.
     fn describe_hidden_change(&self, name: &Text, previous: &Tags) -> Option<String> {
         let configured = self.configured.value(name);
         let shown = self.set.get(name);

@@ -1,4 +1,5 @@
-//! `serf event` on an agent that is alone: when the command waits, when it warns or fails, and whether the warning comes true.
+//! `serf event` on an agent that is alone: when the command waits, when it warns or fails, and whether the warning
+//! comes true.
 
 use crate::harness::event_records::EventRecords;
 use crate::harness::peers::hashicorp_serf;

@@ -66,8 +66,8 @@ pub(super) fn find_lockout(
     })
 }
 
-/// Returns why a step would succeed only on some members, and so cut the others off. That happens if a member was absent
-/// during the previous step. `listing` is the reply to `list-keys`.
+/// Returns why a step would succeed only on some members, and so cut the others off. That happens if a member was
+/// absent during the previous step. `listing` is the reply to `list-keys`.
 pub(super) fn find_missed_step(
     action: KeyAction,
     key: &str,
