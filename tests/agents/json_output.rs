@@ -100,7 +100,9 @@ fn examples_of_the_manual_match_the_output() {
     let (status, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|e| e.words[0] == "status");
     let (maintenance, others): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|e| e.words[0] == "maintenance");
-    for example in &others {
+    // A reload would warn after the example of `serf tags`, which overrides a configured tag.
+    let (reload, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|e| e.words[0] == "reload");
+    for example in reload.iter().chain(&others) {
         let words: Vec<String> =
             example.words.iter().map(|word| word.replace("10.0.0.2", &web2.gossip().to_string())).collect();
         // The first coordinates and the list of keys are available after a moment.
