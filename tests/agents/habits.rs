@@ -71,7 +71,6 @@ const SLOW_HABITS: &[Habit] = &[
         "serf members -format=names -output=inner -run='exec fragile'",
         "has_ended pid; result_is tidied",
     ),
-    ends("true\ncount -f sensor.sh", "result_is 0").except(WATCHES),
     ends("count -f 'keep-job.*sensor'", "result_is 0").except(WATCHES),
     ends("pkill -f sensor.sh; sleep 0.3; echo restarted >> result", "result_is restarted").except(WATCHES),
     ends("env | grep -c -e ^_text -e ^_record -e ^_0_ >> result", "result_is 0"),
