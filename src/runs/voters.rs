@@ -89,8 +89,6 @@ pub(super) fn find_missing_vote<'a>(
         });
         match voter_state.role {
             Role::Starting => true,
-            // An agent of an earlier release briefly shows `changing` after a restart, before it shows `starting`. It
-            // is not voting at that point, so treat it like `isolated`.
             Role::Isolated | Role::Changing => has_worked,
             Role::Active | Role::Standby | Role::Witness | Role::Failed | Role::Maintenance => false,
         }

@@ -24,8 +24,7 @@ use serf::wire::delta::{Compare, DeltaMessage, Hello, Ids, Rows};
 use serf::wire::message::{
     Ack, Alive, BroadcastDigest, ClusterClock, Dead, Digests, EventHistory, Forward, IHave, IWant, IdRequest,
     IndirectPing, JoinIntent, LeaveIntent, Message, Nack, PeerIntent, PeerRow, PeerState, Ping, PushPull,
-    Query, QueryAge, QueryFilter, QueryResponse, Relay, ResponseKind, Source, Suspect, TcpProbeRefused,
-    TcpProbeRequest,
+    Query, QueryAge, QueryFilter, QueryResponse, Relay, ResponseKind, Source, Suspect,
 };
 use serf::wire::payload::keys::{NodeKeyResponse, write_key_request, write_key_response};
 use serf::wire::payload::write_conflict_response;
@@ -130,20 +129,13 @@ impl<C: Choices> Liar<'_, C> {
             16 => self.response().into(),
             17 => Relay { to: self.source(), response: self.response() }.into(),
             18 => Ping { seq_no: self.number(), node: self.name(), source: self.source() }.into(),
-            19 => {
+            19 | 20 => {
                 let seq_no = self.number();
                 let target = self.any_addr();
                 let node = self.name();
                 let nack = self.coin();
                 let source = self.source();
                 IndirectPing { seq_no, target, node, nack, source }.into()
-            }
-            20 => {
-                let seq_no = self.number();
-                let target = self.any_addr();
-                let node = self.name();
-                let source = self.source();
-                TcpProbeRequest { seq_no, target, node, source }.into()
             }
             21 => self.ping_response(),
             22 => Forward { ring: self.choices.below(4) as u8, end: self.word() }.into(),
@@ -170,8 +162,7 @@ impl<C: Choices> Liar<'_, C> {
     fn ping_response(&mut self) -> Message {
         let seq_no = self.number();
         match self.choices.below(4) {
-            0 => Nack { seq_no }.into(),
-            1 => TcpProbeRefused { seq_no }.into(),
+            0 | 1 => Nack { seq_no }.into(),
             _ => self.ack(seq_no).into(),
         }
     }

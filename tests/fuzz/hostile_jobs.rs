@@ -36,7 +36,6 @@ impl<C: Choices> Liar<'_, C> {
             name: self.text(),
             check: self.coin().then(|| self.text()),
             drains: self.coin(),
-            wants_facts: self.coin(),
         }
     }
 
@@ -58,7 +57,6 @@ impl<C: Choices> Liar<'_, C> {
             options: JobOptions { check, drain, reboot: self.coin(), is_rollout: self.coin() },
             is_withdrawal: self.choices.below(4) == 1,
             has_default_timeout: self.coin(),
-            is_legacy: self.choices.below(4) == 1,
         }
     }
 
@@ -66,11 +64,11 @@ impl<C: Choices> Liar<'_, C> {
         match self.choices.below(10) {
             0 | 1 => {
                 let boot = self.coin().then(|| self.pick(&[0, 1, u64::MAX]));
-                let host = self.coin().then(|| HostFacts { boot, keeps_jobs: self.coin() });
+                let host = HostFacts { boot, keeps_jobs: self.coin() };
                 JobState::Ready { process: self.process(), now: self.moment(), host }
             }
             2 => JobState::Running {
-                has_started: self.coin().then(|| self.coin()),
+                has_started: self.coin(),
                 time_left: self.duration(),
                 busy_member: self.coin().then(|| self.text()),
             },

@@ -361,7 +361,7 @@ impl World {
             }
         }
         self.follow_votes_of_stuck_host(at);
-        if elections.lock().set_candidacies(self.hosts[at].release.adapt_candidacies(scripts.candidacies())) {
+        if elections.lock().set_candidacies(scripts.candidacies()) {
             is_busy = true;
             self.with_node(pid, Node::tick);
         }

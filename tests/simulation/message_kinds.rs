@@ -46,8 +46,6 @@ impl Coverage {
             Message::Probe(P::IndirectPing(_)),
             Message::Probe(P::Ack(ack)) => self.record_ack(ack),
             Message::Probe(P::Nack(_)),
-            Message::Probe(P::TcpProbeRequest(_)),
-            Message::Probe(P::TcpProbeRefused(_)),
             Message::Probe(P::Ballot(ballot)) => self.record_ballot(&ballot.kind),
             Message::Membership(M::Alive(_)),
             Message::Membership(M::Suspect(_)),
@@ -110,7 +108,6 @@ impl Coverage {
     fn record_job_request(&mut self, request: &JobRequest) {
         cover!(self, request.kind, JobKind::Script(_), JobKind::Check(_));
         cover!(self, request.is_withdrawal, true, false);
-        cover!(self, request.is_legacy, true, false);
         cover!(self, request.options.check, Some(_), None);
         cover!(self, request.options.drain.is_zero(), true, false);
         cover!(self, request.options.reboot, true, false);
@@ -137,8 +134,8 @@ impl Coverage {
         cover!(self, read_conflict_response(payload), Ok(Some(_)), Ok(None), Err(_));
         cover!(self, read_key_response(payload), Ok(_), Err(_));
         cover! { self, JobState::decode(payload),
-            Some(JobState::Ready { host, .. }) => cover!(self, host.map(|host| host.boot), None, Some(None), Some(Some(_))),
-            Some(JobState::Running { has_started, .. }) => cover!(self, has_started, None, Some(true), Some(false)),
+            Some(JobState::Ready { host, .. }) => cover!(self, host.boot, None, Some(_)),
+            Some(JobState::Running { has_started, .. }) => cover!(self, has_started, true, false),
             Some(JobState::Ended { outcome, successor, .. }) => {
                 self.record_outcome(&outcome);
                 cover!(self, successor, Some(_), None);

@@ -4,10 +4,8 @@
 use crate::host::Fact;
 use crate::process::Pid;
 use crate::world::World;
-use serf::election::{Candidacy, TermLimit};
-use serf::model::{JobId, JobOptions, NodeName, Versions};
-use serf::runs::RUN_QUERY;
-use serf::runs::payload::{JobRequest, JobState, RunMessage};
+use serf::model::{JobId, NodeName, Versions};
+use serf::runs::payload::{JobRequest, RunMessage};
 use serf::wire::datagram::Packer;
 use serf::wire::delta::{Compare, DeltaMessage, Ids, Rows};
 use serf::wire::message::{DisseminationMessage, MembershipMessage, Message, PushPull, SerfMessage};
@@ -15,38 +13,14 @@ use serf::wire::stream::StreamMessage;
 use serf::wire::{Dialect, decode_datagram, encode};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Difference between the `protocol_max` of the current release and that of release 1.2.0.
-const STAMPS_VERSION_STEP: u8 = Versions::OURS.protocol_max - Versions::ELECTION_SETTINGS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
     Current,
-    /// Release 1.2.0, whose user events have no stamps and whose syncs have no clocks of the cluster.
+    /// Damage for the tests of the judges: user events lose their stamps, and syncs lose the clocks of the cluster.
     WithoutStamps,
-    /// Release 1.1.0, whose jobs have no options, questions, withdrawals or records.
-    FirstWithJobs,
-    WithoutJobs,
+    /// HashiCorp's agent, which gets an ordinary query instead of a job.
     Hashicorp,
-}
-
-impl Release {
-    /// Returns whether a member of this release gets an ordinary query instead of a job.
-    pub(crate) fn is_plain(self) -> bool {
-        matches!(self, Release::WithoutJobs | Release::Hashicorp)
-    }
-
-    /// Removes what earlier releases lack: their votes have no spare time, and their terms end with the lease.
-    pub(crate) fn adapt_candidacies(self, mut candidacies: Vec<Candidacy>) -> Vec<Candidacy> {
-        if self != Release::Current {
-            for candidacy in &mut candidacies {
-                candidacy.rules.spare_time = Duration::ZERO;
-                candidacy.term_limit = TermLimit::Lease;
-            }
-        }
-        candidacies
-    }
 }
 
 impl World {
@@ -137,50 +111,16 @@ impl World {
     }
 
     fn translate_versions(&self, pid: Pid, name: &NodeName, versions: &mut Versions) {
-        *versions = match self.release_of(name) {
-            Release::Current => return,
-            Release::FirstWithJobs if *versions == Versions::STOPPED => Versions::WITHOUT_NATIVE_DIALECT,
-            Release::FirstWithJobs => return,
-            // The versions still show whether the member has stopped.
-            Release::WithoutStamps => {
-                let is_own_row = *name == self.processes[pid].name;
-                if is_own_row && !versions.supports_stamps() {
-                    versions.protocol_max += STAMPS_VERSION_STEP;
-                } else if !is_own_row && versions.supports_stamps() {
-                    versions.protocol_max -= STAMPS_VERSION_STEP;
-                }
-                return;
-            }
+        if self.release_of(name) == Release::Hashicorp {
             // A member would refute other versions than those in its own row.
-            _ if *name == self.processes[pid].name => Versions::OURS,
-            Release::WithoutJobs => Versions { protocol_max: Versions::LARGE_RESPONSES, ..Versions::OURS },
-            Release::Hashicorp => Versions::WITHOUT_NATIVE_DIALECT,
+            let is_own_row = *name == self.processes[pid].name;
+            *versions = if is_own_row { Versions::OURS } else { Versions::WITHOUT_NATIVE_DIALECT };
         }
     }
 
     fn translate_message(&self, pid: Pid, message: &mut Message) {
-        let is_old_link = |sender: &NodeName| {
-            [sender, &self.processes[pid].name]
-                .iter()
-                .any(|name| self.release_of(name) == Release::FirstWithJobs)
-        };
-        match message {
-            Message::Membership(MembershipMessage::Alive(alive)) => {
-                self.translate_versions(pid, &alive.node, &mut alive.versions)
-            }
-            Message::Serf(SerfMessage::Query(query))
-                if query.name == RUN_QUERY && is_old_link(&query.source.node) =>
-            {
-                if let Some(message) = RunMessage::decode(&query.payload) {
-                    query.payload = strip_request(message).encode();
-                }
-            }
-            Message::Serf(SerfMessage::QueryResponse(response)) if is_old_link(&response.from) => {
-                if let Some(state) = JobState::decode(&response.payload) {
-                    response.payload = strip_state(state).encode();
-                }
-            }
-            _ => {}
+        if let Message::Membership(MembershipMessage::Alive(alive)) = message {
+            self.translate_versions(pid, &alive.node, &mut alive.versions);
         }
     }
 }
@@ -204,28 +144,5 @@ fn strip_stamps(message: &mut StreamMessage) {
     if let Some(history) = history {
         history.cluster = None;
         history.events.iter_mut().for_each(|event| Arc::make_mut(event).stamp = None);
-    }
-}
-
-/// Removes the fields that release 1.1.0 does not have.
-fn strip_request(message: RunMessage) -> RunMessage {
-    let request = match message {
-        RunMessage::TicketRequest | RunMessage::DrainNotice => return message,
-        RunMessage::Question(_) => JobRequest::default(),
-        RunMessage::Job(request) => request,
-    };
-    let options = JobOptions { check: request.options.check.clone(), ..JobOptions::default() };
-    RunMessage::Job(JobRequest { options, is_withdrawal: false, is_legacy: true, ..request })
-}
-
-fn strip_state(state: JobState) -> JobState {
-    let time_left = Duration::ZERO;
-    match state {
-        JobState::Ready { process, now, .. } => JobState::Ready { process, now, host: None },
-        JobState::Running { .. } => JobState::Running { has_started: None, time_left, busy_member: None },
-        JobState::Ended { outcome, delivery, .. } => {
-            JobState::Ended { outcome, delivery, time_left, successor: None, busy_member: None }
-        }
-        state => state,
     }
 }

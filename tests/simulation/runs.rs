@@ -185,18 +185,14 @@ fn run_with_faults(seed: u64, resources: Resources) -> (Tally, Duration) {
     let n = pick(&mut rng, &[4, 4, 4, N]);
     let failure_rate = pick(&mut rng, &[0.0, 0.15, 0.5]);
     let restart_rate = if options.reboot { 0.95 } else { pick(&mut rng, &[0.0, 0.3]) };
-    let old = pick(
-        &mut rng,
-        &[Release::FirstWithJobs, Release::FirstWithJobs, Release::WithoutJobs, Release::Hashicorp],
-    );
     // A run with a check or a reboot is refused if a target has no jobs.
-    if is_mixed && old.is_plain() && rng.u8(..4) > 0 {
+    if is_mixed && rng.u8(..4) > 0 {
         options = RunParams { batch: options.batch, ..RunParams::default() };
     }
     let prepare = |at, host: &mut Host| {
         host.has_snapshot = rng.u8(..3) > 0;
-        if is_mixed && rng.u8(..3) == 0 && (at != CALLER || !old.is_plain()) {
-            host.release = old;
+        if is_mixed && rng.u8(..3) == 0 && at != CALLER {
+            host.release = Release::Hashicorp;
         }
     };
     let mut trial = Trial::in_world(random_world(seed), n, prepare, move |rng, host| {
@@ -217,13 +213,8 @@ fn run_with_faults(seed: u64, resources: Resources) -> (Tally, Duration) {
     let steps_per_fault = pick(&mut rng, &[40, 150, 1000]);
     let began = trial.world.now;
     let start = |trial: &mut Trial, caller: usize| {
-        let mut params = with_options(trial, &options);
-        let release = trial.world.hosts[caller].release;
-        if release != Release::Current {
-            params.drain = Duration::ZERO;
-            params.max_failures = 0;
-        }
-        if trial.world.is_running(caller) && !release.is_plain() {
+        let params = with_options(trial, &options);
+        if trial.world.is_running(caller) && trial.world.hosts[caller].release == Release::Current {
             trial.start_run(caller, params);
         }
     };
@@ -241,7 +232,7 @@ fn run_with_faults(seed: u64, resources: Resources) -> (Tally, Duration) {
             disturb(&mut trial, &mut rng);
         }
         if resources == Resources::Scarce && rng.usize(..100) == 0 {
-            // Earlier releases have no launches that they could abandon.
+            // HashiCorp's agent has no launches that it could abandon.
             let at = rng.usize(..n);
             if trial.world.hosts[at].release == Release::Current {
                 trial.world.cause_shortage(at, MS(rng.u64(100..30_000)), &mut rng);

@@ -3,7 +3,6 @@
 //! Each host has a port in each of [`NETWORKS`] networks. The third byte of an address is the number of its network.
 
 use crate::host::HostId;
-use crate::releases::Release;
 use crate::world::World;
 use serf::election::ArpAbility;
 use serf::model::{HardwareAddress, Moment, Network};
@@ -79,9 +78,6 @@ fn network_of(address: &Network) -> usize {
 
 impl World {
     pub(crate) fn execute_watch_step(&mut self, at: HostId, task: &ArpTask) -> ArpResult {
-        if self.hosts[at].release != Release::Current {
-            return ArpResult::Failed;
-        }
         let network = network_of(&task.address);
         let port = &mut self.hosts[at].port;
         // A new ARP request discards the replies that have arrived. Replies that are still under way arrive later.

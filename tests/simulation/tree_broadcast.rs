@@ -257,7 +257,7 @@ fn forged_or_repeated_broadcast_is_forwarded_once() {
         let delivered: usize = deliveries(&world).values().map(Vec::len).sum();
         (sent, delivered)
     };
-    // Version 1.0.0 uses ring 1 for a second copy. Ring 2 does not exist.
+    // Agents send only on ring 0, but the message has room for other numbers.
     for ring in [0, 1, 2] {
         let (none, _) = cost(0, ring);
         let (one, delivered) = cost(1, ring);

@@ -54,9 +54,6 @@ pub(crate) fn is_unprotected_handler(variables: &[(Text, Text)]) -> bool {
 
 /// Removes the tag variables from a script's environment if `SERF_PROTECTED` is 0. The value 0 means that the agent
 /// accepts input from outsiders, so an attacker could have set its tags.
-///
-/// If `SERF_PROTECTED` is missing, the tags are kept. This happens during an upgrade from release 1.3.0: the old agent
-/// does not set the variable, but its `stop` script may still need the tags.
 pub(crate) fn remove_untrusted_tags(variables: &mut Vec<(Text, Text)>) {
     if variables.iter().any(|(name, value)| *name == PROTECTED && *value == "0") {
         variables.retain(|(name, _)| *name != SELF_ROLE && !name.starts_with(TAG_PREFIX));

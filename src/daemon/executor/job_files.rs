@@ -149,9 +149,6 @@ impl JobFiles {
     }
 
     /// Returns the path of the empty marker file that shows that a job's result has been logged.
-    ///
-    /// Release 1.2.0 does not know about this file, but removes an old job by deleting all files whose names start with
-    /// the job id. The marker's name starts with the id too, so that it is still cleaned up after a downgrade.
     fn logged_mark(&self, job: JobId) -> PathBuf {
         self.folder.join(format!("{:08x}-logged", job.0))
     }

@@ -115,7 +115,7 @@ impl EventProtocol {
     /// Tells a drained member that the event handlers have not finished with its drain. HashiCorp's agent gets no
     /// notice, because it would advance its query clock and log an unknown query.
     fn send_drain_notice(&mut self, to: &NodeName, ctx: &mut EventContext) {
-        if !ctx.members.row(to).is_some_and(|row| row.is_active() && row.versions.supports_jobs()) {
+        if !ctx.members.row(to).is_some_and(|row| row.is_active() && row.versions.has_extensions()) {
             return;
         }
         let query = Query {

@@ -14,7 +14,7 @@ impl Turn {
     /// job may first wait in the target's queue, and the script's timeout begins only when the script starts.
     pub(super) fn extend_deadline(&mut self, time_left: Duration, ctx: TurnContext) {
         let latest = self.began + 2 * ctx.params.timeout + ctx.params.drain + RESULT_GRACE;
-        let deadline = if ctx.params.has_default_timeout && self.has_started == Some(true) {
+        let deadline = if ctx.params.has_default_timeout && self.has_started {
             // The caller waits only for the next report, so that a killed target does not block the run for a day.
             (ctx.now + ctx.params.timeout).min(latest + MAX_TIMEOUT)
         } else {

@@ -7,7 +7,6 @@ use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time}
 use super::random_faults::pick;
 use crate::chaos::run;
 use crate::host::Host;
-use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
 use crate::switch::PortState;
@@ -114,9 +113,6 @@ fn run_pause(seed: u64) -> (Tally, Duration) {
     let mut contest = settle(pick(&mut rng, &[3, 3, 4, 5]), setting, lan(), &mut rng);
     let leader = contest.leader();
     let others = contest.all_but(&[leader]);
-    for at in &others {
-        contest.world.hosts[*at].release = pick(&mut rng, &[Release::Current, Release::WithoutStamps]);
-    }
     let shorter = MS(rng.u64(1..setting.pause.as_millis() as u64));
     let length = pick(&mut rng, &[setting.pause, setting.pause, setting.pause.min(QUIET_PAUSE), shorter]);
     let mut renewals = expect_no_lapse(&mut contest, leader, S(4));
@@ -164,48 +160,6 @@ fn leader_keeps_its_address_through_a_stall_of_its_own() {
             (contest.world.tally, setting.stall)
         },
     );
-}
-
-/// The other voters forget their votes at the worst time, and wait only for the times of release 1.2.0.
-fn run_upgrade(seed: u64) -> (Tally, Duration) {
-    let mut rng = Rng::with_seed(seed);
-    let profiles = [Profile::Lan, Profile::Wan, Profile::Local].map(Config::for_profile);
-    let detection_times = [1000, 6000, 7500].map(|millis| lan().with_detection_time(MS(millis)));
-    let all_timings = [profiles, detection_times].concat();
-    let timings = all_timings[seed as usize % all_timings.len()].clone();
-    let hold = S(3).max(timings.probe_interval * 2);
-    let mut contest = settle(3, DEFAULT, timings, &mut rng);
-    let leader = contest.leader();
-    let others = contest.all_but(&[leader]);
-    for at in &others {
-        contest.world.hosts[*at].release = Release::WithoutStamps;
-    }
-    contest.run_for(S(6));
-    for at in contest.all_but(&[]) {
-        assert_eq!(contest.status(at).expect("the host takes part").warnings, [""; 0]);
-    }
-    contest.split(&[leader], S(1000));
-    for at in &others {
-        contest.kill(*at);
-        contest.boot(*at, true);
-    }
-    // Otherwise both can wait for a connection to the old leader until its votes have long expired.
-    contest.world.join(contest.world.hosts[others[0]].pid, contest.world.hosts[others[1]].addr);
-    // The address stays longest if the agent ends after its last renewal, but before it removes the address.
-    contest.run_for(hold - MS(rng.u64(1000..2000)));
-    if rng.bool() {
-        contest.kill(leader);
-    } else {
-        contest.pause(leader, S(1000));
-    }
-    contest.run_for(S(15));
-    assert!(contest.leaders().iter().any(|at| others.contains(at)), "{}", contest.describe());
-    (contest.world.tally, hold)
-}
-
-#[test]
-fn default_is_safe_beside_restarted_voters_of_release_1_2_0_with_all_timings() {
-    run("leader::pauses::default", 0..runs(by_effort(6, 60)), &[], run_upgrade);
 }
 
 #[test]

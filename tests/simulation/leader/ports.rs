@@ -13,7 +13,6 @@
 use super::contest::{Contest, MS, S, add_address, election};
 use super::{config, with_address};
 use crate::chaos::run;
-use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
 use crate::switch::{NETWORKS, Port, PortState, hardware_address};
@@ -215,7 +214,7 @@ fn start_with_ports(prepare: impl Fn(usize, &mut Port)) -> Contest {
 
 #[test]
 fn address_comes_to_rest_in_any_network_that_does_not_change() {
-    let expected = ["addresses that cannot be verified", "members of release 1.2.0"];
+    let expected = ["addresses that cannot be verified"];
     run("address_comes_to_rest", 0..runs(by_effort(12, 2000)), &expected, |seed| {
         let mut rng = Rng::with_seed(seed);
         let mut tally = Tally::default();
@@ -241,10 +240,6 @@ fn address_comes_to_rest_in_any_network_that_does_not_change() {
                 host.port.is_behind_bridge = has_fault();
                 host.port.ability = has_fault().then_some(ability);
                 host.port.filtered = (0..voters).filter(|_| has_fault()).collect();
-                if rng.u8(..8) == 0 {
-                    tally.count("members of release 1.2.0");
-                    host.release = Release::WithoutStamps;
-                }
             });
         }
         // The one move is to a member with a higher priority, which was not ready for the first vote.

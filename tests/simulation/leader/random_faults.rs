@@ -6,15 +6,13 @@
 //!   its members is healthy (`serf help takeover time`).
 //! * After the faults, the leader stops changing, and no candidate offers a higher priority ([`Run::check_final_leader`]).
 //!
-//! In a third of the runs, some agents behave like release 1.2.0. In half of them, most hosts have `last_resort`, and the
-//! others behave like release 1.5.0. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+//! In half of the runs, most hosts have `last_resort`. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
 use super::contest::{Contest, MS, S, STEP, STOP_WAIT, add_address, election, set_stop_time};
 use crate::chaos::run;
 use crate::daemon::INTERRUPT_TIME;
 use crate::host::{Execution, Host};
 use crate::network::NetworkFaults;
-use crate::releases::Release;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
 use crate::shortage::{Resources, Shortage};
@@ -88,12 +86,10 @@ impl Run {
         let has_default_lease = has_long_stop_time || !contest.world.longest_round_trip().is_zero();
         let has_address = rng.bool();
         let has_scripts = rng.bool();
-        let is_upgrading = rng.u8(..3) == 0;
         let has_last_resort = rng.bool();
         for number in 0..n {
             let mut config = election(Some(n));
-            let release = if is_upgrading && rng.bool() { Release::WithoutStamps } else { Release::Current };
-            if has_last_resort && release == Release::Current && rng.u8(..4) > 0 {
+            if has_last_resort && rng.u8(..4) > 0 {
                 config.if_check_fails = IfCheckFails::LeadAsLastResort;
             }
             config.rules.priority = pick(&mut rng, &[0, 0, 0, 1, 2]);
@@ -114,7 +110,6 @@ impl Run {
             elections.push(config.clone());
             contest.add_host(&format!("m{number}"), Some(config), |host| {
                 host.settings = lan().with_detection_time(detection_time);
-                host.release = release;
                 host.is_service_down = has_last_resort && rng.bool();
                 host.drift = pick(&mut rng, &[-0.01, 0.0, 0.01]);
                 host.start_takes = MS(pick(&mut rng, &[10, 100, 1500]));
@@ -311,12 +306,6 @@ impl Run {
         self.record_fault();
     }
 
-    /// Returns whether the offers of a host are those of a real agent. The imitation of release 1.2.0 sends no ARP
-    /// requests, so the current code in it withdraws its offer, which that release never does.
-    fn has_real_offers(&self, at: usize) -> bool {
-        self.contest.world.hosts[at].release == Release::Current || self.elections[at].address.is_none()
-    }
-
     /// Returns whether a successor of the leader `old` can hand on to a better one before the leader's own message
     /// arrives there. The handover can then fail (`serf help far apart`).
     fn has_faster_detour(&self, old: usize) -> bool {
@@ -371,9 +360,8 @@ impl Run {
         let new = find(|role, _| role == Role::Active).or(hands_on);
         // A leader whose `start` has failed earlier counts its own priority as 0.
         let may_follow = |new| new != old && (priority(new) > Some(0) || uninformed.contains(&new));
-        let is_imitated = |at: &usize| !self.has_real_offers(*at) && priority(*at) > Some(0);
         let deadline = since + S(4) + world.longest_round_trip() * 2;
-        let may_fail = contest.all_but(&[old]).iter().any(is_imitated) || self.has_faster_detour(old);
+        let may_fail = self.has_faster_detour(old);
         let is_in_order = new.map_or(world.now < deadline, |new| may_follow(new) || may_fail);
         assert!(is_in_order, "at {}, m{old} has stepped down in vain: {}", world.now, contest.describe());
         if new.is_some() {
@@ -389,15 +377,8 @@ impl Run {
         let contest = &self.contest;
         assert_eq!(contest.takeovers, takeovers, "the leader keeps changing: {}", contest.describe());
         let leader = contest.leaders().first().copied();
-        // As the leader, the imitation of release 1.2.0 announces the current version without reporting its hardware
-        // address, so others can stay passed over.
-        let makes_offers = |at: &usize| self.has_real_offers(*at);
-        let highest = contest
-            .all_but(&[])
-            .into_iter()
-            .filter(|at| makes_offers(at) && leader.as_ref().is_some_and(makes_offers))
-            .filter_map(|at| contest.offered_priority(at))
-            .max();
+        let highest = contest.all_but(&[]).into_iter().filter_map(|at| contest.offered_priority(at)).max();
+        let highest = leader.and(highest);
         let actual = leader.and_then(|at| contest.offered_priority(at));
         assert!(
             actual.is_some() && actual >= highest,

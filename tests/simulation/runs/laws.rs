@@ -266,7 +266,7 @@ impl Trial {
         let out: Vec<HostId> =
             hosts.clone().filter(|at| run.truth[*at].is_out && !run.truth[*at].is_tolerated).collect();
         assert!(out.len() <= size, "law 3: at {now}, one rollout has taken {out:?} out");
-        // Other releases know nothing of overlapping rollouts.
+        // HashiCorp's agent knows nothing of overlapping rollouts.
         if self.world.hosts.iter().all(|host| host.release == Release::Current) {
             let rollouts = || self.runs.iter().filter(|run| batch_size(run) == Some(size));
             let busy: Vec<HostId> = hosts.filter(|at| rollouts().any(|run| self.is_busy(run, *at))).collect();
@@ -423,7 +423,7 @@ impl Trial {
         let ended = truth.script.as_ref().filter(|script| script.has_ended).map(|script| &script.outcome);
         let has_ended_with = |result| ended.is_some_and(|ended| ended.result == result);
         // An ordinary query may run again after a restart, so that the report belongs to the earlier script.
-        let is_plain = host.release.is_plain();
+        let is_plain = host.release == Release::Hashicorp;
         let is_cut =
             self.world.network.blocks_tcp && outcome.message.to_lossy().contains("the output is cut");
         let matches = |all: &[u8], output: &[u8]| all == output || is_cut && all.ends_with(output);

@@ -10,7 +10,7 @@ use serf::wire::Dialect;
 use serf::wire::stream::StreamMessage;
 use std::collections::BTreeSet;
 
-const RUST_VERSIONS: [u8; 6] = [1, Versions::TREE_BROADCAST, 2, 2, 5, 5];
+const RUST_VERSIONS: [u8; 6] = [1, Versions::OURS.protocol_max, 2, 2, 5, 5];
 /// Version vector of a future agent that supports newer protocols than any current one.
 const FUTURE_VERSIONS: [u8; 6] = [1, 9, 2, 2, 9, 5];
 
