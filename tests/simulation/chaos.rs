@@ -15,17 +15,23 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-/// Prints the command that replays the run, if the run panics.
-struct Replay(&'static str, u64);
+/// Prints the command that replays a run, if the run panics.
+pub(crate) enum Replay<'a> {
+    Seed { test: &'static str, seed: u64 },
+    Cell(&'a str),
+}
 
-impl Drop for Replay {
+impl Drop for Replay<'_> {
     fn drop(&mut self) {
-        if thread::panicking() {
-            let Replay(test, seed) = self;
-            eprintln!(
+        match self {
+            _ if !thread::panicking() => {}
+            Replay::Seed { test, seed } => eprintln!(
                 "seed {seed} failed; SERF_SIM_SEED={seed} scripts/test simulation::{test}\n\
                  When you know the cause, write a fixed scenario for it (tests/README.md)."
-            );
+            ),
+            Replay::Cell(name) => {
+                eprintln!("a cell failed; SERF_SIM_CELL={name} scripts/test simulation::cells")
+            }
         }
     }
 }
@@ -41,8 +47,8 @@ pub(crate) fn run(
     let selection = Selection::from_environment();
     let mut tally = Tally::default();
     let mut settled = Vec::new();
-    let run_seed = |seed| {
-        let _replay = Replay(test, seed);
+    let run_seed = |&seed: &u64| {
+        let _replay = Replay::Seed { test, seed };
         scenario(seed)
     };
     for (one, took) in map_on_all_cores(&selection.seeds(seeds), run_seed) {
@@ -64,12 +70,11 @@ pub(crate) fn run(
     tally
 }
 
-/// Returns the results for all seeds, in any order. With one thread, the longest test would leave the other cores idle.
+/// Returns the results for all cases, in any order. With one thread, the longest test would leave the other cores idle.
 #[allow(clippy::disallowed_methods, reason = "the threads share no simulation")]
-fn map_on_all_cores<T: Send>(seeds: &[u64], run_seed: impl Fn(u64) -> T + Sync) -> Vec<T> {
+pub(crate) fn map_on_all_cores<C: Sync, T: Send>(cases: &[C], run_case: impl Fn(&C) -> T + Sync) -> Vec<T> {
     let next = AtomicUsize::new(0);
-    let work =
-        || std::iter::from_fn(|| seeds.get(next.fetch_add(1, Relaxed))).map(|seed| run_seed(*seed)).collect();
+    let work = || std::iter::from_fn(|| cases.get(next.fetch_add(1, Relaxed))).map(&run_case).collect();
     let cores = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         let workers: Vec<ScopedJoinHandle<Vec<T>>> = (0..cores).map(|_| scope.spawn(work)).collect();

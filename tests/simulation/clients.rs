@@ -1,6 +1,5 @@
 //! The environment of a simulated process: its event handlers, its RPC clients and its keyring.
 
-use crate::chronicle::Entry;
 use crate::delivery_checks::{DeliveredEvent, SentEvent};
 use crate::process::{Pid, QueryBehaviour};
 use crate::world::{Via, World};
@@ -8,7 +7,7 @@ use serf::messaging::QueryParams;
 use serf::messaging::event_filter::EventFilter;
 use serf::messaging::keys::KeyChange;
 use serf::messaging::keys::command::KeyCommand;
-use serf::model::{Event, Problem, QueryKey};
+use serf::model::{Event, Problem, QueryKey, UserEvent};
 use serf::node::event_protocol::EventReply;
 use serf::node::inputs::RequestId;
 use serf::node::inputs::{EventInput, EventRequest};
@@ -86,6 +85,12 @@ impl World {
 
     // ---- deliveries ------------------------------------------------------------------------
 
+    /// Records that a client has received a user event, or that its handler has started.
+    pub(crate) fn record_run(&mut self, pid: Pid, event: &UserEvent) {
+        self.trace(|| format!("process {pid} runs {}, {:?}", event.payload.escape_ascii(), event.stamp));
+        self.user_event_runs.iter_mut().for_each(|runs| runs.push((pid, event.clone())));
+    }
+
     /// Delivers an event to the event handlers.
     pub(crate) fn deliver(&mut self, pid: Pid, event: Event) {
         let process = &mut self.processes[pid];
@@ -93,7 +98,7 @@ impl World {
             Event::User(_) if process.has_user_event_handler => {
                 process.script_inputs.push(ScriptInput::Event(Arc::new(event)))
             }
-            Event::User(event) if self.chronicle.is_some() => self.chronicle(pid, Entry::Ran(event)),
+            Event::User(event) if self.user_event_runs.is_some() => self.record_run(pid, &event),
             Event::User(event) => {
                 self.record_event_receivers(pid, &event);
                 self.record_delivery(pid, DeliveredEvent::Event(event, self.via));

@@ -1,7 +1,6 @@
 //! The part of a simulated agent that `src/daemon` is in a real one. It connects [`Scripts`] and [`OwnTags`] with the
 //! member and with the processes of the host, and handles signals. Processes without scripts have none.
 
-use crate::chronicle::Entry;
 use crate::host::{CHECK, Fact, Host, HostId};
 use crate::node::Node;
 use crate::pool::Pool;
@@ -215,7 +214,6 @@ impl World {
         let Some(node) = &mut process.node else { return };
         let lines = node.record_stop(process.clock.local(self.now));
         self.append_to_snapshot(pid, &lines);
-        self.chronicle(pid, Entry::Saved);
     }
 
     /// Changes a host, and lets its agent apply the configuration and the maintenance.

@@ -8,7 +8,7 @@ use crate::streams::StreamEvent;
 use crate::world::{Event, World};
 use fastrand::Rng;
 use serf::messaging::internal_queries::CONFLICT_QUERY;
-use serf::model::{Incarnation, LamportTime, NodeName, Tags, UserEvent, Versions};
+use serf::model::{Incarnation, LamportTime, NodeName, Stamp, Tags, UserEvent, Versions};
 use serf::wire::datagram::Packer;
 use serf::wire::delta::{DeltaMessage, Hello};
 use serf::wire::message::{
@@ -95,8 +95,8 @@ fn open_stream(world: &mut World, pid: Pid, message: &StreamMessage) -> u64 {
 }
 
 /// Passes one message with a false stamp or with false clocks of the cluster to a process. Everything else in the
-/// message is plausible.
-pub(crate) fn forge_clocks(world: &mut World, pid: Pid, rng: &mut Rng) {
+/// message is plausible. Returns the false stamp.
+pub(crate) fn forge_clocks(world: &mut World, pid: Pid, rng: &mut Rng) -> Stamp {
     world.tally.count("forged clocks");
     let EventHistory { event_ltime, query_ltime, .. } = world.stored_history(pid);
     let process = &world.processes[pid];
@@ -137,6 +137,7 @@ pub(crate) fn forge_clocks(world: &mut World, pid: Pid, rng: &mut Rng) {
             push_state(world, pid, PushPull { rows, event_history, ..PushPull::default() });
         }
     }
+    stamp
 }
 
 /// Passes rows to all running processes, and checks that each process has added all of them.

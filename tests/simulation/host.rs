@@ -1,7 +1,6 @@
 //! A simulated host, which outlives its agents: its configuration, its files and the processes of its scripts. `daemon`
 //! contains the agent's side.
 
-use crate::chronicle::Entry;
 use crate::daemon::{Daemon, Signal};
 use crate::pool::Pool;
 use crate::process::{Pid, ProcessClock};
@@ -340,7 +339,7 @@ impl World {
         let now = self.now;
         if let Some(model::Event::User(event)) = launch.event.as_deref() {
             self.tally.count("handlers of user events");
-            self.chronicle(self.hosts[at].pid, Entry::Ran(event.clone()));
+            self.record_run(self.hosts[at].pid, event);
         }
         let host = &mut self.hosts[at];
         if let (Some(pool), Some(model::Event::Members(events))) = (&mut host.pool, launch.event.as_deref()) {

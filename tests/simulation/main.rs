@@ -4,13 +4,13 @@
 //! reads the system clock or sleeps.
 //!
 //! Start with `world` and `setup`. Modules named `…_checks` contain the invariants, and `check_tests` shows that each
-//! of them can detect a violation.
+//! of them can detect a violation. `tests/README.md` explains the three kinds of laws.
 
 mod agreement;
 mod calendar;
+mod cells;
 mod chaos;
 mod check_tests;
-mod chronicle;
 mod churn;
 mod clients;
 mod clock_ceilings;
@@ -38,6 +38,7 @@ mod joining;
 mod key_operator;
 mod key_rotation;
 mod leader;
+mod limits;
 mod links;
 mod membership_checks;
 mod message_kinds;

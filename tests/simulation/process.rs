@@ -135,6 +135,10 @@ pub(crate) struct Process {
     pub last_finished_join: Option<JoinId>,
     /// State of `retry_join`, until an attempt has succeeded.
     pub seed_join: Option<SeedJoin>,
+    /// Time at which the agent has first reported a successful join.
+    pub first_join: Moment,
+    /// Beginning of the current second, and the number of datagrams that the process has sent in it.
+    pub recent_datagrams: (Moment, u32),
     /// The setting `rejoin_after_leave`.
     pub rejoins_after_leave: bool,
     requests: u64,
@@ -176,6 +180,8 @@ impl Process {
             joining: None,
             last_finished_join: None,
             seed_join: None,
+            first_join: Moment::NEVER,
+            recent_datagrams: (now, 0),
             rejoins_after_leave: false,
             requests: 0,
             inbox: Vec::new(),

@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
     Current,
-    /// Damage for the tests of the judges: user events lose their stamps, and syncs lose the clocks of the cluster.
+    /// User events lose their stamps, and syncs lose the clocks of the cluster, as with HashiCorp's agent.
     WithoutStamps,
     /// HashiCorp's agent, which gets an ordinary query instead of a job.
     Hashicorp,

@@ -20,9 +20,9 @@ const JOIN_RETRY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Stream {
     opener: Pid,
-    to: SocketAddr,
+    pub to: SocketAddr,
     from: SocketAddr,
-    purpose: StreamPurpose,
+    pub purpose: StreamPurpose,
     /// Number of messages so far. Each message restarts the timeout.
     messages: u32,
 }
@@ -78,6 +78,9 @@ impl World {
         self.handle_retry_join_result(pid, id, worked);
         let process = &mut self.processes[pid];
         process.last_finished_join = process.last_finished_join.max(Some(id));
+        if worked {
+            process.first_join = process.first_join.min(self.now);
+        }
         if process.joining.take_if(|joining| *joining == id).is_none() {
             return;
         }
@@ -109,8 +112,6 @@ impl World {
             format!("process {opener} opens stream {id} to {to}: {purpose:?}, {} bytes", bytes.len())
         });
         self.streams.insert(id, Stream { opener, to, from, purpose, messages: 0 });
-        self.chronicle_reconnect(opener, to, request);
-        self.chronicle_sent_message(opener, id, request);
         let patience = self.now + self.config.tcp_timeout;
         self.calendar.enter(patience, Event::Stream(StreamEvent::Fails { id, after: 0 }));
         self.travel((from, to), StreamPhase::Opening, StreamEvent::Request { id, at: to, from, bytes });
@@ -174,7 +175,6 @@ impl World {
         let stream = StreamId(id as usize);
         let mut message = decode(bytes);
         self.translate_stream_message(pid, from, &mut message);
-        self.chronicle_received_message(pid, id, &message);
         self.record_stream_message(pid, &message);
         self.via = Via::PushPull;
         self.with_node(pid, |node, now, out| {
@@ -190,9 +190,6 @@ impl World {
         let Some(Stream { to, from, .. }) = self.streams.get(&id) else { return };
         let to = *to;
         let from = *from;
-        if let Some(sender) = self.at(to) {
-            self.chronicle_sent_message(sender, id, message);
-        }
         let bytes = stream::encode(Dialect::Native, message);
         self.travel((to, from), StreamPhase::Established, StreamEvent::Reply { id, bytes });
     }
@@ -208,7 +205,6 @@ impl World {
         let Some(id) = self.stream_of_session(sender, session_id) else { return };
         self.tally.count("delta sync messages");
         let message = StreamMessage::Delta(message);
-        self.chronicle_sent_message(sender, id, &message);
         let bytes = stream::encode(Dialect::Native, &message);
         let Some(stream) = self.streams.get_mut(&id) else { return };
         stream.messages += 1;
@@ -274,7 +270,6 @@ impl World {
         let mut message = decode(bytes);
         if let Some(&Stream { opener, to, .. }) = self.streams.get(&id) {
             self.translate_stream_message(opener, to, &mut message);
-            self.chronicle_received_message(opener, id, &message);
             // If another sync has overtaken the join, that sync decides which events are past.
             let record = &mut self.processes[opener].record;
             record.joins_as_newcomer &= record.first_query_clock.is_none();

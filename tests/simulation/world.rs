@@ -3,10 +3,10 @@
 mod inspection;
 
 use crate::calendar::Calendar;
-use crate::chronicle::{Chronicle, Entry};
 use crate::delivery_checks::{DeliveryLog, SentEvent};
 use crate::host::{Fact, Host, HostId};
 use crate::insiders::{InsiderAddresses, InterceptedPacket};
+use crate::limits::Limits;
 use crate::links::{Link, Transit};
 use crate::membership_checks;
 use crate::network::{Faulty, Lan, LinkFault, Network, NetworkFaults};
@@ -24,7 +24,7 @@ use serf::membership::{Completeness, Config, SelfDescription};
 use serf::messaging::events::event_rule::PastEvents;
 use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
 use serf::messaging::queries::QueryLimits;
-use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags};
+use serf::model::{Ceilings, Incarnation, MemberEventKind, Moment, NodeName, Tags, UserEvent};
 use serf::node::event_protocol::EventSettings;
 use serf::node::inputs::RequestId;
 use serf::node::snapshot::{Clocks, Line, SnapshotState};
@@ -128,8 +128,9 @@ pub(crate) struct World {
     pub delivery_log: Option<DeliveryLog>,
     /// The calls of [`World::send_user_event`].
     pub sent_events: BTreeMap<(Pid, RequestId), SentEvent>,
-    /// Facts for the law of user events, if enabled.
-    pub chronicle: Option<Chronicle>,
+    /// User events that clients have received, or whose handlers have started, if enabled.
+    pub user_event_runs: Option<Vec<(Pid, UserEvent)>>,
+    pub limits: Limits,
     /// Members without a host that run another release than the current one.
     pub releases: BTreeMap<NodeName, Release>,
     /// Facts for the laws about scripts.
@@ -168,7 +169,8 @@ impl World {
             log: None,
             delivery_log: None,
             sent_events: BTreeMap::new(),
-            chronicle: None,
+            user_event_runs: None,
+            limits: Limits::new(seed),
             releases: BTreeMap::new(),
             record: ClusterRecord::default(),
             via: Via::Gossip,
@@ -182,7 +184,7 @@ impl World {
             addresses: BTreeSet::new(),
             own_incarnations: BTreeMap::new(),
             next_id: 0,
-            trace: std::env::var_os("SERF_SIM_SEED").is_some(),
+            trace: ["SERF_SIM_SEED", "SERF_SIM_CELL"].iter().any(|name| std::env::var_os(name).is_some()),
         }
     }
 
@@ -197,7 +199,7 @@ impl World {
         self.network.inner.sites.longest_round_trip()
     }
 
-    /// Prints a line of the trace. The trace is enabled when a single seed is replayed.
+    /// Prints a line of the trace. The trace is enabled when a single seed or cell is replayed.
     pub(crate) fn trace(&self, line: impl FnOnce() -> String) {
         if self.trace {
             eprintln!("{} {}", self.now, line());
@@ -323,7 +325,6 @@ impl World {
         let seen = process.observer.seen;
         self.listeners.remove(&addr);
         self.tally.add_seen(&seen);
-        self.chronicle(pid, Entry::Ended);
         self.trace(|| format!("{name} (process {pid}) ends"));
     }
 
@@ -416,10 +417,10 @@ impl World {
     pub(crate) fn run_until(&mut self, until: Moment) {
         while let Some((at, event)) = self.calendar.next_by(until) {
             assert!(at >= self.now, "time runs backwards");
-            self.now = at;
+            self.step_to(at);
             self.happen(event);
         }
-        self.now = until;
+        self.step_to(until);
     }
 
     fn happen(&mut self, event: Event) {
@@ -571,12 +572,12 @@ impl World {
 
     pub(crate) fn append_to_snapshot(&mut self, pid: Pid, lines: &[u8]) {
         self.processes[pid].snapshot.extend_from_slice(lines);
-        self.chronicle_snapshot_lines(pid, lines);
     }
 
     fn send_all(&mut self, pid: Pid, datagrams: Vec<OutgoingDatagram>, request_addrs: &[SocketAddr]) {
         let addr = self.processes[pid].addr;
         for OutgoingDatagram { to, bytes, probe } in datagrams {
+            self.count_datagram(pid);
             let node = self.node(pid);
             self.assert_valid(pid, membership_checks::check_datagram_size(bytes.len(), node.members()));
             self.assert_valid(pid, membership_checks::check_destination(to, &self.addresses, request_addrs));

@@ -1,7 +1,7 @@
 //! An insider sends invented clocks, false times and false standings. Afterwards the law has to hold again.
 
 use super::fleet::{Coalescing, Fleet, HostNumber, Site, Stop};
-use super::verdict::{Breach, Verdict};
+use super::judge::{Breach, OBLIGATIONS};
 use crate::chaos::run;
 use crate::forger::forge_clocks;
 use crate::seeds::runs;
@@ -40,46 +40,43 @@ fn restart(fleet: &mut Fleet, host: HostNumber) {
     fleet.world.run_for(S(1));
 }
 
-/// Sends lies to some of the members, one of which may restart in between.
-fn attack(fleet: &mut Fleet, rng: &mut Rng) {
+/// Sends lies to some of the members, one of which may restart in between. Returns the forged stamps.
+fn attack(fleet: &mut Fleet, rng: &mut Rng) -> Vec<Stamp> {
+    let mut stamps = Vec::new();
     let num_victims = rng.usize(1..=NUM_HOSTS);
     let num_lies = [1, 3, 10, 50][rng.usize(..4)];
     for _ in 0..num_lies {
         let victim = rng.usize(..num_victims);
         let pid = fleet.pid(victim).expect("all agents run");
-        forge_clocks(&mut fleet.world, pid, rng);
+        stamps.push(forge_clocks(&mut fleet.world, pid, rng));
         if rng.u8(..10) == 0 {
             fleet.stop(victim, Stop::Terminate);
             fleet.start(victim);
         }
         fleet.world.run_for(Duration::from_millis(rng.u64(..300)));
     }
+    stamps
 }
 
-/// Returns whether a stored forged event pushes a clock in use to its limit. Each restarted agent receives that event
-/// again, so the lie has not ended (`serf help malicious member`).
-fn is_lie_still_stored(fleet: &Fleet) -> bool {
-    let pids = fleet.running().into_iter().filter_map(|host| fleet.pid(host));
-    let events: Vec<_> = pids.flat_map(|pid| fleet.world.stored_history(pid).events).collect();
-    let stamps = |is_forged: bool| {
-        events
-            .iter()
-            .filter(move |event| (event.name == "forged") == is_forged)
-            .filter_map(|event| event.stamp)
-    };
-    let is_near_limit = |stamp: &Stamp| stamp.time <= MAX_AGE && MAX_AGE.since(stamp.time) < RECOVERY_TIME;
-    stamps(true).filter(is_near_limit).any(|forged| stamps(false).any(|real| real.cluster == forged.cluster))
+/// Assumption: a forged event that pushes a clock in use to its limit is a lie that does not end, because each restarted
+/// agent receives that event again (`serf help malicious member`).
+fn is_lasting_lie(fleet: &Fleet, forged: &Stamp) -> bool {
+    let runs = fleet.world.user_event_runs.iter().flatten();
+    let mut real_stamps =
+        runs.filter(|(_, event)| event.name != "forged").filter_map(|(_, event)| event.stamp);
+    (MAX_AGE.minus(RECOVERY_TIME)..=MAX_AGE).contains(&forged.time)
+        && real_stamps.any(|real| real.cluster == forged.cluster)
 }
 
 #[test]
 fn law_holds_again_after_lies_about_clocks() {
-    let expected = ["forged clocks", "obligations to run", "obligations to skip"];
+    let expected = ["forged clocks", OBLIGATIONS];
     run("event_law::lies", 0..runs(by_effort(12, 500)), &expected, |seed| {
         let mut rng = Rng::with_seed(!seed);
         let mut fleet = Fleet::new(seed);
         (0..NUM_HOSTS).for_each(|_| add_member(&mut fleet, &mut rng));
         send_from_all(&mut fleet);
-        attack(&mut fleet, &mut rng);
+        let forged = attack(&mut fleet, &mut rng);
         fleet.world.run_for(RECOVERY_TIME);
 
         send_from_all(&mut fleet);
@@ -89,12 +86,12 @@ fn law_holds_again_after_lies_about_clocks() {
             restart(&mut fleet, host);
         }
         let end = fleet.world.now;
-        let verdict = Verdict::after_syncs(&mut fleet);
-        if is_lie_still_stored(&fleet) {
+        let verdict = fleet.judge_after_syncs();
+        if forged.iter().any(|stamp| is_lasting_lie(&fleet, stamp)) {
             fleet.world.tally.count("lasting lies");
-            assert!(!verdict.has(Breach::Twice) && !verdict.has(Breach::Early));
+            assert_eq!(verdict.find(&[Breach::Twice, Breach::Early]), Ok(()));
         } else {
-            verdict.assert_flawless();
+            assert_eq!(verdict.find_any(), Ok(()));
             fleet.world.tally.absorb(&verdict.tally);
         }
         (fleet.world.tally, fleet.world.now.since(end))

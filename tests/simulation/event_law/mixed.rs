@@ -1,8 +1,8 @@
-//! Upgrades from snapshots that have no comment lines, because their agents sent events without stamps. The law does
-//! not apply there in general, but ordinary upgrades must neither lose nor repeat an event.
+//! Clusters with members whose events have no stamps, like those of HashiCorp's agent. The law does not apply there in
+//! general, but ordinary restarts and upgrades must neither lose nor repeat an event.
 
 use super::fleet::{Coalescing, Fleet, HostNumber, Site, Stop};
-use super::verdict::Verdict;
+use super::judge::OBLIGATIONS;
 use crate::chaos::run;
 use crate::releases::Release;
 use crate::seeds::runs;
@@ -23,11 +23,11 @@ struct BusyCluster {
 }
 
 impl BusyCluster {
-    /// Starts hosts without stamps. Each of them joins a random earlier one, after some events were sent.
-    fn start(seed: u64) -> BusyCluster {
+    /// Starts a host for each release. Each of them joins a random earlier one, after some events were sent.
+    fn start(seed: u64, releases: [Release; NUM_HOSTS]) -> BusyCluster {
         let mut cluster = BusyCluster { fleet: Fleet::new(seed), rng: Rng::with_seed(!seed) };
-        cluster.fleet.release = Release::WithoutStamps;
-        for _ in 0..NUM_HOSTS {
+        for release in releases {
+            cluster.fleet.release = release;
             let seeds = cluster.rng.choice(cluster.fleet.running()).into_iter().collect();
             let host = cluster.fleet.add_host(Site::Home, seeds);
             cluster.fleet.start(host);
@@ -88,27 +88,52 @@ impl BusyCluster {
     }
 }
 
-/// Runs `scenario` with each seed, and checks that the law has held without any exception.
+/// Runs `scenario` with each seed, and checks that the law has held.
 fn check_seeds(test: &'static str, scenario: impl Fn(u64) -> BusyCluster + Sync) {
-    run(test, 0..runs(by_effort(4, 200)), &["obligations to run", "obligations to skip"], |seed| {
+    run(test, 0..runs(by_effort(4, 200)), &[OBLIGATIONS], |seed| {
         let mut fleet = scenario(seed).fleet;
         let end = fleet.world.now;
-        let verdict = Verdict::after_syncs(&mut fleet);
-        verdict.assert_flawless();
+        let verdict = fleet.judge_after_syncs();
+        assert_eq!(verdict.find_any(), Ok(()));
         (verdict.tally, fleet.world.now.since(end))
     });
 }
 
 #[test]
-fn upgrade_of_one_host_after_another_loses_and_repeats_nothing() {
-    check_seeds("event_law::mixed::upgrade_of_one", |seed| {
-        let mut cluster = BusyCluster::start(seed);
-        let mut hosts = cluster.fleet.running();
-        // The second round reads the snapshots that the first one has converted.
-        for _ in 0..2 {
-            cluster.rng.shuffle(&mut hosts);
-            hosts.iter().for_each(|host| cluster.restart(&[*host]));
+fn restarts_beside_members_without_stamps_lose_and_repeat_nothing() {
+    check_seeds("event_law::mixed::restarts", |seed| {
+        let mut rng = Rng::with_seed(seed);
+        let mut releases = [Release::Current; NUM_HOSTS];
+        releases[..rng.usize(1..NUM_HOSTS)].fill(Release::WithoutStamps);
+        rng.shuffle(&mut releases);
+        let current: Vec<_> = (0..NUM_HOSTS).filter(|host| releases[*host] == Release::Current).collect();
+        let mut cluster = BusyCluster::start(seed, releases);
+        for _ in 0..5 {
+            cluster.restart(&[current[rng.usize(..current.len())]]);
         }
         cluster
+    });
+}
+
+/// Upgrades all hosts in a random order, and then restarts them once more.
+fn upgrade_in_batches(seed: u64, batch_size: usize) -> BusyCluster {
+    let mut cluster = BusyCluster::start(seed, [Release::WithoutStamps; NUM_HOSTS]);
+    let mut hosts = cluster.fleet.running();
+    for _ in 0..2 {
+        cluster.rng.shuffle(&mut hosts);
+        hosts.chunks(batch_size).for_each(|batch| cluster.restart(batch));
+    }
+    cluster
+}
+
+#[test]
+fn upgrade_of_one_host_after_another_loses_and_repeats_nothing() {
+    check_seeds("event_law::mixed::upgrade_of_one", |seed| upgrade_in_batches(seed, 1));
+}
+
+#[test]
+fn upgrade_in_batches_loses_and_repeats_nothing() {
+    check_seeds("event_law::mixed::upgrade_in_batches", |seed| {
+        upgrade_in_batches(seed, Rng::with_seed(seed).usize(2..=4))
     });
 }

@@ -58,7 +58,7 @@ const EXTRAS: [&[(Step, usize)]; 3] = [
     &[(Step::Move, 4)],
 ];
 
-pub(crate) struct Schedule<'a> {
+pub(super) struct Schedule<'a> {
     fleet: &'a mut Fleet,
     rng: Rng,
     /// Possible steps. A step is repeated according to its weight.
@@ -69,7 +69,7 @@ pub(crate) struct Schedule<'a> {
 
 impl Schedule<'_> {
     /// Runs the schedule of this seed. At its end, all agents run, and those of a site are one cluster.
-    pub(crate) fn run(fleet: &mut Fleet, seed: u64, resources: Resources) {
+    pub(super) fn run(fleet: &mut Fleet, seed: u64, resources: Resources) {
         let mut rng = Rng::with_seed(!seed);
         let extras = EXTRAS.into_iter().filter(|_| rng.bool()).flatten();
         let steps = EVERYDAY.iter().chain(extras).flat_map(|(step, weight)| vec![*step; *weight]).collect();

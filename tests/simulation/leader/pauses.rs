@@ -13,7 +13,7 @@ use crate::switch::PortState;
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::ADDRESS_EXPIRY_DELAY;
-use serf::membership::{Config, Profile};
+use serf::membership::Config;
 use serf::model::Moment;
 use std::time::Duration;
 

@@ -5,6 +5,7 @@ use super::laws::{Service, Truth};
 use crate::agreement::settling_bound;
 use crate::daemon::Signal;
 use crate::host::{Fact, Host, HostId, exit_with, service_check};
+use crate::limits::QUIET_DATAGRAM_RATE;
 use crate::network::LinkFault;
 use crate::process::Pid;
 use crate::setup::lan;
@@ -123,6 +124,7 @@ impl Trial {
     ) -> Trial {
         world.expects_false_failures = true;
         world.journal = Some(Vec::new());
+        world.limits.datagrams_per_second = QUIET_DATAGRAM_RATE;
         for at in 0..n {
             world.add_host(&format!("m{at}"), |host| {
                 host.handler = handler("first");

@@ -19,7 +19,6 @@ impl World {
             format!("{me} ({pid}): {} {} incarnation {}", event.kind, member.name, member.incarnation)
         });
         self.tally.count(event.kind.as_str());
-        self.chronicle_listing(pid, event.member.addr);
         if let Some(log) = &mut self.log {
             log.push((self.now, pid, event.kind, event.member.name.clone()));
         }
