@@ -274,7 +274,6 @@ impl World {
         let Some(mut daemon) = self.hosts[at].daemon.take_if(|_| !self.processes[pid].paused) else { return };
         if self.hosts[at].is_stalled() {
             self.publish_results(at, &mut daemon);
-            self.follow_votes_of_stuck_host(at);
             self.hosts[at].daemon = Some(daemon);
             return;
         }
@@ -358,7 +357,6 @@ impl World {
                 self.append_to_snapshot(pid, &lines);
             }
         }
-        self.follow_votes_of_stuck_host(at);
         if elections.lock().set_candidacies(scripts.candidacies()) {
             is_busy = true;
             self.with_node(pid, Node::tick);
@@ -367,20 +365,6 @@ impl World {
         is_busy
             || !self.processes[pid].script_inputs.is_empty()
             || elections.lock().election_results() != results
-    }
-
-    /// Extends `effect_limit` to the end of the votes while `stop` may be late. An excuse in `Contest::step` then
-    /// covers only the time after the votes have expired.
-    fn follow_votes_of_stuck_host(&mut self, at: HostId) {
-        let host = &mut self.hosts[at];
-        let process = &self.processes[host.pid];
-        let Some(node) = process.node.as_ref().filter(|_| host.shortage.is_some() || host.has_hanging_stop())
-        else {
-            return;
-        };
-        if let Some(votes) = node.datagram_protocol.elections.lock().election_results().first() {
-            host.effect_limit = host.effect_limit.max(process.clock.global(votes.held_until));
-        }
     }
 
     fn execute_action(&mut self, at: HostId, action: Action, daemon: &mut Daemon) {

@@ -141,8 +141,8 @@ pub(crate) struct Host {
     /// Whether the agent was killed or paused since the last `start`. The effect then ends by itself at `effect_limit`,
     /// which is a condition of the guarantee.
     pub is_unattended: bool,
-    /// Last time at which `start` had an effect on this host, but no majority of the voters could renew its votes.
-    pub lacked_majority_at: Option<Moment>,
+    /// Time until which an injected fault may keep the election's `stop` from running.
+    pub stop_is_late_until: Moment,
     /// Time of the world at which the kernel removes the floating address.
     pub address_until: Moment,
     /// Number of times that the floating address has been announced.
@@ -197,7 +197,7 @@ impl Host {
             has_effect: false,
             effect_limit: Moment::ZERO,
             is_unattended: false,
-            lacked_majority_at: None,
+            stop_is_late_until: Moment::ZERO,
             runs: Vec::new(),
         }
     }
@@ -224,11 +224,7 @@ impl Host {
 
     /// Returns whether the election's `stop` runs, and takes longer than its time limit.
     pub(crate) fn has_hanging_stop(&self) -> bool {
-        self.hanging_stops().next().is_some()
-    }
-
-    pub(crate) fn hanging_stops(&self) -> impl Iterator<Item = &Execution> {
-        self.runs.iter().filter(|run| run.is_hanging_stop())
+        self.runs.iter().any(Execution::is_hanging_stop)
     }
 
     /// Acts as the kernel does, and lets an address expire as late as the kernel may.

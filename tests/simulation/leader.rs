@@ -1,5 +1,6 @@
 //! Elections in single situations. Each step of a [`Contest`] checks that there is at most one leader.
 
+mod cells;
 pub(crate) mod contest;
 mod distance;
 mod failed_stops;

@@ -1,12 +1,13 @@
 //! A simulated cluster whose hosts run the scripts of the election `vip`.
 
 use crate::daemon::Signal;
-use crate::host::{CHECK, Execution, Host, service_check};
+use crate::host::{CHECK, Host, service_check};
+use crate::limits::QUIET_DATAGRAM_RATE;
 use crate::network::LinkFault;
-use crate::world::{Event, World};
+use crate::world::World;
 use serf::election::{DEFAULT_SPARE_TIME, ElectionStatus, ScriptTimeout, Voters, VotingRules};
 use serf::membership::Config;
-use serf::model::{Network, Role, Status};
+use serf::model::Network;
 use serf::tasks::floating::AddressConfig;
 use serf::tasks::{ElectionConfig, IfCheckFails};
 use std::sync::Arc;
@@ -18,13 +19,8 @@ pub(crate) const S: fn(u64) -> Duration = Duration::from_secs;
 /// Resolution of the measurement.
 pub(crate) const STEP: Duration = Duration::from_millis(10);
 
-/// Longest time for which the scenarios delay a datagram.
-const LONGEST_DELAY: Duration = Duration::from_secs(4);
-/// Longest time for which votes are held in the scenarios with shortages: the lease plus `stop_time`.
-const LONGEST_HOLD: Duration = Duration::from_millis(3500);
-
-/// Time for which a takeover after a failure waits for `stop`, less the error of a fast clock.
-pub(crate) const STOP_WAIT: Duration = Duration::from_millis(4940);
+/// Time in which an agent launches and runs its `stop` script, once that is possible again.
+const LATE_STOP_TIME: Duration = Duration::from_secs(3);
 
 /// Returns the election with its default settings.
 pub(crate) fn election(voters: Option<usize>) -> ElectionConfig {
@@ -85,6 +81,10 @@ impl Host {
             && !self.is_stopping()
     }
 
+    pub(crate) fn is_in_service(&self) -> bool {
+        !self.is_service_down && self.maintenance.is_none()
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.daemon.as_ref().is_some_and(|daemon| daemon.exit.is_some())
     }
@@ -96,6 +96,8 @@ pub(crate) struct Contest {
     pub vacant: Duration,
     /// Number of times that a host has begun to lead. Unlike [`Contest::terms`], it needs no `start` script.
     pub takeovers: u64,
+    /// Whether the faults of the test can leave a leader without its majority while its `stop` script cannot run.
+    pub has_late_stops: bool,
     /// Leader after the last step.
     last_leader: Option<usize>,
 }
@@ -104,7 +106,8 @@ impl Contest {
     pub(crate) fn new(seed: u64, config: Config) -> Contest {
         let mut world = World::new(seed, config);
         world.expects_false_failures = true;
-        Contest { world, vacant: Duration::ZERO, takeovers: 0, last_leader: None }
+        world.limits.datagrams_per_second = QUIET_DATAGRAM_RATE;
+        Contest { world, vacant: Duration::ZERO, takeovers: 0, has_late_stops: false, last_leader: None }
     }
 
     /// Creates a cluster of `n` members with a leader.
@@ -178,16 +181,6 @@ impl Contest {
         self.cut(&others, some, length);
     }
 
-    /// Ends the hanging `stop` scripts of a host, as the repair of its service does. Each script still hangs for at
-    /// least [`STOP_WAIT`].
-    pub(crate) fn end_hanging_stops(&mut self, at: usize) {
-        let world = &mut self.world;
-        for run in world.hosts[at].runs.iter_mut().filter(|run| run.is_hanging_stop()) {
-            run.ends = run.ends.min(world.now.max(run.started + STOP_WAIT));
-            world.calendar.enter(run.ends, Event::Host(at));
-        }
-    }
-
     // ---- observations ----
 
     pub(crate) fn all_but(&self, some: &[usize]) -> Vec<usize> {
@@ -218,11 +211,11 @@ impl Contest {
             .pop()
     }
 
-    /// Returns the priority of a healthy candidate. After a failed `start`, it is lower than the configured one.
-    pub(crate) fn offered_priority(&self, at: usize) -> Option<u32> {
-        let host = &self.world.hosts[at];
-        let candidacy = host.daemon.as_ref()?.scripts.candidacies().pop()?;
-        host.is_healthy().then_some(candidacy.rules.priority)
+    /// Returns the hosts that have the floating address.
+    pub(crate) fn holders(&self) -> Vec<usize> {
+        (0..self.world.hosts.len())
+            .filter(|at| self.world.now < self.world.hosts[*at].address_until)
+            .collect()
     }
 
     pub(crate) fn leader(&self) -> usize {
@@ -251,64 +244,26 @@ impl Contest {
         }
     }
 
-    /// Returns whether a host and a majority of its election's voters are running, and exchange packets without a
-    /// fault.
-    fn has_majority(&self, at: usize) -> bool {
-        let world = &self.world;
-        let own = &world.hosts[at];
-        let can_vote = |other: &usize| {
-            let voter = &world.hosts[*other];
-            world.is_running(*other)
-                && voter.election.is_some()
-                && !voter.is_stopping()
-                && self.status(*other).is_some_and(|status| status.role != Role::Starting)
-                && self.lists_as_voter(at, *other)
-                && self.lists_as_voter(*other, at)
-                && (*other == at
-                    || world.network.is_sound_since(world.now.minus(LONGEST_DELAY), own.addr, voter.addr))
-        };
-        world.is_running(at) && (0..world.hosts.len()).filter(can_vote).count() > world.hosts.len() / 2
-    }
-
-    /// Returns whether the agent of one host lists another host as a voter.
-    pub(crate) fn lists_as_voter(&self, at: usize, other: usize) -> bool {
-        let world = &self.world;
-        let row = world.node(world.hosts[at].pid).members().row(&world.hosts[other].name);
-        // A process has not joined a member that it knows only from its snapshot or from a list of failures.
-        row.is_some_and(|row| {
-            !row.is_secondhand && row.status() != Status::Left && row.meta.tags().value("vip").is_some()
-        })
-    }
-
-    /// Lets the effect of `start` end with the votes in the two cases in which the manual permits a second leader:
-    /// `stop` hangs (`serf help split brain`), or a host with a shortage has lost its majority
-    /// (`serf help cannot be launched`). A hanging `stop` also stops counting when the wait for it has ended
-    /// (`serf help slow start`); `slow_scripts` checks which handovers wait longer.
-    fn excuse_late_stops(&mut self) {
-        for at in 0..self.world.hosts.len() {
-            let host = &self.world.hosts[at];
-            if host.has_effect && !self.has_majority(at) {
-                self.world.hosts[at].lacked_majority_at = Some(self.world.now);
+    /// Ends the effects of `start` that the guarantee against a split brain leaves out (`serf help split brain`).
+    fn apply_assumptions(&mut self) {
+        let now = self.world.now;
+        for host in &mut self.world.hosts {
+            // Assumption: the effect of a killed or frozen agent expires by itself.
+            host.has_effect &= !host.is_unattended || now < host.effect_limit;
+            if self.has_late_stops && (host.shortage.is_some() || host.has_hanging_stop()) {
+                host.stop_is_late_until = now + LATE_STOP_TIME;
             }
-            let host = &mut self.world.hosts[at];
-            let has_lost_majority =
-                host.lacked_majority_at.is_some_and(|time| self.world.now < time + LONGEST_HOLD);
-            host.is_unattended |= host.has_hanging_stop() || host.shortage.is_some() && has_lost_majority;
-            let is_overdue =
-                |run: &Execution| run.owner.is_some() && self.world.now >= run.started + STOP_WAIT;
-            let has_overdue_stop = host.hanging_stops().any(is_overdue);
-            host.has_effect &= !has_overdue_stop;
+        }
+        if self.leaders().len() > 1 {
+            // Assumption: a host on which `stop` cannot run does not count beside its successor.
+            self.world.hosts.iter_mut().for_each(|host| host.has_effect &= host.stop_is_late_until <= now);
         }
     }
 
     /// Advances the time by one step, and checks that there is at most one leader.
     pub(crate) fn step(&mut self) {
         self.world.run_for(STEP);
-        self.excuse_late_stops();
-        // The effect of a killed or frozen agent has to expire by itself (`serf help split brain`).
-        for host in &mut self.world.hosts {
-            host.has_effect &= !host.is_unattended || self.world.now < host.effect_limit;
-        }
+        self.apply_assumptions();
         let leaders = self.leaders();
         assert!(leaders.len() < 2, "two leaders at {}: {}", self.world.now, self.describe());
         let leader = leaders.first().copied();

@@ -1,20 +1,11 @@
 //! Floating addresses on hosts that are short of processes, have a slow disk, or whose thread for scripts stands still.
-//!
-//! Besides the law that two hosts never have the address, this one has to hold: **while a healthy candidate has a
-//! majority, no working service has the address for at most [`Run::max_absence`], unless `voters` wait for a `stop`
-//! that cannot run** (`serf help cannot be launched`). `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+//! `cells` crosses these shortages with other faults.
 
 use super::config;
 use super::contest::{Contest, MS, S, STEP, add_address, election};
-use super::random_faults::pick;
-use crate::chaos::run;
-use crate::host::Host;
-use crate::seeds::runs;
-use crate::setup::{by_effort, lan};
+use crate::setup::lan;
 use crate::shortage::Shortage;
-use crate::tally::Tally;
-use fastrand::Rng;
-use serf::election::{ADDRESS_EXPIRY_DELAY, ArpAbility, Cause, LapseCause, Readiness, Reason, Voters};
+use serf::election::{ADDRESS_EXPIRY_DELAY, ArpAbility, Cause, LapseCause, Reason, Voters};
 use serf::model::{Moment, Role};
 use std::time::Duration;
 
@@ -23,8 +14,6 @@ const LEASE: Duration = Duration::from_secs(2);
 const HOLD: Duration = Duration::from_millis(3100);
 /// Time for which an election without `timeout` waits for a launch, or for `stop` after a failure.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for a check to fail, and for the turns of the candidates.
-const REACTION_TIME: Duration = Duration::from_secs(3);
 
 type Fault = fn(&mut Contest);
 
@@ -37,11 +26,6 @@ enum Scripts {
 
 struct Run {
     contest: Contest,
-    voters: Voters,
-    scripts: Scripts,
-    /// Time since the last fault in which no working service has had the address, although one should have.
-    absence: Duration,
-    longest_absence: Duration,
 }
 
 impl Run {
@@ -58,16 +42,14 @@ impl Run {
             config.rules.priority = if has_priorities { 9 - at as u32 } else { 0 };
             contest.add_host(&format!("m{at}"), Some(config), |_| ());
         }
-        let mut run =
-            Run { contest, voters, scripts, absence: Duration::ZERO, longest_absence: Duration::ZERO };
+        let mut run = Run { contest };
         run.run_for(S(12) + MS(seed * 37 % 1000));
         assert_eq!(run.holders(), [0]);
         run
     }
 
     fn holders(&self) -> Vec<usize> {
-        let world = &self.contest.world;
-        (0..world.hosts.len()).filter(|at| world.now < world.hosts[*at].address_until).collect()
+        self.contest.holders()
     }
 
     /// Returns whether the address of a host is within its lifetime. Only the simulated kernel keeps it for longer.
@@ -75,45 +57,8 @@ impl Run {
         self.contest.world.now + ADDRESS_EXPIRY_DELAY < self.contest.world.hosts[at].address_until
     }
 
-    /// Returns the limit of the law. Each host with a trouble can lead once before the healthy one. It then either lets
-    /// its votes expire after a lease, or needs one `timeout` for `start` and one for `stop`.
-    fn max_absence(&self) -> Duration {
-        let is_troubled = |at: &usize| !self.is_healthy(*at);
-        let num_troubled = self.contest.all_but(&[]).into_iter().filter(is_troubled).count() as u32;
-        let for_scripts = if self.scripts == Scripts::None { Duration::ZERO } else { TIMEOUT * 2 };
-        REACTION_TIME + for_scripts.max(LEASE + HOLD) * num_troubled.max(1)
-    }
-
-    /// Returns whether a host can lead, and has not failed as the leader in the last half minute.
-    fn is_healthy(&self, at: usize) -> bool {
-        let host = &self.contest.world.hosts[at];
-        let candidacy = host.daemon.as_ref().and_then(|daemon| daemon.scripts.candidacies().pop());
-        let is_penalized = |readiness| {
-            matches!(
-                readiness,
-                Readiness::Penalized(Reason::FailedEarlier)
-                    | Readiness::Excluded(Reason::StartFailed | Reason::StartNotLaunched)
-            )
-        };
-        host.is_healthy() && candidacy.is_some_and(|it| !is_penalized(it.readiness))
-    }
-
-    fn must_have_address(&self) -> bool {
-        let world = &self.contest.world;
-        let all = self.contest.all_but(&[]);
-        let num_running = all.iter().filter(|at| world.is_running(**at)).count();
-        let waits_for_stop = |host: &Host| {
-            let candidacy = host.daemon.as_ref().and_then(|daemon| daemon.scripts.candidacies().pop());
-            host.shortage.is_some()
-                && candidacy.is_some_and(|it| matches!(it.role, Role::Active | Role::Changing))
-        };
-        let has_majority = self.voters == Voters::Pair
-            || num_running > all.len() / 2
-                && !(self.scripts == Scripts::Both && world.hosts.iter().any(waits_for_stop));
-        has_majority && all.iter().any(|at| self.is_healthy(*at))
-    }
-
-    /// Advances the time, and checks both laws. Returns the time in which no address was within its lifetime.
+    /// Advances the time, and checks that at most one host has the address. Returns the time in which no address was
+    /// within its lifetime.
     fn run_for(&mut self, length: Duration) -> Duration {
         let mut vacant = Duration::ZERO;
         for _ in 0..length.as_millis() / STEP.as_millis() {
@@ -125,43 +70,8 @@ impl Run {
             if holders.is_empty() {
                 vacant += STEP;
             }
-            let is_served = holders.iter().any(|at| !world.hosts[*at].is_service_down);
-            self.absence =
-                if is_served || !self.must_have_address() { Duration::ZERO } else { self.absence + STEP };
-            self.longest_absence = self.longest_absence.max(self.absence);
-            assert!(
-                self.absence <= self.max_absence(),
-                "no address for {:?} at {}: {}",
-                self.absence,
-                world.now,
-                self.contest.describe()
-            );
         }
         vacant
-    }
-
-    fn inject_fault(&mut self, rng: &mut Rng) {
-        let any = rng.usize(..self.contest.world.hosts.len());
-        let at = self.holders().pop().filter(|_| rng.bool()).unwrap_or(any);
-        let faults = ["shortage", "shortage", "shortage", "service", "power", "pause", "repair", "repair"];
-        let fault = if self.contest.world.has_agent(at) { pick(rng, &faults) } else { "boot" };
-        self.contest.world.trace(|| format!("FAULT {fault} at m{at}{}", self.contest.describe()));
-        self.contest.world.tally.count(fault);
-        match fault {
-            "shortage" => {
-                self.contest.world.hosts[at].check_needs_process = rng.u8(..4) == 0;
-                self.contest.world.set_shortage(at, Some(Shortage::choose(rng)));
-            }
-            "service" => self.contest.world.hosts[at].is_service_down ^= true,
-            "power" => self.contest.switch_off(at),
-            "pause" => self.contest.pause(at, MS(rng.u64(100..1600))),
-            "boot" => self.contest.boot(at, true),
-            _ => {
-                self.contest.world.hosts[at].is_service_down = false;
-                self.contest.world.set_shortage(at, None);
-            }
-        }
-        self.absence = Duration::ZERO;
     }
 
     fn set_shortage(&mut self, at: usize, shortage: Option<Shortage>) {
@@ -181,22 +91,6 @@ impl Run {
     fn lapse_causes(&self, at: usize) -> Vec<LapseCause> {
         self.contest.status(at).expect("the agent runs").lapses.iter().map(|lapse| lapse.cause).collect()
     }
-}
-
-#[test]
-fn address_is_never_absent_for_long_while_a_healthy_candidate_has_a_majority() {
-    let expected = [&Shortage::NAMES[..], &["abandoned launches", "service", "power"]].concat();
-    run("leader::shortages", 0..runs(by_effort(24, 2000)), &expected, |seed| -> (Tally, Duration) {
-        let mut rng = Rng::with_seed(seed);
-        let voters = pick(&mut rng, &[Voters::Pair, Voters::Pair, Voters::Count(3), Voters::Count(5)]);
-        let scripts = pick(&mut rng, &[Scripts::None, Scripts::Start, Scripts::Both]);
-        let mut run = Run::new(seed, voters, scripts, rng.bool());
-        for _ in 0..12 {
-            run.inject_fault(&mut rng);
-            run.run_for(S(pick(&mut rng, &[2, 2, 8, 30])) + MS(rng.u64(..1000)));
-        }
-        (run.contest.world.tally, run.longest_absence)
-    });
 }
 
 #[test]

@@ -72,8 +72,7 @@ impl Pair {
     }
 
     pub(super) fn holders(&self) -> Vec<usize> {
-        let world = &self.contest.world;
-        (0..world.hosts.len()).filter(|at| world.now < world.hosts[*at].address_until).collect()
+        self.contest.holders()
     }
 
     /// Returns the host that has the address, if it is the only one and has announced the address last.

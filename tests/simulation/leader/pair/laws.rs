@@ -1,17 +1,10 @@
-//! Pairs under random faults that overlap, also at a distance. Two laws have to hold:
+//! Pairs under random faults that overlap, also at a distance.
 //!
-//! 1. A host does not take the address while it receives the other's vote requests as a leader, or its ARP replies.
-//!    There are three exceptions (`serf help limits of a pair`):
-//!    * A leader whose term has outlasted a stall of its scripts adds the address again, also beside a second leader
-//!      that is behind a firewall or receives nothing.
-//!    * A leader that wakes up with stalled scripts votes for the other host before its address has expired.
-//!    * After a stall or a cut, a standby takes over before the ARP reply of a distant leader arrives.
-//! 2. Ten seconds after all faults have ended, exactly one host has the address, and has announced it last. A
-//!    handover to a higher priority may just be under way (`serf help takeover time`).
+//! * Safety: a host does not take the address while the other one answers ARP requests for it.
+//! * Recovery: after the faults, exactly one host has the address, has announced it last, and keeps it.
 //!
-//! `SERF_SIM_RUNS=2000` runs 2,000 seeds.
+//! `leader/cells` has the promises about takeover times. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
 
-use super::MAX_ADDRESS_OVERHANG;
 use super::hosts::{BOTH, Pair};
 use crate::chaos::run;
 use crate::leader::contest::{MS, S, STEP, set_stop_time};
@@ -25,29 +18,27 @@ use crate::switch::PortState;
 use crate::tally::Tally;
 use fastrand::Rng;
 use serf::election::ArpAbility;
-use serf::model::{Moment, Role, Status};
+use serf::model::Moment;
 use serf::tasks::IfCheckFails;
 use std::time::Duration;
 
-/// Time for which a way has to be open before the first law counts a host as receiving. It is the longest that a host
-/// can act on its last ARP request.
-const RECEPTION_TIME: Duration = Duration::from_millis(800);
+/// Time after the end of a fault in which a host can still act on the ARP requests that it has sent before.
+const AFTERMATH: Duration = Duration::from_millis(1100);
 /// Time for which a host waits for the reply to each ARP request before a takeover.
 const ARP_TIMEOUT: Duration = Duration::from_millis(250);
-const MAX_RECOVERY_TIME: Duration = Duration::from_secs(10);
-/// Time for a handover between distant hosts.
-const HANDOVER_TIME: Duration = Duration::from_secs(1);
+/// Time in which the hosts list each other again after a fault of the network.
+const RECONNECT_TIME: Duration = Duration::from_secs(2);
+/// Maximum time from the end of the faults until one host has the address, and has announced it last.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
+/// Time in which a host with a higher priority has then taken over.
+const HANDOVER_TIME: Duration = Duration::from_secs(40);
 const LONG: Duration = Duration::from_secs(1000);
 
 struct Run {
     pair: Pair,
     rng: Rng,
-    /// For each host, the times for which it has received the other's requests as a leader, and its ARP replies.
-    receptions: [[Duration; 2]; 2],
-    /// Last time at which each host was a leader with stalled scripts.
-    stalled_leader_at: [Option<Moment>; 2],
-    /// Last time at which the scripts or the whole agent of each host stood still.
-    stalled_at: [Option<Moment>; 2],
+    /// Last time at which the injected faults have suspended the law of safety.
+    unprotected_at: Moment,
 }
 
 impl Run {
@@ -77,7 +68,7 @@ impl Run {
             let [first, second] = &mut pair.contest.world.hosts[..] else { unreachable!("there are two") };
             std::mem::swap(&mut first.name, &mut second.name);
         }
-        Run { pair, rng, receptions: Default::default(), stalled_leader_at: [None; 2], stalled_at: [None; 2] }
+        Run { pair, rng, unprotected_at: Moment::ZERO }
     }
 
     fn inject_fault(&mut self) {
@@ -144,109 +135,45 @@ impl Run {
         self.pair.contest.world.hosts.iter_mut().for_each(|host| host.has_link = true);
     }
 
-    /// Returns whether a host receives the other's vote requests as a leader, and whether it gets its ARP replies.
-    fn receives(&self, at: usize) -> [bool; 2] {
-        let contest = &self.pair.contest;
-        let world = &contest.world;
-        let (own, other) = (&world.hosts[at], &world.hosts[1 - at]);
-        if !world.is_running(at) || world.now >= other.address_until {
-            return [false; 2];
-        }
-        let is_listed = |by: usize| {
-            let row = world.node(world.hosts[by].pid).members().row(&world.hosts[1 - by].name);
-            row.is_some_and(|row| row.status() != Status::Left && row.meta.tags().value("vip").is_some())
-        };
-        let votes = world.is_running(1 - at)
-            && contest.status(1 - at).is_some_and(|status| status.role == Role::Active)
-            && BOTH.into_iter().all(is_listed)
-            && world.network.loss(other.addr, own.addr) == 0.0
-            && world.network.faults.late == 0.0;
-        let arp = own.port.ability.is_none()
-            && [own, other].iter().all(|host| host.has_link && host.port.state == PortState::Working);
-        [votes, arp]
-    }
-
-    fn is_stalled_leader(&self, at: usize) -> bool {
-        let contest = &self.pair.contest;
-        contest.world.hosts[at].is_stalled() && contest.status(at).is_some_and(|it| it.role == Role::Active)
-    }
-
-    fn note_stalls(&mut self) {
+    /// Returns whether the injected faults let ARP protect the address (`serf help limits of a pair`).
+    fn is_protected_by_arp(&self) -> bool {
         let world = &self.pair.contest.world;
-        for at in BOTH {
-            if world.hosts[at].is_stalled() || world.has_agent(at) && !world.is_running(at) {
-                self.stalled_at[at] = Some(world.now);
-            }
-            if self.is_stalled_leader(at) {
-                self.stalled_leader_at[at] = Some(world.now);
-            }
-        }
+        let hosts = &world.hosts;
+        let is_link_good = world.longest_round_trip() <= ARP_TIMEOUT
+            && world.network.is_sound_since(world.now.minus(RECONNECT_TIME), hosts[0].addr, hosts[1].addr);
+        hosts.iter().all(|host| {
+            // Assumption: ARP packets pass between the hosts.
+            let can_ask =
+                host.port.ability.is_none() && host.has_link && host.port.state == PortState::Working;
+            // Assumption: no agent acts on old replies, because it has stood still and has got no votes in time.
+            let stands_still = world.processes[host.pid].paused || host.is_stalled() && !is_link_good;
+            can_ask && !stands_still
+        })
     }
 
-    /// Returns whether a leader's stall has just ended. If it ends at the very end of a step, the leader adds its
-    /// address in the next step.
-    fn resumes_term(&self, at: usize) -> bool {
-        self.stalled_leader_at[at].is_some_and(|time| self.pair.contest.world.now <= time + STEP * 2)
-    }
-
-    /// Returns whether a host's agent has ended its term, but cannot remove the address in its last second.
-    fn has_leftover_address(&self, at: usize) -> bool {
-        let world = &self.pair.contest.world;
-        world.is_running(at)
-            && world.hosts[at].is_stalled()
-            && !self.is_stalled_leader(at)
-            && world.hosts[at].address_until <= world.now + MAX_ADDRESS_OVERHANG
-    }
-
-    /// Returns whether a host may still be waiting for a distant host's first ARP reply. Such a reply counts only for
-    /// the next request, and a stalled host sends no requests.
-    fn awaits_distant_reply(&self, at: usize) -> bool {
-        let world = &self.pair.contest.world;
-        let [_, arp] = self.receptions[at];
-        let has_stalled = self.stalled_at[at].is_some_and(|time| world.now < time + RECEPTION_TIME);
-        world.network.inner.sites.round_trip(world.hosts[0].addr, world.hosts[1].addr) > ARP_TIMEOUT
-            && (has_stalled || arp < RECEPTION_TIME + ARP_TIMEOUT)
-    }
-
-    /// Advances the time, and checks the first law.
+    /// Advances the time, and checks the law of safety.
     fn run_for(&mut self, length: Duration) {
         for _ in 0..length.as_millis() / STEP.as_millis() {
+            if !self.is_protected_by_arp() {
+                self.unprotected_at = self.pair.contest.world.now;
+            }
             let before = self.pair.holders();
-            self.note_stalls();
             self.pair.run_for(STEP);
-            let holders = self.pair.holders();
-            for at in BOTH {
-                let receives = self.receives(at);
-                for (time, receives) in self.receptions[at].iter_mut().zip(receives) {
-                    *time = if receives { *time + STEP } else { Duration::ZERO };
-                }
-                if holders.contains(&at) && !before.contains(&at) {
-                    let resumes = self.resumes_term(at);
-                    let may_ignore_arp = self.has_leftover_address(1 - at) || self.awaits_distant_reply(at);
-                    let contest = &mut self.pair.contest;
-                    contest.world.tally.count(if holders.len() == 1 {
-                        "takeovers"
-                    } else {
-                        "second holders"
-                    });
-                    let [votes, arp] = self.receptions[at];
-                    assert!(
-                        resumes || votes < RECEPTION_TIME && (arp < RECEPTION_TIME || may_ignore_arp),
-                        "law 1: at {}, host {at} takes the address after {votes:?} and {arp:?}: {}",
-                        contest.world.now,
-                        contest.describe()
-                    );
-                }
+            let contest = &mut self.pair.contest;
+            let now = contest.world.now;
+            if before != BOTH && contest.holders() == BOTH {
+                contest.world.tally.count("second holders");
+                assert!(
+                    now <= self.unprotected_at + AFTERMATH,
+                    "a second holder at {now}: {}",
+                    contest.describe()
+                );
             }
         }
     }
 
-    fn priority(&self, at: usize) -> Option<u32> {
-        self.pair.contest.world.hosts[at].election.as_ref().map(|config| config.rules.priority)
-    }
-
-    /// Ends all faults, and checks the second law.
-    fn repair(&mut self) -> Duration {
+    /// Ends all faults.
+    fn repair(&mut self) {
         self.heal_network();
         for at in BOTH {
             self.pair.contest.world.set_shortage(at, None);
@@ -262,25 +189,26 @@ impl Run {
                 self.pair.contest.boot(at, self.rng.bool());
             }
         }
+    }
+
+    /// Returns the time until exactly one host has the address, and has announced it last.
+    fn wait_for_one_holder(&mut self) -> Duration {
         let start = self.pair.contest.world.now;
-        let mut recovery = Duration::ZERO;
-        let mut end = start + MAX_RECOVERY_TIME;
-        while self.pair.contest.world.now < end {
-            let leader = self.pair.sole_announcer().ok();
+        while let Err(why) = self.pair.sole_announcer() {
+            let contest = &self.pair.contest;
+            let now = contest.world.now;
+            assert!(now < start + RECOVERY_TIME, "at {now}, {why}: {}", contest.describe());
             self.run_for(STEP);
-            let now = self.pair.contest.world.now;
-            if self.pair.sole_announcer().is_err() {
-                recovery = now.since(start);
-                if leader.is_some_and(|at| self.priority(at) < self.priority(1 - at)) {
-                    end = (now + HANDOVER_TIME).clamp(end, start + MAX_RECOVERY_TIME + HANDOVER_TIME);
-                }
-            }
         }
-        let contest = &self.pair.contest;
-        if let Err(why) = self.pair.sole_announcer() {
-            panic!("law 2: at {}, {why}: {}", contest.world.now, contest.describe());
-        }
-        recovery
+        self.pair.contest.world.now.since(start)
+    }
+
+    fn check_steady_holder(&mut self) {
+        self.run_for(HANDOVER_TIME);
+        let holder = self.pair.sole_announcer();
+        let times = self.pair.run_for(RECOVERY_TIME);
+        let is_steady = (times.vacant + times.two_holders).is_zero() && self.pair.sole_announcer() == holder;
+        assert!(holder.is_ok() && is_steady, "{holder:?}, {times:?}: {}", self.pair.contest.describe());
     }
 }
 
@@ -297,15 +225,16 @@ fn run_one(seed: u64, resources: Resources) -> (Tally, Duration) {
             let length = pick(&mut run.rng, &[50, 500, 2000, 4000, 8000]);
             run.run_for(MS(length));
         }
-        slowest = slowest.max(run.repair());
+        run.repair();
+        slowest = slowest.max(run.wait_for_one_holder());
     }
+    run.check_steady_holder();
     (run.pair.contest.world.tally, slowest)
 }
 
 #[test]
 fn no_takeover_beside_a_known_holder_and_one_holder_after_the_faults() {
     let expected = [
-        "takeovers",
         "second holders",
         "firewall",
         "deaf",
