@@ -1,19 +1,13 @@
-//! The laws of removals. They hold with any wall clocks, and with hosts that are suspended, cut off or restarted.
+//! The laws of removals. They hold with any wall clocks.
 //!
-//! 1. A minute after the last fault, no agent lists a stopped member that it has removed. That excludes a timeout on an
-//!    agent that was alone, or that has missed the member's last join or leave. Such an agent does not know whether
-//!    the member has run since, and the third law has priority (`serf help known limitations`).
-//!    A host that joins a new cluster after a blackout forgets its removals (the same section).
-//! 2. A host that returns learns within a minute of the prunes that it has missed, if at least two hosts store them.
-//! 3. A rotation without `-expect` locks out no member that has not been removed. There are four exceptions:
-//!    * All running members have lost their stored lists while it was off (`serf help rotate the encryption key`).
-//!    * Two hosts without their lists have founded a new cluster after a blackout (the same section).
-//!    * An outdated list has just revived it on another host (the same section).
-//!    * A running member has been separated from it for longer than the timeout (`serf help known limitations`).
+//! * Recovery: after random faults, the hosts find each other, and a new host joins without reporting a stopped one.
+//!   A prune then removes each stopped host from all lists, and all hosts permit a rotation of the key.
+//! * Exact promises, in the `cells` and in the fixed scenarios: no agent lists a stopped member again after it has
+//!   removed it, a prune reaches all hosts, and a rotation without `-expect` overlooks no host that was not pruned.
 //!
-//! The minute begins when all running members list each other as alive again. `fleet` performs the faults, and `judge`
-//! checks the laws.
+//! `fleet` performs the faults, and `judge` checks the laws.
 
+mod cells;
 mod fleet;
 mod judge;
 
@@ -33,7 +27,7 @@ const ABSENCES: [Absence; 4] =
 
 fn perform_random_step(fleet: &mut Fleet) {
     let present = fleet.present();
-    let may_retire = fleet.num_retired() < HOSTS - 3;
+    let may_retire = fleet.retired().len() < HOSTS - 1;
     let rng = &mut fleet.world.rng;
     let stop = [Stop::Crash, Stop::Terminate, Stop::Leave][rng.usize(..3)];
     let length = if rng.bool() { S(rng.u64(1..30)) } else { S(rng.u64(30..3 * TIMEOUT.as_secs())) };
@@ -61,24 +55,19 @@ fn perform_random_step(fleet: &mut Fleet) {
 }
 
 #[test]
-fn removed_members_stay_removed_and_no_rotation_overlooks_a_member() {
-    let expected =
-        ["checked removals", "checked prunes", "permitted rotations", "rotations that need -expect"];
-    run(
-        "removed_members_stay_removed_and_no_rotation_overlooks_a_member",
-        0..runs(by_effort(8, 2000)),
-        &expected,
-        |seed| {
-            let mut fleet = Fleet::new(seed, Files::New);
-            for _ in 0..10 {
-                perform_random_step(&mut fleet);
-                let pause = Duration::from_millis(fleet.world.rng.u64(100..25_000));
-                fleet.run_for(pause);
-            }
-            let took = fleet.settle_and_judge();
-            (fleet.world.tally, took)
-        },
-    );
+fn stopped_hosts_can_be_removed_after_random_faults() {
+    run("removal_laws::stopped_hosts", 0..runs(by_effort(8, 1000)), &["prunes", "pauses", "cuts"], |seed| {
+        let mut fleet = Fleet::new(seed, Files::New);
+        fleet.has_changing_tags = true;
+        for _ in 0..10 {
+            perform_random_step(&mut fleet);
+            let pause = Duration::from_millis(fleet.world.rng.u64(100..25_000));
+            fleet.run_for(pause);
+        }
+        let took = fleet.settle();
+        fleet.check_recovery();
+        (fleet.world.tally, took)
+    });
 }
 
 /// Without the removal, each absent host would bring the member back or keep it.
@@ -98,7 +87,7 @@ fn absent_host_neither_keeps_nor_revives_a_pruned_member() {
             fleet.run_for(DETECTION_TIME);
             fleet.prune_a_retired_host(0);
             fleet.settle_and_judge();
-            assert_eq!(fleet.world.tally.get("checked prunes"), 5, "{absence:?}");
+            assert_eq!(fleet.statuses_of(5), [None; 5], "{absence:?}");
         }
     }
 }
@@ -119,8 +108,8 @@ fn prune_that_only_its_operator_stores_is_late() {
     fleet.take_away(1, Absence::Off(Stop::Leave), S(1));
     fleet.run_for(S(30));
     assert_eq!(fleet.statuses_of(5)[0], Some(Status::Failed));
-    fleet.settle_and_judge();
-    assert_eq!(fleet.world.tally.get("checked prunes"), 0);
+    fleet.settle();
+    fleet.check_recovery();
 }
 
 /// Hosts 1 and 2 have no snapshots, and found a new cluster after a blackout. Host 3 joins it, and drops its stored
@@ -141,8 +130,9 @@ fn host_that_joins_a_new_cluster_forgets_its_prunes() {
     }
     fleet.run_for(S(30));
     assert_eq!(fleet.statuses_of(4), [None; 3], "host 3 has kept its list");
-    fleet.settle_and_judge();
+    fleet.settle();
     assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 4]);
+    fleet.check_recovery();
 }
 
 #[test]
@@ -171,7 +161,7 @@ fn return_after_a_reap(
     let absence = 2 * TIMEOUT;
     hosts.iter().for_each(|host| fleet.take_away(*host, Absence::Off(Stop::Terminate), absence));
     fleet.cut_off(hosts, absence + delay);
-    if fleet.num_retired() == 0 {
+    if fleet.retired().is_empty() {
         fleet.retire(5, stop);
     }
     fleet.run_for(TIMEOUT + 2 * DETECTION_TIME);
@@ -240,8 +230,7 @@ fn host_that_stays_off_after_a_power_failure_is_listed_whatever_the_date() {
     }
 }
 
-/// Host 4 has reaped host 5, which returns and stops again while host 4 is frozen. The judge checks every half second
-/// that host 4 permits no rotation without host 5.
+/// Host 4 has reaped host 5, which returns and stops again while host 4 is frozen.
 #[test]
 fn frozen_host_learns_of_a_member_that_has_come_and_gone() {
     for seed in 0..8 {
@@ -252,11 +241,11 @@ fn frozen_host_learns_of_a_member_that_has_come_and_gone() {
         fleet.run_for(S(10));
         fleet.retire(5, Stop::Crash);
         fleet.run_for(S(23));
+        assert_eq!(fleet.lockout, None, "seed {seed}");
         assert_eq!(fleet.statuses_of(5), [Some(Status::Failed); 5], "seed {seed}");
     }
 }
 
-/// The judge excuses a rotation on host 4 only until that host has learned of the failure.
 #[test]
 fn host_learns_of_a_failure_at_the_end_of_a_long_cut() {
     for seed in 0..8 {
@@ -337,7 +326,8 @@ fn host_that_was_alone_for_a_timeout_finds_a_host_that_it_has_never_met() {
     fleet.take_away(0, Absence::Asleep, 2 * TIMEOUT);
     fleet.run_for(TIMEOUT - S(10));
     assert_eq!((fleet.completeness(1), fleet.statuses_of(0)), (Completeness::Complete, vec![None; 2]));
-    fleet.settle_and_judge();
+    fleet.settle();
+    fleet.check_recovery();
 }
 
 /// After a blackout, two reinstalled hosts start first, and found a new cluster. They trust their new lists at first,
@@ -351,7 +341,7 @@ fn hosts_reunite_in_a_cluster_that_reinstalled_hosts_have_founded() {
         for (host, absence) in [10, 10, 20, 20, 20, 60].into_iter().enumerate() {
             fleet.take_away(host, Absence::Off(stop), S(absence));
         }
-        fleet.settle_and_judge();
+        fleet.settle();
         assert_eq!(fleet.statuses_of(5), [Some(Status::Alive); HOSTS], "{stop:?}");
     }
 }
@@ -374,7 +364,6 @@ fn reinstalled_host_learns_of_members_that_an_outdated_list_has_revived() {
     }
 }
 
-/// The judge checks every half second that host 4 permits no rotation without host 5.
 #[test]
 fn reinstalled_host_that_has_only_heard_gossip_does_not_trust_its_list() {
     for seed in 0..4 {
@@ -387,7 +376,7 @@ fn reinstalled_host_that_has_only_heard_gossip_does_not_trust_its_list() {
         fleet.take_away(4, Absence::Off(Stop::Terminate), S(1));
         fleet.take_away(0, Absence::Off(Stop::Terminate), S(2));
         fleet.run_for(S(10));
-        assert!(fleet.world.tally.get("rotations that need -expect") > 0, "seed {seed}");
+        assert!(!fleet.permits_rotation(4), "seed {seed}");
         fleet.settle_and_judge();
         assert_eq!(fleet.completeness(4), Completeness::Complete, "seed {seed}");
     }

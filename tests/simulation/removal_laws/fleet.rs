@@ -1,24 +1,25 @@
 //! Hosts that stop for good, or that are away for some time. Each agent starts with a random wall clock, which covers
 //! clocks that jump or stand still, because an agent reads that clock only at its start.
 
-use super::judge::{Judge, Prune};
 use super::{S, with_short_timeouts};
+use crate::limits::QUIET_DATAGRAM_RATE;
 use crate::network::LinkFault;
 use crate::node::Node;
 use crate::process::Pid;
 use crate::world::{Start, World};
 use serf::membership::{Completeness, Config, Members};
-use serf::model::{Ceilings, Moment, NodeName, Status};
+use serf::model::{Ceilings, Moment, NodeName, Status, Tags};
 use serf::wire::seal::{Key, Keyring};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// Number of hosts in the fixed scenarios and the random series.
 pub(super) const HOSTS: usize = 6;
 /// Time for which failed and left members stay listed.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(100);
 /// Interval at which hosts return, and at which the judge looks at the lists.
-const PACE: Duration = Duration::from_millis(500);
+pub(super) const PACE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stop {
@@ -50,21 +51,24 @@ pub(super) enum Files {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Presence {
+pub(super) enum Presence {
     Present,
     AwayUntil(Moment),
-    Retired,
+    RetiredSince(Moment),
 }
 
 pub(super) struct Fleet {
     pub world: World,
-    pub next_files: [Files; HOSTS],
+    pub next_files: Vec<Files>,
+    /// Whether the hosts keep changing their tags, as health checks do.
+    pub has_changing_tags: bool,
     /// Latest process of each host.
-    pids: Vec<Pid>,
-    presence: [Presence; HOSTS],
-    /// Start of the absence of each host that runs, but is cut off.
-    cut_off_at: [Option<Moment>; HOSTS],
-    judge: Judge,
+    pub pids: Vec<Pid>,
+    pub presence: Vec<Presence>,
+    /// Hosts that an operator has pruned.
+    pub pruned: BTreeSet<usize>,
+    /// Description of the first moment at which a rotation would have locked out a host.
+    pub lockout: Option<String>,
 }
 
 pub(super) fn name(host: usize) -> NodeName {
@@ -82,22 +86,35 @@ impl Fleet {
     }
 
     pub(super) fn with_config(seed: u64, files: Files, config: Config) -> Fleet {
-        let mut world = World::new(seed, config);
+        Fleet::in_world(World::new(seed, config), HOSTS, files)
+    }
+
+    pub(super) fn in_world(mut world: World, size: usize, files: Files) -> Fleet {
         world.log = Some(Vec::new());
         world.expects_false_failures = true;
-        let presence = [Presence::Present; HOSTS];
+        world.limits.datagrams_per_second = QUIET_DATAGRAM_RATE;
         let mut fleet = Fleet {
             world,
-            next_files: [files; HOSTS],
+            next_files: vec![files; size],
+            has_changing_tags: false,
             pids: Vec::new(),
-            presence,
-            cut_off_at: [None; HOSTS],
-            judge: Judge::default(),
+            presence: vec![Presence::Present; size],
+            pruned: BTreeSet::new(),
+            lockout: None,
         };
-        fleet.pids = (0..HOSTS).map(|host| fleet.start_agent(host)).collect();
-        (0..HOSTS).for_each(|host| fleet.join_seeds(host));
+        fleet.pids = (0..size).map(|host| fleet.start_agent(host)).collect();
+        (0..size).for_each(|host| fleet.join_seeds(host));
         fleet.world.run_for(S(5));
         fleet
+    }
+
+    pub(super) fn add_host(&mut self) {
+        let host = self.pids.len();
+        self.next_files.push(Files::New);
+        self.presence.push(Presence::Present);
+        let pid = self.start_agent(host);
+        self.pids.push(pid);
+        self.join_seeds(host);
     }
 
     fn start_agent(&mut self, host: usize) -> Pid {
@@ -109,7 +126,6 @@ impl Fleet {
             _ => Vec::new(),
         };
         if files != Files::Kept {
-            self.judge.note_lost_list(host, self.world.now);
             self.world.trace(|| format!("m{host} has lost its list: {files:?}"));
         }
         if files != Files::None {
@@ -124,20 +140,25 @@ impl Fleet {
     }
 
     fn join_seeds(&mut self, host: usize) {
-        let others = (0..HOSTS).filter(|other| *other != host).map(addr).collect();
-        self.world.start_retry_join(self.pids[host], others);
+        self.world.start_retry_join(self.pids[host], self.addresses_of_all_but(&[host]).collect());
+    }
+
+    fn addresses_of_all_but(&self, hosts: &[usize]) -> impl Iterator<Item = SocketAddr> {
+        (0..self.presence.len()).filter(|other| !hosts.contains(other)).map(addr)
     }
 
     /// Returns the hosts whose agents are running and reachable.
     pub(super) fn present(&self) -> Vec<usize> {
-        (0..HOSTS).filter(|host| self.presence[*host] == Presence::Present).collect()
+        (0..self.pids.len()).filter(|host| self.presence[*host] == Presence::Present).collect()
     }
 
-    pub(super) fn num_retired(&self) -> usize {
-        self.presence.iter().filter(|presence| **presence == Presence::Retired).count()
+    pub(super) fn retired(&self) -> Vec<usize> {
+        (0..self.pids.len())
+            .filter(|host| matches!(self.presence[*host], Presence::RetiredSince(_)))
+            .collect()
     }
 
-    fn members(&self, host: usize) -> &Members {
+    pub(super) fn members(&self, host: usize) -> &Members {
         self.world.node(self.pids[host]).members()
     }
 
@@ -161,14 +182,7 @@ impl Fleet {
     }
 
     pub(super) fn retire(&mut self, host: usize, stop: Stop) {
-        self.presence[host] = Presence::Retired;
-        let members = self.members(host);
-        let last_intent = match stop {
-            Stop::Crash | Stop::Terminate => members.local_row().status_ltime,
-            Stop::Leave => members.lamport_time(),
-        };
-        self.judge.note_intents(&self.world);
-        self.judge.note_retirement(host, last_intent);
+        self.presence[host] = Presence::RetiredSince(self.world.now);
         self.stop_agent(host, stop);
     }
 
@@ -176,12 +190,15 @@ impl Fleet {
     pub(super) fn prune_a_retired_host(&mut self, operator: usize) {
         let members = self.members(operator);
         let is_gone = |host: &usize| members.row(name(*host)).is_some_and(|row| !row.is_active());
-        let retired = (0..HOSTS).filter(|host| self.presence[*host] == Presence::Retired);
-        let Some(host) = retired.rev().find(is_gone) else { return };
-        let ltime = members.lamport_time();
-        self.world.trace(|| format!("m{operator} prunes m{host} at the Lamport time {ltime}"));
-        let prune = Prune { operator, subject: host, at: self.world.now, witnesses: self.present() };
-        self.judge.note_prune(prune, ltime);
+        if let Some(host) = self.retired().into_iter().rfind(is_gone) {
+            self.prune(operator, host);
+        }
+    }
+
+    pub(super) fn prune(&mut self, operator: usize, host: usize) {
+        self.world.trace(|| format!("m{operator} prunes m{host}"));
+        self.world.tally.count("prunes");
+        self.pruned.insert(host);
         self.world
             .with_node(self.pids[operator], |node, now, out| node.force_leave(&name(host), true, now, out));
     }
@@ -193,11 +210,8 @@ impl Fleet {
         match absence {
             Absence::Off(stop) => return self.stop_agent(host, stop),
             Absence::Frozen => self.world.pause(pid, length),
-            Absence::Asleep => {
-                self.judge.note_sleep(host, self.world.now + length);
-                self.world.suspend(pid, length);
-            }
-            Absence::CutOff => self.cut_off_at[host] = Some(self.world.now),
+            Absence::Asleep => self.world.suspend(pid, length),
+            Absence::CutOff => {}
         }
         self.cut_off(&[host], length);
     }
@@ -205,34 +219,43 @@ impl Fleet {
     /// Separates these hosts from all others.
     pub(super) fn cut_off(&mut self, hosts: &[usize], length: Duration) {
         let group: BTreeSet<SocketAddr> = hosts.iter().copied().map(addr).collect();
-        let others: BTreeSet<SocketAddr> =
-            (0..HOSTS).filter(|other| !hosts.contains(other)).map(addr).collect();
+        let others: BTreeSet<SocketAddr> = self.addresses_of_all_but(hosts).collect();
         self.world.cut(LinkFault { from: group.clone(), to: others.clone(), loss: 1.0 }, length);
         self.world.cut(LinkFault { from: others, to: group, loss: 1.0 }, length);
     }
 
     /// Drops everything that this host sends. It still receives datagrams, but cannot sync.
     pub(super) fn mute(&mut self, host: usize, length: Duration) {
-        let others = (0..HOSTS).filter(|other| *other != host).map(addr).collect();
+        let others = self.addresses_of_all_but(&[host]).collect();
         self.world.cut(LinkFault { from: BTreeSet::from([addr(host)]), to: others, loss: 1.0 }, length);
     }
 
-    /// Advances the time, brings hosts back, and checks the law about rotations all the while.
+    /// Advances the time, brings hosts back, and looks for lockouts all the while.
     pub(super) fn run_for(&mut self, length: Duration) {
         let end = self.world.now + length;
         while self.world.now < end {
             self.world.run_for(PACE.min(end.since(self.world.now)));
-            self.judge.note_absences(&self.present());
-            for host in 0..HOSTS {
+            for host in 0..self.pids.len() {
                 if matches!(self.presence[host], Presence::AwayUntil(at) if at < self.world.now) {
                     self.bring_back(host);
                 }
             }
-            let present = self.present();
-            self.judge.note_intents(&self.world);
-            self.judge.note_lists(&self.world, &self.pids, &present);
-            self.judge.check_rotations(&mut self.world, &self.pids, &present);
+            if self.has_changing_tags {
+                self.change_a_tag();
+            }
+            if self.lockout.is_none() {
+                self.lockout = self.find_lockout();
+            }
         }
+    }
+
+    /// Changes a tag of one host, with a probability of one half.
+    fn change_a_tag(&mut self) {
+        let present = self.present();
+        let Some(host) = present.get(self.world.rng.usize(..=2 * present.len())) else { return };
+        let tags =
+            Tags::from_pairs([format!("load={}", self.world.rng.u8(..)).as_str()]).expect("a short tag");
+        self.world.with_node(self.pids[*host], |node, now, out| node.set_tags(tags, now, out));
     }
 
     fn bring_back(&mut self, host: usize) {
@@ -244,28 +267,6 @@ impl Fleet {
                 self.join_seeds(host);
             }
         }
-        if let Some(since) = self.cut_off_at[host].take() {
-            self.judge.note_end_of_cut(&self.world, host, since);
-        }
         self.presence[host] = Presence::Present;
-    }
-
-    fn has_reunited(&self) -> bool {
-        let is_everywhere = |host| self.statuses_of(host).iter().all(|status| *status == Some(Status::Alive));
-        self.present().len() + self.num_retired() == HOSTS && self.present().into_iter().all(is_everywhere)
-    }
-
-    /// Waits until the hosts have found each other, and checks all laws a minute later. Returns the length of the wait.
-    pub(super) fn settle_and_judge(&mut self) -> Duration {
-        let start = self.world.now;
-        while !self.has_reunited() {
-            assert!(self.world.now < start + S(1800), "the hosts do not find each other");
-            self.run_for(PACE);
-        }
-        let took = self.world.now.since(start);
-        self.run_for(S(60));
-        let present = self.present();
-        self.judge.check_removals(&mut self.world, &self.pids, &present);
-        took
     }
 }
