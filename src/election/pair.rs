@@ -14,7 +14,7 @@
 //! deliberately slower, because both leaders could step down if the two rules applied at the same time.
 
 use super::exchange::{ArpEvidence, Candidacy, Holder, Readiness, Voters};
-use super::group::Electorate;
+use super::group::{Electorate, successor_head_start};
 use super::reason::{AddressObstacle, Reason};
 use super::step::{ContestStage, StepContext};
 use super::vote_request::RequestPurpose;
@@ -145,7 +145,12 @@ impl Pair {
             Holder::Untestable => !has_recent_response(group, ctx),
             Holder::Untested | Holder::Other(_) => false,
         };
-        has_listened && is_vacant && !must_wait && ctx.check_due_or_schedule(round_since + RESPONSE_TIME)
+        // A distant host may have become a candidate at the same time, with its request still under way. That request
+        // arrives before its response to this candidacy, so wait for the response of a host that has just been running.
+        let awaits_response = has_recent_response(group, ctx)
+            && group.voters().all(|peer| peer.record.responded < Some(round_since));
+        let response_time = if awaits_response { successor_head_start(ctx.lease) } else { RESPONSE_TIME };
+        has_listened && is_vacant && !must_wait && ctx.check_due_or_schedule(round_since + response_time)
     }
 
     /// Resolves a split brain in which both hosts are leaders. Returns how long this host waits before it steps down,

@@ -443,3 +443,21 @@ fn distant_standby_can_take_over_after_a_cut_before_the_first_reply_arrives() {
         assert!(pair.sole_announcer().is_ok(), "{}", pair.contest.describe());
     }
 }
+
+#[test]
+fn distant_hosts_that_boot_together_never_both_take_over() {
+    for round_trip in [MS(120), MS(250), MAX_ROUND_TRIP] {
+        for delay in (0..400).step_by(50) {
+            let mut pair = Pair::switched_off(delay, |_| ());
+            pair.contest.world.set_sites(Sites::equidistant(&BOTH, round_trip));
+            pair.contest.boot(0, true);
+            pair.run_for(MS(delay));
+            pair.contest.boot(1, true);
+            let times = pair.run_for(S(10));
+            assert!(
+                times.two_holders.is_zero() && times.vacant < S(5),
+                "{round_trip:?}, {delay} ms: {times:?}"
+            );
+        }
+    }
+}
