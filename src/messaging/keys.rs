@@ -165,6 +165,7 @@ pub fn list_keys(ring: Option<&Keyring>, storage: KeyStorage, count: usize) -> N
         keys: ring.keys().take(count).map(|key| key.to_base64().to_string()).collect(),
         primary: ring.primary().to_base64().to_string(),
         storage,
+        ..NodeKeyResponse::default()
     }
 }
 

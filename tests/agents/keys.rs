@@ -5,7 +5,8 @@ use crate::harness::netns::Hosts;
 use crate::harness::peers::hashicorp_serf;
 use crate::harness::rpc::{Listener, client};
 use crate::harness::{
-    Agent, CommandOutput, Network, Scratch, Signal, check_exact_members, serf_ctl, soon, wait_until, within,
+    Agent, AgentSpec, CommandOutput, Network, Scratch, Signal, check_exact_members, serf_ctl, soon,
+    wait_until, within,
 };
 use std::collections::BTreeMap;
 use std::fs;
@@ -437,19 +438,30 @@ fn changes_name_a_reaped_host_until_it_is_pruned() {
     let net = Network::claim();
     let scratch = Scratch::new("reaped");
     let settings = scratch.file("settings.json", r#"{"tombstone_timeout": "1s"}"#);
-    let [n1, n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], |spec| {
+    let configure = |spec: AgentSpec| {
         let name = spec.gossip().ip();
         let ring = scratch.file(&format!("ring-{name}"), &format!("[\"{OLD}\"]"));
         let snapshot = format!("-snapshot={}/{name}", scratch.path().display());
         spec.flag(format!("-keyring-file={ring}")).flag(snapshot).flag(format!("-config-file={settings}"))
-    });
+    };
+    let [n1, n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], configure);
     let all_alive = ["n1", "n2", "n3"].map(|name| (name, "alive"));
     wait_until(soon(), "all agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
     n3.stop(Signal::Interrupt);
     wait_until(soon(), "n3 is reaped", || check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "alive")]));
-    for flag in ["-rotate".into(), format!("-use={OLD}"), format!("-remove={NEW}")] {
-        let refusal = n1.ctl(&["keys", &flag]).expect_failure();
-        assert!(refusal.contains("locked out, such as n3") && refusal.contains("add -expect=2"), "{refusal}");
+    // A new host has no record of the reap.
+    let n4 = configure(net.agent("n4", 4)).join(net.gossip(1)).start();
+    let alive = ["n1", "n2", "n4"].map(|name| (name, "alive"));
+    wait_until(soon(), "n4 has joined", || check_exact_members(&[&n1, &n4], &alive));
+    for agent in [&n1, &n4] {
+        for flag in ["-rotate".into(), format!("-use={OLD}"), format!("-remove={NEW}")] {
+            wait_until(soon(), "the command names n3", || {
+                let refusal = agent.ctl(&["keys", &flag]).expect_failure();
+                let names_host =
+                    refusal.contains("locked out, such as n3") && refusal.contains("add -expect=3");
+                if names_host { Ok(()) } else { Err(refusal) }
+            });
+        }
     }
     let pruned = n1.ctl(&["force-leave", "-prune", "n3"]);
     assert_eq!((pruned.code(), pruned.stderr.as_str()), (Some(0), ""));

@@ -6,8 +6,8 @@ use crate::cli::format::OutputReader;
 use crate::config::Flags;
 use crate::config::options::{Flag, SettingKind, option};
 use crate::model::{Status, Text};
-use crate::rpc::KeyAction;
-use crate::rpc::record::{AgentInfo, KeyResponse, MemberInfo};
+use crate::rpc::record::{AgentInfo, KeyResponse, MemberInfo, RotateKeyCall};
+use crate::rpc::{Client, ClientError, KeyAction};
 use crate::wire::key_text::KeyText;
 use std::collections::BTreeMap;
 
@@ -34,11 +34,26 @@ pub(super) fn read_expected(flags: &Flags) -> Result<Option<u64>, Failure> {
     }
 }
 
+/// Returns some hosts that any member has reaped, unless `expected` makes them irrelevant. The agent's own list is not
+/// enough, because it lacks the reaps from before its installation, and those during its absences.
+pub(super) fn fetch_reaped_hosts(
+    client: &mut Client,
+    info: &AgentInfo,
+    expected: Option<u64>,
+) -> Result<Vec<Text>, ClientError> {
+    // HashiCorp's agent reports no `has_lost_list`, and would close the connection after this request.
+    if expected.is_some() || info.has_lost_list.is_none() || info.is_encrypted != Some(true) {
+        return Ok(Vec::new());
+    }
+    Ok(client.call(&RotateKeyCall::survey())?.reaped)
+}
+
 /// Returns why `-use` or `-remove` must not begin. With `expected`, the operator accepts that hosts are absent. Without
 /// that override, nobody could return to the key of a host that is locked out.
 pub(super) fn find_lockout(
     info: &AgentInfo,
     members: &[MemberInfo],
+    reaped: &[Text],
     expected: Option<u64>,
 ) -> Option<String> {
     let absent: Vec<&Text> =
@@ -56,7 +71,7 @@ pub(super) fn find_lockout(
             format_names(&absent)
         ));
     }
-    if let Some(why) = describe_reaped_hosts(info) {
+    if let Some(why) = describe_reaped_hosts(reaped) {
         return Some(format!("{why}. No key has changed.\nTo go on without them, add -expect={alive}."));
     }
     info.first_join().is_some_and(|join| join.is_pending()).then(|| {
@@ -96,14 +111,14 @@ pub(super) fn find_missed_step(
 }
 
 /// Returns why hosts that are off may be missing from the agent's list, or `None` if the list is complete.
-pub(super) fn describe_unlisted_hosts(info: &AgentInfo) -> Option<String> {
+pub(super) fn describe_unlisted_hosts(info: &AgentInfo, reaped: &[Text]) -> Option<String> {
     let lost_list = (info.has_lost_list == Some(true))
         .then(|| "this agent cannot tell whether its list of members has all stopped hosts".into());
-    describe_reaped_hosts(info).or(lost_list)
+    describe_reaped_hosts(reaped).or(lost_list)
 }
 
-fn describe_reaped_hosts(info: &AgentInfo) -> Option<String> {
-    let reaped: Vec<&Text> = info.reaped_members().collect();
+fn describe_reaped_hosts(reaped: &[Text]) -> Option<String> {
+    let reaped: Vec<&Text> = reaped.iter().collect();
     (!reaped.is_empty()).then(|| {
         format!(
             "hosts that have been absent for long are no longer listed, and can be locked out, such as {} (if a host \
@@ -155,7 +170,7 @@ pub(super) fn describe_incomplete_list(info: &AgentInfo) -> Option<String> {
         // so warn to be safe.
         Some("this agent knows no other member, so only its own keys have changed".into())
     } else {
-        describe_unlisted_hosts(info)
+        describe_unlisted_hosts(info, &Vec::from_iter(info.reaped_members().cloned()))
     }
 }
 
@@ -194,7 +209,8 @@ mod tests {
         ] {
             let counts = "serf.members=1 serf.failed=0 serf.left=0";
             let info = AgentInfo::from_entries(&format!("{counts} serf.has_seeds=true {state}"));
-            let found = find_lockout(&info, &list(members), expected);
+            let reaped: Vec<Text> = info.reaped_members().cloned().collect();
+            let found = find_lockout(&info, &list(members), &reaped, expected);
             assert_eq!(found.is_some(), refusal.is_some(), "{state} {members} {expected:?}: {found:?}");
             assert!(
                 found.unwrap_or_default().contains(refusal.unwrap_or_default()),

@@ -10,6 +10,9 @@ use crate::wire::key_text::KeyText;
 use crate::wire::payload::keys::{KeyStorage, write_key_request, write_rotation_request};
 use std::collections::BTreeMap;
 
+/// Maximum number of reaped hosts in a report.
+const MAX_REAPED: usize = 10;
+
 /// A query that a rotation sends to all members.
 #[derive(Clone, PartialEq, Eq)]
 pub enum RotationQuery {
@@ -56,6 +59,8 @@ pub struct RotationReport {
     pub members: Vec<MemberReport>,
     /// All keys that members have listed in their responses, in base64.
     pub keys: Vec<Text>,
+    /// Some hosts that members have reaped. Reaps are not sent to other members, so a new member knows none of them.
+    pub reaped: Vec<Text>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,16 +92,23 @@ pub struct RotationResponses {
     is_survey: bool,
     responses: BTreeMap<NodeName, MemberResponse>,
     keys: Vec<Text>,
+    reaped: Vec<Text>,
 }
 
 impl RotationResponses {
     pub fn new(query: &RotationQuery) -> RotationResponses {
         let is_survey = *query == RotationQuery::Survey;
-        RotationResponses { is_survey, responses: BTreeMap::new(), keys: Vec::new() }
+        RotationResponses { is_survey, responses: BTreeMap::new(), keys: Vec::new(), reaped: Vec::new() }
     }
 
     pub fn add(&mut self, from: NodeName, payload: &[u8]) {
         let response = decode_response(payload);
+        if !response.reaped.is_empty()
+            && self.reaped.len() < MAX_REAPED
+            && !self.reaped.contains(&response.reaped)
+        {
+            self.reaped.push(response.reaped);
+        }
         // A successful response has a message only if its key list was truncated. A rotation needs the complete list,
         // so treat that case as a refusal too.
         let response = if !response.done || !response.message.is_empty() {
@@ -130,6 +142,10 @@ impl RotationResponses {
             let status = members.row(&name).map_or(Status::Alive, |row| row.status());
             MemberReport { name: (&name).into(), status, response }
         };
-        RotationReport { members: self.responses.into_iter().map(report).collect(), keys: self.keys }
+        RotationReport {
+            members: self.responses.into_iter().map(report).collect(),
+            keys: self.keys,
+            reaped: self.reaped,
+        }
     }
 }

@@ -10,7 +10,7 @@ use crate::messaging::QueryProgress;
 use crate::messaging::keys::command::KeyCommand;
 use crate::messaging::keys::{self, KeyChange, KeyOperation, NOTHING_TO_MODIFY};
 use crate::messaging::queries::QueryError;
-use crate::model::{Problem, QueryKey};
+use crate::model::{Problem, QueryKey, Text};
 use crate::node::inputs::RequestId;
 use crate::wire::message::ResponseKind;
 use crate::wire::payload::keys::{NodeKeyResponse, write_key_response};
@@ -155,8 +155,10 @@ impl EventProtocol {
             self.log_key_error(&response.message, ctx);
             return self.send_key_response(key, &response, ctx);
         };
+        let reaped = ctx.members.reaped_members().next().map(Text::from).unwrap_or_default();
         for count in (0..=keyring.len()).rev() {
-            let response = keys::list_keys(Some(&keyring), self.key_storage, count);
+            let listing = keys::list_keys(Some(&keyring), self.key_storage, count);
+            let response = NodeKeyResponse { reaped: reaped.clone(), ..listing };
             match self.send_response(key, ResponseKind::Payload, write_key_response(&response), ctx) {
                 Err(QueryError::ResponseTooLarge(_)) => {}
                 Ok(()) => {

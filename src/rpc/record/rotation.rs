@@ -33,6 +33,8 @@ record! {
         "Groups" groups: Vec<MemberGroup>,
         /// Keys of all members in base64. Only for `list`.
         "Keys" keys: Vec<Text>,
+        /// Some hosts that members have reaped, and that may only be off. Only for `list`.
+        "Reaped" reaped: Vec<Text>,
     }
 }
 
@@ -117,7 +119,7 @@ impl From<RotationReport> for RotateKeyReply {
             let names = run.iter().map(|member| member.name.clone()).collect();
             Some(MemberGroup { names, ..MemberGroup::empty_for_report(run.first()?) })
         };
-        RotateKeyReply { groups: runs.filter_map(group).collect(), keys: report.keys }
+        RotateKeyReply { groups: runs.filter_map(group).collect(), keys: report.keys, reaped: report.reaped }
     }
 }
 
@@ -131,7 +133,7 @@ impl From<RotateKeyReply> for RotationReport {
                 members.push(MemberReport { name: name.clone(), status, response: group.response() });
             }
         }
-        RotationReport { members, keys: reply.keys }
+        RotationReport { members, keys: reply.keys, reaped: reply.reaped }
     }
 }
 
@@ -155,7 +157,8 @@ mod tests {
         ];
         let members =
             members.map(|(name, status, response)| MemberReport { name: name.into(), status, response });
-        let report = RotationReport { members: members.into(), keys: vec!["a=".into()] };
+        let report =
+            RotationReport { members: members.into(), keys: vec!["a=".into()], reaped: vec!["i".into()] };
         let reply: RotateKeyReply = decode(&encode(&RotateKeyReply::from(report.clone()))).unwrap();
         assert_eq!(reply.groups.len(), 7);
         assert_eq!(RotationReport::from(reply), report);

@@ -1,7 +1,7 @@
 //! Payloads of the internal queries that list or change encryption keys.
 
 use super::read_payload;
-use crate::model::Problem;
+use crate::model::{Problem, Text};
 use crate::wire::msgpack::{Reader, Writer};
 use std::fmt;
 use zeroize::Zeroizing;
@@ -71,6 +71,8 @@ pub struct NodeKeyResponse {
     pub primary: String,
     /// Whether the member saves its keys in a file or only in memory. Only for `list-keys`.
     pub storage: KeyStorage,
+    /// Name of a host that the member has reaped, and that may only be off, or empty. Only for `list-keys`.
+    pub reaped: Text,
 }
 
 impl NodeKeyResponse {
@@ -110,10 +112,12 @@ pub fn read_key_request(bytes: &[u8]) -> Result<KeyRequest, Problem> {
 }
 
 /// Encodes a response to a key query, with the fields in the same order as in Serf. HashiCorp's agents ignore the extra
-/// field `Saved`.
+/// fields `Saved` and `Reaped`.
 pub fn write_key_response(response: &NodeKeyResponse) -> Vec<u8> {
     let saved = response.storage.to_saved();
-    let mut w = Writer::start_message(KEY_RESPONSE, 4 + usize::from(saved.is_some()));
+    let has_reaped = !response.reaped.is_empty();
+    let mut w =
+        Writer::start_message(KEY_RESPONSE, 4 + usize::from(saved.is_some()) + usize::from(has_reaped));
     w.field("Result").write_bool(response.done);
     w.field("Message").write_bytes(response.message.as_bytes());
     w.field("Keys").write_list_len_or_nil(response.keys.len());
@@ -121,6 +125,9 @@ pub fn write_key_response(response: &NodeKeyResponse) -> Vec<u8> {
     w.field("PrimaryKey").write_bytes(response.primary.as_bytes());
     if let Some(saved) = saved {
         w.field("Saved").write_bool(saved);
+    }
+    if has_reaped {
+        w.field("Reaped").write_bytes(response.reaped.as_bytes());
     }
     w.out
 }
@@ -139,6 +146,7 @@ pub fn read_key_response(bytes: &[u8]) -> Result<NodeKeyResponse, Problem> {
             keys: (0..keys.read_list_len()?).map(|_| text(&mut keys)).collect::<Result<_, _>>()?,
             primary: text(&mut r.field("PrimaryKey"))?,
             storage: KeyStorage::from_saved(saved),
+            reaped: r.field("Reaped").read_bytes()?.into(),
         })
     })
 }
@@ -184,7 +192,7 @@ mod tests {
             message: String::new(),
             keys: vec!["a=".into(), "b=".into()],
             primary: "a=".into(),
-            storage: KeyStorage::Unreported,
+            ..NodeKeyResponse::default()
         };
         let bytes = b"\x08\x84\xa6Result\xc3\xa7Message\xa0\xa4Keys\x92\xa2a=\xa2b=\xaaPrimaryKey\xa2a=";
         assert_eq!(write_key_response(&listed), bytes);
@@ -221,9 +229,10 @@ mod tests {
             message in ".{0,40}",
             keys in proptest::collection::vec(".{0,44}", 0..20),
             primary in ".{0,44}",
+            reaped in ".{0,2}",
         ) {
             let storage = KeyStorage::from_saved(saved);
-            let response = NodeKeyResponse { done, message, keys, primary, storage };
+            let response = NodeKeyResponse { done, message, keys, primary, storage, reaped: reaped.into() };
             prop_assert_eq!(read_key_response(&write_key_response(&response)), Ok(response));
         }
 

@@ -53,7 +53,7 @@ impl Fleet {
         !members.is_restoring()
             && members.len() > 1
             && members.len() == self.present().into_iter().filter(is_alive).count()
-            && members.reaped_members().next().is_none()
+            && self.present().into_iter().all(|other| self.members(other).reaped_members().next().is_none())
             && !members.may_lack_stopped_members(attachment, process.clock.local(self.world.now))
     }
 

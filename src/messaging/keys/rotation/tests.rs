@@ -25,7 +25,7 @@ fn keys(ring: &[u8], storage: KeyStorage) -> MemberResponse {
 fn report(responses: impl IntoIterator<Item = MemberResponse>) -> RotationReport {
     let members = ["a", "b", "c"].into_iter().zip(responses);
     let members = members.map(|(name, response)| member(name, Status::Alive, response)).collect();
-    RotationReport { members, keys: Vec::new() }
+    RotationReport { members, ..RotationReport::default() }
 }
 
 fn survey(rings: &[&[u8]]) -> RotationReport {
@@ -85,8 +85,8 @@ fn members_that_could_be_locked_out_are_named_at_the_start() {
     ];
     for assumes_keyring_files in [false, true] {
         let mut rotation = Rotation::new(RotationSettings { timeout: TIMEOUT, assumes_keyring_files }, START);
-        let decision =
-            rotation.handle_survey(RotationReport { members: members.clone(), keys: Vec::new() }, START);
+        let decision = rotation
+            .handle_survey(RotationReport { members: members.clone(), ..RotationReport::default() }, START);
         assert_eq!(decision.err(), Some(RotationError::Refused(expected.clone())));
         expected.pop();
     }
