@@ -10,7 +10,6 @@ mod lines;
 mod logger;
 pub mod metric_types;
 pub mod metrics;
-pub(crate) mod older_names;
 mod rate_limit;
 pub mod report;
 mod syslog;

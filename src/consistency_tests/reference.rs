@@ -179,7 +179,7 @@ fn find_metric_names(text: &str) -> Vec<&str> {
 #[test]
 fn alerts_and_dashboard_use_only_existing_metrics() {
     let known: Vec<String> =
-        crate::telemetry::metrics::all().flat_map(|m| m.prometheus_names()).map(|(name, _)| name).collect();
+        crate::telemetry::metrics::all().map(|metric| metric.prometheus_name()).collect();
     for file in ["alerts.yml", "grafana.json"] {
         let text = std::fs::read_to_string(repository_root().join("scripts/monitoring").join(file)).unwrap();
         let named = find_metric_names(&text);

@@ -2,7 +2,6 @@
 //!
 //! Recording a counter, a gauge or a sample never blocks, and does not allocate memory.
 
-use super::older_names;
 use crate::model::Lock;
 use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -241,40 +240,28 @@ pub enum Value {
 }
 
 impl Metric {
-    /// Returns the current name, followed by the names in earlier releases.
-    fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
-        std::iter::once(self.name).chain(older_names::old_metric_names(self.name))
-    }
-
-    /// Returns the dotted names of the metric, which are used for statsd, statsite and the dump on SIGUSR1. A metric
-    /// that also exists in HashiCorp's Serf has the same name as there. The list is empty for metrics that only
-    /// Prometheus receives.
-    pub fn statsd_names(&self) -> Vec<String> {
+    /// Returns the dotted name of the metric, which is used for statsd, statsite and the dump on SIGUSR1. A metric that
+    /// also exists in HashiCorp's Serf has the same name as there. Returns `None` for metrics that only Prometheus
+    /// receives.
+    pub fn statsd_name(&self) -> Option<String> {
         match self.value {
-            Value::ScrapedFamily(_) | Value::Process(..) | Value::Version => Vec::new(),
-            _ if self.serf_name.is_empty() => self.names().map(|name| format!("serf.{name}")).collect(),
-            _ => vec![self.serf_name.to_string()],
+            Value::ScrapedFamily(_) | Value::Process(..) | Value::Version => None,
+            _ if self.serf_name.is_empty() => Some(format!("serf.{}", self.name)),
+            _ => Some(self.serf_name.to_string()),
         }
     }
 
-    /// Returns the names for Prometheus, each with its description.
-    pub fn prometheus_names(&self) -> Vec<(String, String)> {
-        let full = |name: &str| match self.value {
+    pub fn prometheus_name(&self) -> String {
+        let name = self.name;
+        match self.value {
             Value::Counter(_) | Value::CounterFamily(_) => format!("serf_{name}_total"),
             Value::Gauge(_)
             | Value::GaugeFamily(_)
             | Value::ScrapedFamily(_)
             | Value::Timer(_)
-            | Value::Sample(_) => {
-                format!("serf_{name}")
-            }
+            | Value::Sample(_) => format!("serf_{name}"),
             Value::Process(..) | Value::Version => name.to_string(),
-        };
-        let help = |name| match self.name {
-            current if current == name => self.help.to_string(),
-            current => format!("Older name of {}.", full(current)),
-        };
-        self.names().map(|name| (full(name), help(name))).collect()
+        }
     }
 
     /// Returns the type of the metric as the manual shows it.

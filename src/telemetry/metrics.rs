@@ -108,16 +108,11 @@ pub fn all() -> impl Iterator<Item = &'static Metric> {
 /// Returns a table of all metrics in Markdown.
 pub fn markdown_table() -> Vec<String> {
     let head = ["| Prometheus | statsd, statsite, SIGUSR1 | kind | meaning |", "| --- | --- | --- | --- |"];
-    let rows = all().flat_map(|metric| {
+    let rows = all().map(|metric| {
         let suffix =
             if let Value::CounterFamily(_) | Value::GaugeFamily(_) = metric.value { ".NAME" } else { "" };
-        let mut dotted = metric.statsd_names().into_iter();
-        let row = |(name, help)| {
-            let dotted =
-                dotted.next().map_or_else(String::new, |name| format!("`{SERVICE}.{name}{suffix}` "));
-            format!("| `{name}` | {dotted}| {} | {help} |", metric.type_name())
-        };
-        metric.prometheus_names().into_iter().map(row).collect::<Vec<_>>()
+        let dotted = metric.statsd_name().map_or_default(|name| format!("`{SERVICE}.{name}{suffix}` "));
+        format!("| `{}` | {dotted}| {} | {} |", metric.prometheus_name(), metric.type_name(), metric.help)
     });
     head.into_iter().map(str::to_string).chain(rows).collect()
 }
@@ -125,29 +120,18 @@ pub fn markdown_table() -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::older_names;
     use std::collections::BTreeSet;
 
     #[test]
     fn names_are_unique_and_valid() {
-        let names: Vec<_> = all().flat_map(Metric::prometheus_names).map(|(name, _)| name).collect();
+        let names: Vec<_> = all().map(Metric::prometheus_name).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         let is_family = |metric: &Metric| matches!(metric.value, Value::CounterFamily(_));
-        let dotted: Vec<_> =
-            all().flat_map(|m| m.statsd_names().into_iter().map(|name| (name, is_family(m)))).collect();
+        let dotted: Vec<_> = all().filter_map(|m| Some((m.statsd_name()?, is_family(m)))).collect();
         assert_eq!(dotted.iter().collect::<BTreeSet<_>>().len(), dotted.len());
         for Metric { name, help, .. } in all() {
             assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_'), "{name}");
             assert!(help.ends_with('.') && !help.contains(['|', '\n', '\\']), "{name}");
         }
-    }
-
-    #[test]
-    fn old_names_are_reported_and_marked() {
-        let old_name = older_names::old_metric_names("events_delivered").next().unwrap();
-        let metric = all().find(|metric| metric.name == "events_delivered").unwrap();
-        let help = "Older name of serf_events_delivered_total.";
-        assert!(metric.prometheus_names().contains(&(format!("serf_{old_name}_total"), help.to_string())));
-        assert!(metric.statsd_names().contains(&format!("serf.{old_name}")));
     }
 }

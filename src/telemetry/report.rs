@@ -36,31 +36,28 @@ enum Reading {
     Sample(&'static Sample),
 }
 
-/// Returns the dotted name and the value of each metric for statsd, statsite and the dump on SIGUSR1. A metric with
-/// several names is returned once per name, and a family once per label. `escape` is applied to the labels.
+/// Returns the dotted name and the value of each metric for statsd, statsite and the dump on SIGUSR1. A family is
+/// returned once per label. `escape` is applied to the labels.
 fn read_statsd_metrics(escape: fn(&str) -> String) -> Vec<(String, Reading)> {
     let mut readings = Vec::new();
     for metric in all() {
-        for name in metric.statsd_names() {
-            match metric.value {
-                Value::Counter(counter) => readings.push((name, Reading::Counter(counter.value() as usize))),
-                Value::Gauge(gauge) => readings.push((name, Reading::Gauge(gauge.value()))),
-                Value::Timer(sample) | Value::Sample(sample) => {
-                    readings.push((name, Reading::Sample(sample)))
+        let Some(name) = metric.statsd_name() else { continue };
+        match metric.value {
+            Value::Counter(counter) => readings.push((name, Reading::Counter(counter.value() as usize))),
+            Value::Gauge(gauge) => readings.push((name, Reading::Gauge(gauge.value()))),
+            Value::Timer(sample) | Value::Sample(sample) => readings.push((name, Reading::Sample(sample))),
+            Value::CounterFamily(family) => {
+                for (label, count) in family.counts() {
+                    readings.push((format!("{name}.{}", escape(&label)), Reading::Counter(count)));
                 }
-                Value::CounterFamily(family) => {
-                    for (label, count) in family.counts() {
-                        readings.push((format!("{name}.{}", escape(&label)), Reading::Counter(count)));
-                    }
-                }
-                Value::GaugeFamily(family) => {
-                    for LabelledValue { labels, value } in family.values().iter() {
-                        let labels: Vec<String> = labels.iter().map(|(_, text)| escape(text)).collect();
-                        readings.push((format!("{name}.{}", labels.join(".")), Reading::Gauge(*value)));
-                    }
-                }
-                Value::ScrapedFamily(_) | Value::Process(..) | Value::Version => {}
             }
+            Value::GaugeFamily(family) => {
+                for LabelledValue { labels, value } in family.values().iter() {
+                    let labels: Vec<String> = labels.iter().map(|(_, text)| escape(text)).collect();
+                    readings.push((format!("{name}.{}", labels.join(".")), Reading::Gauge(*value)));
+                }
+            }
+            Value::ScrapedFamily(_) | Value::Process(..) | Value::Version => {}
         }
     }
     readings
@@ -163,24 +160,23 @@ pub fn format_prometheus() -> String {
             Value::Timer(_) | Value::Sample(_) => "summary",
             _ => metric.type_name(),
         };
-        for (name, help) in metric.prometheus_names() {
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            let _ = match metric.value {
-                Value::Counter(counter) => writeln!(out, "{name} {}", counter.value()),
-                Value::Gauge(gauge) => writeln!(out, "{name} {}", gauge.value()),
-                Value::Process(gauge, parts) => writeln!(out, "{name} {}", gauge.value() as f64 / parts),
-                Value::Version => writeln!(out, "{name}{{version=\"{}\"}} 1", env!("CARGO_PKG_VERSION")),
-                Value::CounterFamily(family) => family.counts().iter().try_for_each(|(label, count)| {
-                    writeln!(out, "{name}{{name=\"{}\"}} {count}", escape_label(label))
-                }),
-                Value::GaugeFamily(family) | Value::ScrapedFamily(family) => {
-                    family.values().iter().try_for_each(|gauge| write_labelled_gauge(&mut out, &name, gauge))
-                }
-                Value::Timer(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1000.0),
-                Value::Sample(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1.0),
-            };
-        }
+        let name = metric.prometheus_name();
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(out, "# HELP {name} {}\n# TYPE {name} {kind}", metric.help);
+        let _ = match metric.value {
+            Value::Counter(counter) => writeln!(out, "{name} {}", counter.value()),
+            Value::Gauge(gauge) => writeln!(out, "{name} {}", gauge.value()),
+            Value::Process(gauge, parts) => writeln!(out, "{name} {}", gauge.value() as f64 / parts),
+            Value::Version => writeln!(out, "{name}{{version=\"{}\"}} 1", env!("CARGO_PKG_VERSION")),
+            Value::CounterFamily(family) => family.counts().iter().try_for_each(|(label, count)| {
+                writeln!(out, "{name}{{name=\"{}\"}} {count}", escape_label(label))
+            }),
+            Value::GaugeFamily(family) | Value::ScrapedFamily(family) => {
+                family.values().iter().try_for_each(|gauge| write_labelled_gauge(&mut out, &name, gauge))
+            }
+            Value::Timer(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1000.0),
+            Value::Sample(sample) => write_summary(&mut out, &name, &sample.total_summary(), 1.0),
+        };
     }
     out
 }
@@ -203,7 +199,6 @@ fn escape_label(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::metric_types::Metric;
     use crate::telemetry::{counters, metrics};
     use std::time::{Duration, UNIX_EPOCH};
 
@@ -297,8 +292,8 @@ mod tests {
     fn prometheus_metrics_have_description_and_type() {
         metrics::QUERIES_BY_NAME.inc("load");
         let text = format_prometheus();
-        for (name, help) in all().flat_map(Metric::prometheus_names) {
-            let head = format!("# HELP {name} {help}\n# TYPE {name} ");
+        for metric in all() {
+            let head = format!("# HELP {0} {1}\n# TYPE {0} ", metric.prometheus_name(), metric.help);
             assert!(text.contains(&head), "{head}");
         }
         assert!(text.contains("\nserf_queries_by_name_total{name=\"load\"} "));

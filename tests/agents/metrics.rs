@@ -179,8 +179,8 @@ fn prometheus_can_scrape_all_documented_metrics() {
     let is_family = |metric: &&Metric| {
         matches!(metric.value, Value::CounterFamily(_) | Value::GaugeFamily(_) | Value::ScrapedFamily(_))
     };
-    let names = metrics::all().filter(|metric| !is_family(metric)).flat_map(Metric::prometheus_names);
-    let missing: Vec<_> = names.map(|(name, _)| name).filter(|name| !seen.contains(name)).collect();
+    let names = metrics::all().filter(|metric| !is_family(metric)).map(Metric::prometheus_name);
+    let missing: Vec<_> = names.filter(|name| !seen.contains(name)).collect();
     assert!(missing.is_empty(), "not served: {missing:?}");
     assert!(body.contains("\nserf_user_events_total 1\n"), "{body}");
     assert!(body.contains("\nserf_user_events_by_name_total{name=\"deploy\"} 1\n"), "{body}");
