@@ -45,7 +45,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # The tests beside earlier releases build them from the history.
+          # The tests beside the previous release build it from the history.
           fetch-depth: 0
           persist-credentials: false
       - name: Let root read the history of the checkout
