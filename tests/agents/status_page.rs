@@ -254,7 +254,7 @@ fn output_of_checks_is_hidden_in_all_parts_without_an_auth_key() {
 }
 
 #[test]
-fn page_copes_with_10000_members_an_earlier_release_and_a_silent_agent() {
+fn page_copes_with_10000_members_and_a_silent_agent() {
     let net = Network::claim();
     let (_n1, addr) = start_with_http(&net, "n1", 1);
     let Some(browser) = Browser::new(fetch(addr, "/")) else { return };
@@ -265,12 +265,14 @@ fn page_copes_with_10000_members_an_earlier_release_and_a_silent_agent() {
     };
     let event =
         json!({ "kind": "member-join", "name": "n2", "names": ["n2", "n3"], "more": 1, "at": 1_795_362_094 });
-    let old = |count| json!({ "me": "n1", "version": "1", "events": [event], "members": (0..count).map(member).collect::<Vec<_>>() });
-    let mut large = old(10_000);
-    large["attention"] =
-        json!([{ "kind": "failed-member", "message": "100 members have failed", "advice": "" }]);
-    large["check_names"] = json!(["web"]);
-    large["checks"] = json!({});
+    let state = |count: usize| {
+        json!({
+            "me": "n1", "version": "1", "events": [event], "members": (0..count).map(member).collect::<Vec<_>>(),
+            "attention": [{ "kind": "failed-member", "message": "Members have failed", "advice": "" }],
+            "check_names": ["web"], "checks": {}, "leadership": [],
+        })
+    };
+    let large = state(10_000);
     let expected = [
         ("checks", "web 9,890 of 10,000 members Critical: n5, n1005, n2005, n3005, n4005 and 5 more"),
         ("shown", "100 of 10,000"),
@@ -278,8 +280,8 @@ fn page_copes_with_10000_members_an_earlier_release_and_a_silent_agent() {
     ];
     browser.expect(|| vec![large.to_string()], "find('#concerns li').click()", &expected);
 
-    let once = || vec![old(100).to_string()];
-    browser.expect(once, "", &[("headline", "1 of 100 members has failed"), ("events", "n2 and n3 joined")]);
+    let once = || vec![state(100).to_string()];
+    browser.expect(once, "", &[("byline", "1 of 100 members has failed"), ("events", "n2 and n3 joined")]);
     browser.expect(
         once,
         "await pause(4000)",

@@ -40,11 +40,9 @@ async function load() {
 
 function show(data) {
   readMembers(data)
-  const concern = data.attention?.[0], summary = describeMembers()
+  const concern = data.attention[0], summary = describeMembers()
   if (concern) showHeadline(concern.message, data.num_urgent === 0 ? 'warning' : 'critical')
   else if (data.trouble) showHeadline(data.trouble, 'warning')
-  // After a downgrade, the open page receives data without `attention`, and cannot give an all-clear.
-  else if (!data.attention) showHeadline(summary, countWithStatus('failed') ? 'critical' : 'passing')
   else showHeadline('Nothing needs attention', 'passing')
   $('byline').replaceChildren(`${summary}. Seen by `, name(data.me), ` at ${clock(respondedAt)}. Serf ${data.version}`)
   showTrouble(concern && data.trouble || (data.score > 1 ? OVERLOAD : ''))

@@ -6,8 +6,8 @@ const RESULTS = { critical: 'Critical', warning: 'Warning', drained: 'Drained', 
 const DOWN = 'Host has failed'
 
 function showServices(data) {
-  const concerns = (data.attention || []).map((concern, i) => concernRow(concern, i < data.num_urgent))
-  const checks = data.check_names || [], elections = data.leadership || []
+  const concerns = data.attention.map((concern, i) => concernRow(concern, i < data.num_urgent))
+  const checks = data.check_names, elections = data.leadership
   const groups = groupByValue([...checks, ...elections.map(election => election.name)])
   fillSection('attention', 'concerns', concerns)
   fillSection('services', 'checks', checks.map(check => checkRow(check, groups.get(check), data)))
