@@ -7,20 +7,8 @@ mod upkeep;
 mod watch;
 
 use crate::harness::netns::{AddressHolders, Hosts};
-use crate::harness::peers::tool;
 use crate::harness::virtual_host::{Machine, boot, examples};
 use crate::harness::{Agent, Signal, last_logs, serf, soon, wait_until};
-
-/// Script for a floating address from the manual of release 1.1.0.
-const SCRIPT_OF_1_1_0: &str = r#"ip=10.99.0.100 prefix=32 dev=eth0
-if [ "$1" = stop ]; then
-    ip addr del $ip/$prefix dev $dev 2> /dev/null
-    exit 0
-fi
-ip link show dev $dev | grep -q LOWER_UP || { echo "$dev has no link"; exit 1; }
-ip addr replace $ip/$prefix dev $dev valid_lft 2 preferred_lft 0 || exit
-arping -U -c 1 -i $dev -S $ip $ip || arping -U -c 1 -I $dev $ip || true
-"#;
 
 fn start_agents(hosts: &Hosts, machines: &[Machine], config: &str) -> Vec<Agent> {
     let start = |(number, machine): (u8, &Machine)| {
@@ -223,23 +211,6 @@ fn member_that_cannot_hold_the_address_says_why_and_harms_no_other_address() {
             && !addresses.contains("10.7.0.1/"),
         "{addresses}"
     );
-}
-
-#[test]
-fn script_of_release_1_1_0_still_holds_an_address() {
-    if tool("arping").is_none() {
-        return;
-    }
-    let Some(hosts) = Hosts::claim(3) else { return };
-    let machines: [Machine; 3] = boot(&hosts);
-    machines.iter().for_each(|machine| machine.write("etc/serf/vip.sh", SCRIPT_OF_1_1_0));
-    let config = r#"{"leader": {"vip": {"voters": 3, "interval": "1s",
-        "start": "sh /etc/serf/vip.sh start", "stop": "sh /etc/serf/vip.sh stop"}}}"#;
-    let holders = hosts.watch_address(hosts.ip(100));
-    let agents = start_agents(&hosts, &machines, config);
-    move_to_first_host(&agents, &holders);
-    hosts.disconnect_switches();
-    wait_for_holder(&holders, &[2, 3]);
 }
 
 #[test]

@@ -176,7 +176,7 @@ fn program_sees_no_end_of_its_input_after_ctrl_c() {
         "store",
         "read -r line; touch /run/started; while read -r line; do :; done; touch /run/stored",
     );
-    // The signal and the end of the input race with each other. In release 1.3.0, the input won in 13 of 200 tries.
+    // The signal and the end of the input race with each other. The input can win in about one try of 15.
     host.machine.write(
         "etc/tries",
         &format!(

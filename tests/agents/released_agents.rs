@@ -1,13 +1,12 @@
-//! A rollout, an election and an upgrade beside the real program of an earlier release. `scripts/test released` builds
-//! the programs, and runs these tests for the last two releases.
+//! A rollout, an election and an upgrade beside the real program of the previous release. `scripts/test released`
+//! builds that program.
 
 use crate::harness::event_records::EventRecords;
-use crate::harness::notes::note;
 use crate::harness::peers::{earlier_release, installed_hashicorp_serf};
 use crate::harness::rpc::client;
 use crate::harness::{
-    Agent, AgentSpec, Network, Scratch, Signal, check_exact_members, check_statuses, check_throughout,
-    is_long_run, last_logs, serf, soon, wait_until,
+    Agent, AgentSpec, Network, RunningCommand, Scratch, Signal, check_exact_members, check_statuses,
+    check_throughout, is_long_run, last_logs, serf, soon, wait_until, within,
 };
 use serf::rpc::Client;
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,13 +82,8 @@ fn rollout_runs_on_one_member_at_a_time_whichever_release_calls_it() {
     }
 
     let drained = agents[0].ctl(&["run", "-batch=1", "-check=web", "-drain=200ms", "step"]);
-    if agents[2].info("runtime", "version").unwrap() == "1.1.0" {
-        assert!(drained.expect_failure().contains("runs release 1.1.0"), "{drained}");
-        assert_eq!(take_steps(&directory), [""; 0]);
-    } else {
-        assert!(drained.expect_success().contains("4 of 4 members succeeded"), "{drained}");
-        assert_eq!(take_steps(&directory), NAMES);
-    }
+    assert!(drained.expect_success().contains("4 of 4 members succeeded"), "{drained}");
+    assert_eq!(take_steps(&directory), NAMES);
 }
 
 #[test]
@@ -104,10 +98,7 @@ fn release_of_each_member_is_listed() {
     agents[2].kill();
     let ours = env!("CARGO_PKG_VERSION");
     let version = agents[3].info("runtime", "version").unwrap();
-    let reports_release = version.split('.').map(|part| part.parse::<u32>().unwrap()).ge([1, 6, 0]);
-    let releases = if !reports_release {
-        format!("new1, new2: {ours}\nold: before 1.6.0")
-    } else if version == ours {
+    let releases = if version == ours {
         format!("new1, new2, old: {ours}")
     } else {
         format!("old: {version}\nnew1, new2: {ours}")
@@ -117,9 +108,7 @@ fn release_of_each_member_is_listed() {
         output if output.stdout == expected && output.code() == Some(1) => Ok(()),
         output => Err(output.to_string()),
     });
-    for older in &agents[if reports_release { 4 } else { 3 }..] {
-        assert!(older.ctl(&["version", "-all"]).expect_failure().contains("does not support 'version -all'"));
-    }
+    assert!(agents[4].ctl(&["version", "-all"]).expect_failure().contains("does not support 'version -all'"));
 }
 
 /// Returns the members whose script `start` is in effect. Panics if there are several.
@@ -139,36 +128,45 @@ fn leader(directory: &Scratch) -> Option<String> {
     leader.map(String::from)
 }
 
+/// Returns the setting for the election `job`, whose scripts write the file that [`leader`] reads.
+fn election_setting(directory: &Scratch) -> String {
+    let log = directory.file("leaders", "");
+    format!(
+        r#""leader": {{"job": {{"voters": 3, "start": "echo start $SERF_SELF_NAME >> {log}",
+            "stop": "echo stop $SERF_SELF_NAME >> {log}"}}}}"#
+    )
+}
+
+/// Checks that the script `start` is in effect on the member `expected`, and that all agents name it as the leader.
+fn check_leader(directory: &Scratch, agents: &[Agent], expected: &str) -> Result<(), String> {
+    let shown: Vec<String> = agents.iter().map(|agent| agent.ctl(&["leader", "job"]).stdout).collect();
+    match leader(directory) {
+        Some(name) if name == expected && shown.iter().all(|name| name.trim() == expected) => Ok(()),
+        other => Err(format!("{other:?} leads, and the agents show {shown:?}")),
+    }
+}
+
 #[test]
 fn leadership_moves_between_the_releases() {
     let Some(earlier) = earlier_release() else { return };
     let net = Network::claim();
     let directory = Scratch::new("released-election");
-    let log = directory.file("leaders", "");
-    let election = format!(
-        r#"{{"leader": {{"job": {{"voters": 3, "start": "echo start $SERF_SELF_NAME >> {log}",
-            "stop": "echo stop $SERF_SELF_NAME >> {log}"}}}}}}"#
-    );
+    let election = format!("{{{}}}", election_setting(&directory));
     let start = |(name, host)| spec(&net, &earlier, name, host).settings(&directory, &election).start();
     let mut agents: Vec<Agent> = ["new1", "old1", "new2"].into_iter().zip(1..).map(start).collect();
     wait_for_all(&agents);
-    let check_leader = |agents: &[Agent], expected: &str| {
-        let shown: Vec<String> = agents.iter().map(|agent| agent.ctl(&["leader", "job"]).stdout).collect();
-        match leader(&directory) {
-            Some(name) if name == expected && shown.iter().all(|name| name.trim() == expected) => Ok(()),
-            other => Err(format!("{other:?} leads, and the agents show {shown:?}")),
-        }
-    };
     let make_leader = |agents: &[Agent], name: &str| {
         let others = || agents.iter().filter(|agent| agent.name() != name);
         for agent in others() {
             agent.ctl(&["tags", "-set=job=maintenance"]).expect_success();
         }
-        wait_until(soon(), &format!("{name} leads"), || check_leader(agents, name));
+        wait_until(soon(), &format!("{name} leads"), || check_leader(&directory, agents, name));
         for agent in others() {
             agent.ctl(&["tags", "-delete=job"]).expect_success();
         }
-        check_throughout(Duration::from_secs(2), &format!("{name} stays"), || check_leader(agents, name));
+        check_throughout(Duration::from_secs(2), &format!("{name} stays"), || {
+            check_leader(&directory, agents, name)
+        });
     };
     make_leader(&agents, "new1");
     make_leader(&agents, "old1");
@@ -228,29 +226,18 @@ fn wait_for_more_events(records: &EventRecords, agents: &[Agent]) {
     });
 }
 
-/// Returns the events that a stopped agent of the earlier release has run after the last one in its snapshot.
-fn find_unrecorded_events(records: &EventRecords, agent: &Agent) -> Vec<String> {
-    let snapshot = fs::read_to_string(records.snapshot_path(agent.spec())).unwrap();
-    let recorded = snapshot.lines().rev().find_map(|line| line.strip_prefix("event-clock: "));
-    let recorded: u64 = recorded.expect("the snapshot has an event clock").parse().unwrap();
-    let events = records.timed_events(agent.name()).into_iter();
-    events.filter(|(time, _)| *time > recorded).map(|(_, event)| event).collect()
-}
-
-/// Checks that an agent has run each of the first `count` events of the stream once. It may have run those in
-/// `may_repeat` twice.
+/// Checks that an agent has run each of the first `count` events of the stream once.
 #[track_caller]
-fn expect_each_event_once(records: &EventRecords, agent: &Agent, count: usize, may_repeat: &[String]) {
+fn expect_each_event_once(records: &EventRecords, agent: &Agent, count: usize) {
     let mut runs = BTreeMap::<String, usize>::new();
     for event in records.events(agent.name()) {
         *runs.entry(event).or_default() += 1;
     }
     let mut faults = Vec::new();
     for event in (0..count).map(|number| format!("tick {number}")) {
-        match runs.get(&event).copied().unwrap_or_default() {
-            1 => {}
-            2 if may_repeat.contains(&event) => note(&format!("{} has repeated {event}", agent.name())),
-            times => faults.push(format!("{event}: {times} times")),
+        let times = runs.get(&event).copied().unwrap_or_default();
+        if times != 1 {
+            faults.push(format!("{event}: {times} times"));
         }
     }
     assert!(faults.is_empty(), "{} has run {faults:?}\n{}", agent.name(), last_logs());
@@ -270,16 +257,11 @@ fn check_rolling_upgrade(signal: Signal) {
     wait_for_all(&agents);
 
     let mut count = 0;
-    let mut may_repeat = [const { Vec::new() }; 3];
     for (index, spec) in specs.iter().enumerate() {
         let sender = &agents[(index + 1) % agents.len()];
         let stream = EventStream::start(client(sender), count);
         wait_for_more_events(&records, &agents);
         agents[index].stop(signal);
-        // Releases up to 1.2.0 run events while they leave, but no longer record them. No successor can know of them.
-        if signal == Signal::Interrupt {
-            may_repeat[index] = find_unrecorded_events(&records, &agents[index]);
-        }
         agents[index] = spec.start();
         wait_for_all(&agents);
         wait_for_more_events(&records, &agents);
@@ -291,7 +273,7 @@ fn check_rolling_upgrade(signal: Signal) {
         agent.ctl(&["join", &net.gossip(1).to_string()]).expect_success();
     }
     client(&agents[0]).event("last", b"p", false).expect("the agent accepts the event");
-    for (agent, may_repeat) in agents.iter().zip(&may_repeat) {
+    for agent in &agents {
         // Events that a sync or a repair brings can arrive after later ones.
         wait_until(soon(), "all events have run", || {
             let events: BTreeSet<String> = records.events(agent.name()).into_iter().collect();
@@ -301,18 +283,139 @@ fn check_rolling_upgrade(signal: Signal) {
                 .find(|event| !events.contains(event))
                 .map_or(Ok(()), |event| Err(format!("{event} is missing")))
         });
-        expect_each_event_once(&records, agent, count, may_repeat);
+        expect_each_event_once(&records, agent, count);
     }
 }
 
 #[test]
-fn rolling_upgrade_with_leaves_repeats_only_events_of_the_leave() {
+fn rolling_upgrade_with_leaves_runs_each_event_once() {
     check_rolling_upgrade(Signal::Interrupt);
 }
 
 #[test]
 fn rolling_upgrade_without_leaves_runs_each_event_once() {
     check_rolling_upgrade(Signal::Terminate);
+}
+
+/// Three agents of the previous release with an election, the check `web`, and two handlers that a test can hold up.
+struct UpgradedCluster {
+    agents: [Agent; 3],
+    /// Settings of the agents, with the program of this release.
+    specs: [AgentSpec; 3],
+    directory: Scratch,
+    /// Payloads of the user events that have been sent.
+    payloads: Vec<String>,
+}
+
+impl UpgradedCluster {
+    fn start(net: &Network, earlier: &Path) -> UpgradedCluster {
+        let directory = Scratch::new("released-upgrade");
+        let at = directory.path().display();
+        let settings = format!("{{{}}}", election_setting(&directory));
+        let hold = |file: &str| format!("while test -e {at}/{file}; do sleep 0.05; done");
+        let handlers = [
+            format!("query:upgrade=echo $SERF_SELF_NAME | tee -a {at}/steps > {at}/turn; {}", hold("turn")),
+            format!("user=cat >> {at}/events-$SERF_SELF_NAME; {}", hold("busy-$SERF_SELF_NAME")),
+        ];
+        let specs = [1, 2, 3].map(|host| {
+            let spec = net.agent(&format!("n{host}"), host).settings(&directory, &settings);
+            let seeds = [1, 2, 3].into_iter().filter(|seed| *seed != host);
+            let flags = seeds
+                .map(|seed| format!("-retry-join={}", net.gossip(seed)))
+                .chain(handlers.iter().map(|handler| format!("-event-handler={handler}")))
+                .chain([format!("-snapshot={at}/snapshot-{host}"), "-check=web=true".into()]);
+            flags.fold(spec.flag("-detection-time=5s"), AgentSpec::flag)
+        });
+        let agents = specs.clone().map(|spec| spec.program(earlier).start());
+        wait_for_all(&agents);
+        UpgradedCluster { agents, specs, directory, payloads: Vec::new() }
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.directory.path().join(file)).unwrap_or_default()
+    }
+
+    /// Checks that each agent lists exactly the members `expected` with this value of the tag `web`.
+    fn check_tagged(&self, value: &str, expected: &[&str]) -> Result<(), String> {
+        for agent in &self.agents {
+            let listed = agent.ctl(&["members", "-format=names", &format!("-tag=web={value}")]).stdout;
+            if !listed.lines().eq(expected.iter().copied()) {
+                return Err(format!("{} lists {listed:?} as {value}", agent.name()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until all hosts are in service, and agree on a leader.
+    fn wait_until_settled(&self) {
+        wait_until(soon(), "all checks pass", || self.check_tagged("passing", &["n1", "n2", "n3"]));
+        wait_until(soon(), "one member leads", || {
+            let name = leader(&self.directory).ok_or("no start script is in effect")?;
+            check_leader(&self.directory, &self.agents, &name)
+        });
+    }
+
+    /// Replaces the agent whose script runs next, while it is drained and two user events wait for its handler.
+    fn upgrade_next_host(&mut self) {
+        let index = wait_until(within(60), "the script of the next host runs", || {
+            let turn = self.read("turn");
+            self.agents.iter().position(|agent| agent.name() == turn.trim()).ok_or(turn)
+        });
+        let name = self.agents[index].name().to_string();
+        let busy = self.directory.file(&format!("busy-{name}"), "");
+        let mut sender = client(&self.agents[(index + 1) % self.agents.len()]);
+        for number in 0..3 {
+            let payload = format!("{name}-{number}");
+            sender.event("note", payload.as_bytes(), false).expect("the agent accepts the event");
+            self.payloads.push(payload);
+        }
+        let old = &mut self.agents[index];
+        old.wait_logged(self.payloads.len(), "Received event: user-event");
+        old.signal(Signal::Terminate);
+        old.wait_exit(within(30));
+        old.wait_logged(1, "user events in the snapshot until the next start");
+        fs::remove_file(busy).unwrap();
+
+        self.agents[index] = self.specs[index].start();
+        self.agents[index].wait_logged(1, "user events that waited for a handler before the restart");
+        self.agents[index].wait_logged(1, "Check 'web' is passing");
+        wait_for_all(&self.agents);
+        wait_until(soon(), "the drain has survived", || self.check_tagged("drained", &[&name]));
+        check_throughout(Duration::from_secs(1), "the drain lasts", || {
+            self.check_tagged("drained", &[&name])
+        });
+        fs::remove_file(self.directory.path().join("turn")).unwrap();
+    }
+}
+
+/// The command is that of the previous release too, and has to resume the rollout through its upgraded agent.
+#[test]
+fn upgrade_by_serf_run_keeps_the_election_the_drains_and_waiting_events() {
+    let Some(earlier) = earlier_release() else { return };
+    let net = Network::claim();
+    let mut cluster = UpgradedCluster::start(&net, &earlier);
+    cluster.wait_until_settled();
+
+    let rpc_addr = format!("-rpc-addr={}", cluster.agents[0].rpc());
+    let flags = ["run", &rpc_addr, "-batch=1", "-check=web", "-drain=200ms", "-pause=100ms", "upgrade"];
+    let rollout = RunningCommand::watch(&earlier, &flags);
+    for _ in 0..cluster.agents.len() {
+        cluster.upgrade_next_host();
+    }
+    wait_until(within(60), "the rollout succeeds", || rollout.shows("3 of 3 members succeeded"));
+    assert_eq!(take_steps(&cluster.directory), ["n1", "n2", "n3"]);
+
+    cluster.wait_until_settled();
+    cluster.payloads.sort();
+    for agent in &cluster.agents {
+        wait_until(soon(), "each event has run once", || {
+            let text = cluster.read(&format!("events-{}", agent.name()));
+            let mut payloads: Vec<&str> = text.lines().collect();
+            payloads.sort();
+            if payloads == cluster.payloads { Ok(()) } else { Err(format!("{}: {payloads:?}", agent.name())) }
+        });
+        agent.ctl(&["status"]).expect_success();
+    }
 }
 
 #[test]

@@ -1,11 +1,10 @@
-//! `serf init -join` beside the program of an earlier release, which `SERF_TEST_PEER` names.
+//! `serf init -join` beside the program of the previous release, which `SERF_TEST_PEER` names.
 
 mod changes;
 mod clusters;
 
 use super::{LIST_FILES, install, join, wait_for_members};
 use crate::harness::netns::Hosts;
-use crate::harness::notes::note_skipped;
 use crate::harness::peers::earlier_release;
 use crate::harness::virtual_host::Machine;
 use std::path::Path;
@@ -15,11 +14,6 @@ fn install_program(machine: &Machine, program: &Path) {
     let link = machine.files.path().join("bin/serf");
     machine.run(&format!("ln -sf '{}' '{}'; /etc/init.d/serf restart", program.display(), link.display()));
     wait_for_members(machine, "", &machine.name);
-}
-
-/// Returns whether the program of the host has `serf init`, which came with 1.2.0.
-fn has_init(machine: &Machine) -> bool {
-    machine.try_run("serf init -h").is_ok()
 }
 
 #[track_caller]
@@ -69,16 +63,8 @@ fn host_joins_a_member_of_an_earlier_release() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let [first, second] = &install(&hosts);
     first.run("serf init");
-    let token = first.run("serf init -token");
-    // Releases before 1.2.0 do not know all the settings that `serf init` writes.
-    first.run("rm /etc/serf/init.json /etc/serf/web.json");
-    first.write("etc/serf/key.json", r#"{"bind": "10.99.0.1", "keyring_file": "/var/lib/serf/keyring"}"#);
     install_program(first, &earlier);
-    if has_init(first) {
-        join_after_each_refusal(first, second);
-    } else {
-        expect_refusal(second, &token, "10.99.0.1:7946 runs an agent that is too old for 'serf init'");
-    }
+    join_after_each_refusal(first, second);
 }
 
 #[test]
@@ -88,9 +74,6 @@ fn host_of_an_earlier_release_joins_a_member() {
     let [first, second] = &install(&hosts);
     second.run("rm /etc/serf/web.json");
     install_program(second, &earlier);
-    if !has_init(second) {
-        return note_skipped("the earlier release has no 'serf init'");
-    }
     first.run("serf init");
     join_after_each_refusal(first, second);
 }

@@ -18,7 +18,7 @@ fn former_name_of_a_host_is_no_seed() {
     join(second, &first.run("serf init -token")).unwrap();
     assert_eq!(second.run("serf members -format=names"), "n2\nweb-1\n");
 
-    // 1.2.0 has written this seed. It must not hide that the host has missed a change of the key.
+    // A seed that is the host itself must not hide that the host has missed a change of the key.
     wait_until(soon(), "the snapshot", || first.try_run("grep 'alive: n2' /var/lib/serf/snapshot"));
     first.write("etc/serf/seed.json", r#"{"retry_join": ["127.0.0.1:7946"]}"#);
     first.run("/etc/init.d/serf stop");
