@@ -32,7 +32,7 @@
 //! | `holds` | for how long the votes are held, how often they are renewed, and why that is safe |
 //! | `pair` | when one of two hosts leads alone, and which of two leaders gives way |
 //! | `stall` | what happens while the thread for scripts and addresses is blocked |
-//! | `older_agents` | the rule for agents that cannot vote |
+//! | `non_voting` | the rule for agents that cannot vote |
 //! | `agreement` | warnings about settings that differ |
 //! | `address_health` | whether the leader or a candidate is unreachable in the network of the floating addresses |
 //! | `ballots` | how a message is built and sent |
@@ -56,7 +56,7 @@ mod group;
 mod history;
 mod holds;
 mod lapse;
-mod older_agents;
+mod non_voting;
 mod pair;
 mod reach;
 mod reason;
@@ -84,7 +84,7 @@ pub use history::LeaderHistory;
 #[cfg(feature = "programs")]
 pub(crate) use lapse::cause_of_frequent_lapses;
 pub use lapse::{Lapse, LapseCause};
-use older_agents::Pings;
+use non_voting::Pings;
 pub use reason::{AddressObstacle, Reason};
 use release::{begin_release, send_release};
 use std::cell::Cell;

@@ -60,8 +60,8 @@
 //! * Its internal metrics are global: all members of a process share them.
 //! * If one of its threads panics, the member stops, its subscriptions end, and [`Agent::stop_reason`] reports it.
 //!
-//! Everything in this documentation stays compatible in all later releases. The feature `internals` exists only for the
-//! tests of this project; `src/architecture.md` describes the modules behind it.
+//! This documentation describes the whole public API. The feature `internals` exists only for the tests of this
+//! project; `src/architecture.md` describes the modules behind it.
 
 // `.clippy.toml` sets the maximum length of a function. Tests are exempt, because they read best as one sequence.
 #![cfg_attr(not(test), warn(clippy::too_many_lines))]

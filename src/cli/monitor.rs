@@ -37,7 +37,7 @@ const LOG_LEVEL: Flag<Text> = option(
 /// Prints records until SIGINT, which ends the command with success, or until the agent closes the connection.
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let level = flags.text_value(&LOG_LEVEL).map_or("INFO".into(), Text::to_lossy);
-    // HashiCorp's agent and earlier releases accept only the short names of the levels.
+    // HashiCorp's agent accepts only the short names of the levels.
     let level = parse_level(&level).and_then(|level| level.to_level()).map_or(&*level, |it| level_name(it));
     let mut client = connect(flags)?;
     client.stream("*").map_err(|e| Failure::from_request("Error starting stream", e))?;

@@ -69,7 +69,7 @@ fn check_is_ready(agent: &ClientConfig) -> Result<ReadyReply, Failure> {
             if matches!(error.refusal(), Some(Refusal::UnsupportedCommand | Refusal::AuthRequired)) =>
         {
             Err(Failure::Message(
-                "The agent cannot report whether it is ready: upgrade it to 1.3.0 or later".into(),
+                "HashiCorp's agent cannot report whether it is ready; see 'serf help compatibility'".into(),
             ))
         }
         Err(error) => Err(Failure::from_request("Error querying agent", error)),

@@ -62,13 +62,14 @@ pub(super) fn ask_members(
     }
 }
 
-/// Converts an error of [`ask_members`] into a `Failure`. If the agent is too old for the request, the message names
-/// `command` as unsupported.
+/// Converts an error of [`ask_members`] into a `Failure`. HashiCorp's agent does not support the request, and the
+/// message then names `command`.
 pub(super) fn describe_error(context: &str, command: &str, error: ClientError) -> Failure {
     match error.refusal() {
-        Some(Refusal::UnsupportedCommand) => {
-            Failure::with_context(context, format!("this agent does not support '{command}'; upgrade it"))
-        }
+        Some(Refusal::UnsupportedCommand) => Failure::with_context(
+            context,
+            format!("HashiCorp's agent does not support '{command}'; run the command on another host"),
+        ),
         _ => Failure::from_request(context, error),
     }
 }

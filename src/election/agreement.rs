@@ -22,8 +22,7 @@ pub(super) fn own_settings(election: &Election, lease: Duration) -> SharedSettin
     SharedSettings {
         voters: encode_voters(candidacy.rules.voters),
         lease_ms: if candidacy.is_witness { 0 } else { to_millis(lease) },
-        // `spare_time` is left out of the shared settings. Members can safely use different values, and release 1.2.0
-        // would warn about the difference.
+        // `spare_time` is left out of the shared settings, because members can safely use different values.
         stop_time_ms: to_millis(candidacy.rules.stop_time),
         address_digest: candidacy.address_digest,
     }

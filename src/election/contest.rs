@@ -9,7 +9,7 @@ use super::exchange::{
 use super::group::{Electorate, Peer, STEADY_TIME, successor_head_start};
 use super::history::History;
 use super::holds::{Holds, configured_hold_time};
-use super::older_agents::{self, CLAIM_DELAY};
+use super::non_voting::{self, CLAIM_DELAY};
 use super::pair::{Pair, Rival};
 use super::reach::{Reach, ReachTest};
 use super::reason::Reason;
@@ -213,7 +213,7 @@ impl Election {
     /// Returns the time at which the term of this member ends, unless it gets more votes.
     pub(super) fn term_end(&self) -> Moment {
         match self.candidacy.term_limit {
-            TermLimit::Address if older_agents::can_all_vote(&self.group) => {
+            TermLimit::Address if non_voting::can_all_vote(&self.group) => {
                 let removal = self.holds.until.since_start().saturating_sub(ADDRESS_EXPIRY_DELAY);
                 self.lease_until.max(Moment::from_start(removal))
             }
@@ -353,7 +353,7 @@ impl Election {
         // `voters` fixes the group size.
         let is_sized = self.candidacy.rules.voters != Voters::Unset;
         let counts = |peer: &Peer| peer.can_vote && (is_sized || peer.role != Role::Isolated);
-        !older_agents::has_candidate(&self.group)
+        !non_voting::has_candidate(&self.group)
             && ctx.is_within_lease(self.group.quorum_time(self.majority_size(), counts))
     }
 
@@ -439,7 +439,7 @@ impl Election {
             // The agent has not joined its cluster yet, so the number of voters is unknown.
             Some(Reason::NoOtherMember)
         } else {
-            let blocks = |peer: &Peer| older_agents::may_lead_without_votes(peer) || is_restarted(peer);
+            let blocks = |peer: &Peer| non_voting::may_lead_without_votes(peer) || is_restarted(peer);
             (self.stage == ContestStage::Standby && self.group.leadership_claimants().any(blocks))
                 .then_some(Reason::AnotherLeader)
         }
@@ -541,8 +541,8 @@ impl Election {
         if self.has_majority_of_votes(ctx) {
             return ContestStage::Leader;
         }
-        if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), older_agents::counts_for_claim)) {
-            return older_agents::advance_claim(&self.group, self.stage, ctx);
+        if ctx.is_within_lease(self.group.quorum_time(self.majority_size(), non_voting::counts_for_claim)) {
+            return non_voting::advance_claim(&self.group, self.stage, ctx);
         }
         if self.is_pair() {
             // The candidacy lasts until this member wins, or withdraws in favour of the other host.

@@ -53,7 +53,7 @@ type TermId = (u64, u32);
 #[derive(Debug)]
 struct Term {
     leader: NodeName,
-    /// Id of the term. `None` if the leader is this member, or an older agent that sends no vote requests.
+    /// Id of the term. `None` if the leader is this member, or an agent that sends no vote requests.
     id: Option<TermId>,
     /// Reason why the term ended. While the term lasts, this is a provisional value based on the leader's latest
     /// message.

@@ -6,11 +6,10 @@
 //!    it sends the request. The voter measures it from when the request arrives, which is later, and adds a margin for
 //!    clock drift. So no other member gets a majority before [`Holds::until`].
 //! 2. **A restart does not free a vote early.** A voter that has restarted grants no vote for
-//!    [`MIN_STARTUP_VOTING_DELAY`], or for the hold of the next candidate if that is longer. All releases that support
-//!    voting behave this way. A hold is therefore safe if it does not exceed this minimum delay, or if all candidates
-//!    use the same hold. If the lease plus `stop_time` exceeds the minimum, the manual requires the sum to be the same
-//!    on all candidates. This module never extends a hold beyond the minimum, so an extension is safe even if other
-//!    members extend less or not at all, as release 1.2.0 does.
+//!    [`MIN_STARTUP_VOTING_DELAY`], or for the hold of the next candidate if that is longer. A hold is therefore safe
+//!    if it does not exceed this minimum delay, or if all candidates use the same hold. If the lease plus `stop_time`
+//!    exceeds the minimum, the manual requires the sum to be the same on all candidates. This module never extends a
+//!    hold beyond the minimum, so an extension is safe even if other members extend less or not at all.
 //! 3. **Everything expires by [`Holds::until`], even if the agent is killed or frozen.** The lifetime of an address
 //!    ends [`ADDRESS_EXPIRY_DELAY`] earlier (`tasks/floating/addresses.rs`), and the `start` script receives the time
 //!    as `SERF_LEASE_MS`. The kernel can remove an IPv6 address too late, so a helper process removes it as well

@@ -4,9 +4,9 @@
 //! report such a pause as a failure. Each member therefore announces its detection time with its protocol versions, and
 //! all members apply the longest one.
 //!
-//! HashiCorp agents, earlier releases and members without the setting announce no detection time. While the cluster has
-//! such members, the default of the profile applies. HashiCorp agents need this longer time, because their gossip
-//! delivers refutations slowly.
+//! HashiCorp agents and members without the setting announce no detection time. While the cluster has such members, the
+//! default of the profile applies. HashiCorp agents need this longer time, because their gossip delivers refutations
+//! slowly.
 //!
 //! An agent that stops without leaving also announces no detection time in its last message (`shutdown.rs`). The other
 //! members fall back to the longer default, which gives the service time to restart before it is reported as failed.

@@ -144,16 +144,12 @@ pub struct UserEvent {
 impl UserEvent {
     /// Returns whether `self` and `other` are copies of the same event. Timestamps are compared because two sides of a
     /// partition can send events that are equal in all other fields. If either copy has no timestamp, only the other
-    /// fields are compared.
+    /// fields are compared. The `coalesce` flag is not compared, because some copies of an event do not carry it.
     pub fn is_same_event(&self, other: &UserEvent) -> bool {
-        self.is_same_but_for_stamp(other)
+        self.ltime == other.ltime
+            && self.name == other.name
+            && self.payload == other.payload
             && self.stamp.zip(other.stamp).is_none_or(|(mine, theirs)| mine == theirs)
-    }
-
-    /// Returns whether two events have the same Lamport time, name and payload. The `coalesce` flag is not compared,
-    /// because some copies of an event do not carry it.
-    pub fn is_same_but_for_stamp(&self, other: &UserEvent) -> bool {
-        self.ltime == other.ltime && self.name == other.name && self.payload == other.payload
     }
 
     pub fn key(&self) -> EventKey {

@@ -38,7 +38,7 @@ pub struct ArpSummary<T> {
     pub held_since: Option<T>,
     /// Time of the last ARP request to which the leader has replied.
     pub last_answered: Option<T>,
-    /// Copy of `last_answered`, kept for compatibility. Only release 1.3.0 reads this field.
+    /// Copy of `last_answered` that nothing reads. It stays, because a native message cannot lose a field.
     pub all_answered: Option<T>,
     /// Latest ARP reply from each host that has replied recently.
     pub answers: Vec<Answer<T>>,

@@ -70,8 +70,7 @@ pub enum BallotKind {
     ArpSummary { sent: u64, summary: Box<ArpSummary<u32>> },
 }
 
-/// Value of [`SharedSettings::voters`] that marks a `pair` election: two voters, each of which can lead alone. Releases
-/// before 1.5.0 mistake the value for a number of voters, and report that the settings differ.
+/// Value of [`SharedSettings::voters`] that marks a `pair` election: two voters, each of which can lead alone.
 pub const VOTERS_OF_PAIR: u32 = u32::MAX;
 
 /// Settings of an election that have to be the same on all voters.

@@ -5,7 +5,7 @@
 //! 512 bytes, is identical.
 //!
 //! The map can be followed by a declaration: a MessagePack string with one letter for each tag, which states whether
-//! the tag belongs to a check or an election. HashiCorp's agents and earlier releases ignore the bytes after the map,
+//! the tag belongs to a check or an election. HashiCorp's agents and release 1.10.0 ignore the bytes after the map,
 //! but store them and pass them on. So the declaration needs no new protocol version.
 
 use super::msgpack::{Reader, Writer};

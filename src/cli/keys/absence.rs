@@ -166,8 +166,7 @@ pub(super) fn describe_incomplete_list(info: &AgentInfo) -> Option<String> {
     if info.awaits_first_join() {
         Some("this agent has not joined its cluster, so only its own keys have changed".into())
     } else if info.has_seeds.is_none() && info.members.is_some_and(|members| members.all == 1) {
-        // The agent is alone, and is too old to report whether it has seeds. It may be meant to be part of a cluster,
-        // so warn to be safe.
+        // HashiCorp's agent does not report whether it has seeds. It is alone, but may belong to a cluster.
         Some("this agent knows no other member, so only its own keys have changed".into())
     } else {
         describe_unlisted_hosts(info, &Vec::from_iter(info.reaped_members().cloned()))

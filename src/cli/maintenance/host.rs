@@ -94,8 +94,7 @@ impl Election {
 impl Host {
     pub(super) fn fetch(client: &mut Client) -> Result<Host, ClientError> {
         let agent = client.agent_info()?;
-        // Merge the running checks with the configured ones. An agent that has just started reports only the configured
-        // checks, and earlier releases report only the running ones.
+        // An agent that has just started reports its checks only as configured ones.
         let checks = agent.checks().map(|(name, _)| name).chain(agent.configured_checks());
         let checks = checks.map(|name| (name.clone(), agent.result_in_tag(name))).collect_map();
         let mut elections = BTreeMap::new();
@@ -125,10 +124,6 @@ impl Host {
     }
 
     /// Returns the health checks that a rollout has taken out of service (drained), as reported by the agent.
-    ///
-    /// Agents before 1.6.0 do not report this list, so the result is empty and the caller leaves their `drained` tags
-    /// alone. That is intended. On such an agent, the tag is the only sign of a drain, and `serf maintenance off` needs
-    /// to see it.
     pub(super) fn drained_checks(&self) -> impl Iterator<Item = &Text> {
         self.checks.keys().filter(|name| self.is_drained(name))
     }

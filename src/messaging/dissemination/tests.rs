@@ -315,7 +315,7 @@ fn broadcast_is_forwarded_and_delivered_once() {
     assert!((2..=FANOUT).contains(&forwarded(&sent).len()));
     let (delivered, sent) = w.receive("m2", vec![forward(0, me(0)), event(3, "x")]);
     assert!(delivered.is_empty() && sent.is_empty(), "{sent:?}");
-    // Version 1.0.0 sends a second copy on another ring.
+    // A copy on another ring is a duplicate too.
     let (delivered, sent) = w.receive("m3", vec![forward(1, me(1)), event(3, "x")]);
     assert!(delivered.is_empty() && sent.is_empty(), "{sent:?}");
     // Broadcasts that were first received too long ago are not forwarded.

@@ -70,8 +70,8 @@ pub struct SnapshotBuffer {
     reported_date: Option<(Duration, Moment)>,
     /// Time at which the next periodic `date` line is due. That line is written even if no member has changed.
     date_due: Moment,
-    /// Whether this process has written a `query-clock` line. Earlier releases need such a line to accept the file as a
-    /// snapshot.
+    /// Whether this process has written a `query-clock` line. The reader accepts a file with a damaged line only if
+    /// another line shows that the file is a snapshot.
     is_recognizable: bool,
     update_at: Moment,
     /// Whether lines were dropped because too many were waiting. The whole file then has to be replaced.
@@ -244,9 +244,8 @@ impl SnapshotBuffer {
 
         let mut text = Vec::new();
         let mut written_query = written.query;
-        // Earlier releases do not recognize a file as a snapshot if it has only comments, `clock` and `leave` lines. So
-        // begin the first write with a `query-clock` line. Repeat it after a leave, because the file may have been
-        // emptied.
+        // Comments, `clock` and `leave` lines do not show that a file is a snapshot. So begin the first write with a
+        // `query-clock` line. Repeat it after a leave, because the file may have been emptied.
         if (has_lines || cluster.is_some()) && (!self.is_recognizable || self.state.has_left()) {
             text.extend(Line::Clock(ClockKind::Query, clocks.query).to_bytes());
             written_query = clocks.query;

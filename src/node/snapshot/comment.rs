@@ -1,5 +1,5 @@
 //! Lines of a snapshot file that record what a member remembers about user events. They have the form of comments, so
-//! that HashiCorp's Serf and earlier releases ignore them.
+//! that HashiCorp's Serf ignores them.
 //!
 //! ```text
 //! # cluster: alone 0                   the number is `ClusterRecord::min_time`

@@ -25,7 +25,7 @@ use crate::model::{
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum length of a line, in bytes. Longer lines are skipped with a warning, also by earlier releases.
+/// Maximum length of a line, in bytes. Longer lines are skipped with a warning.
 pub const MAX_LINE_BYTES: usize = 1024;
 
 /// Data of an active member that HashiCorp's format does not store.

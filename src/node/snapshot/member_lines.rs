@@ -1,5 +1,5 @@
 //! Lines of a snapshot file from which a restarted agent restores its member list. They start with `#`, so HashiCorp's
-//! Serf and earlier releases ignore them as comments.
+//! Serf ignores them as comments.
 //!
 //! ```text
 //! alive: web-1 10.0.0.7:7946
@@ -16,7 +16,7 @@
 //! ```
 //!
 //! Dates are in milliseconds, and only their differences have a meaning. Names, versions and tags are in base64. The
-//! details have a line of their own, because earlier releases warn about long lines. `member_parser` reads these lines.
+//! details have a line of their own, because the length of a line is limited. `member_parser` reads these lines.
 
 use crate::membership::{Completeness, DatedDeparture};
 use crate::model::{LamportTime, Meta, NodeName, Versions};
@@ -71,11 +71,8 @@ pub(super) fn encode_completeness(completeness: Completeness) -> String {
     match completeness {
         Completeness::Unknown => format!("{FORGOT}{UNDATED}\n"),
         Completeness::KeptSince(date) => format!("{FORGOT}{}\n", to_millis(date)),
-        // Write two lines: `forgot` marks the member list as incomplete, and `complete` overrides that mark. This has
-        // two advantages:
-        // * If a crash cuts off the second line, the list is read as incomplete, which is the safe assumption.
-        // * Release 1.3.0 understands only `forgot`, so it treats the list as incomplete. That is correct, because
-        //   1.3.0 drops members with old dates while loading the file.
+        // Write two lines: `forgot` marks the member list as incomplete, and `complete` overrides that mark. If a
+        // crash cuts off the second line, the list is read as incomplete, which is the safe assumption.
         Completeness::Complete => format!("{FORGOT}{UNDATED}\n{COMPLETE}yes\n"),
     }
 }

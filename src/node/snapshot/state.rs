@@ -96,8 +96,8 @@ impl SnapshotState {
         &self.handled
     }
 
-    /// Computes the value of the `event-clock` line from the handled events and the cluster record. Older releases rely
-    /// on this line alone: after a restart, they skip all user events up to this Lamport time.
+    /// Computes the value of the `event-clock` line from the handled events and the cluster record. HashiCorp's agent
+    /// relies on this line alone: after a restart, it skips all user events up to this Lamport time.
     fn derive_event_clock(&self) -> LamportTime {
         let min_time = self.cluster.as_ref().map_or(LamportTime::ZERO, |cluster| cluster.min_time);
         let latest = self.handled.keys().next_back().map_or(LamportTime::ZERO, |key| key.ltime);
@@ -122,8 +122,8 @@ impl SnapshotState {
             Line::Date(date) => {
                 self.has_undated_members = false;
                 self.date = Some(date);
-                // In a file with date lines, the member list is complete by default. This is needed for release 1.3.0,
-                // which writes a line about completeness only if the list is incomplete.
+                // In a file with date lines, the member list is complete by default. Files of release 1.3.0 have a line
+                // about completeness only if the list is incomplete.
                 self.completeness.get_or_insert(Completeness::Complete);
             }
             Line::Clock(kind, time) => *self.clocks.time_mut(kind) = time,

@@ -192,10 +192,7 @@ fn own_file_is_not_mistaken_for_that_of_an_older_program_wherever_it_is_torn() {
         process.record(Line::Cluster(dated(10, min_time)));
         process.write();
     }
-    assert!(
-        process.file.starts_with(b"query-clock: "),
-        "earlier releases need this line to recognize the file"
-    );
+    assert!(process.file.starts_with(b"query-clock: "), "this line shows that the file is a snapshot");
     for cut in 0..=process.file.len() {
         let replayed = read(&process.file[..cut], false);
         assert!(replayed.is_snapshot);

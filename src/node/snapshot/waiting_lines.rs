@@ -1,5 +1,5 @@
 //! Lines of a snapshot file for the user events that are queued for event handlers. They start with `#`, so HashiCorp's
-//! Serf and earlier releases ignore them as comments.
+//! Serf ignores them as comments.
 //!
 //! ```text
 //! # handler: 0c1d2a7f3e9645be 7f3e9645be0c1d2a 45be0c1d2a7f3e96
@@ -12,8 +12,8 @@
 //!
 //! A `waiting` line has the Lamport time and the hash of an event, the length of its body, and the body. The body
 //! consists of the name, the payload and the timestamp in base64, followed by the keys of the handlers. The timestamp
-//! field is empty if the event has none. A long body continues in `more` lines, because earlier releases warn about
-//! long lines.
+//! field is empty if the event has none. A long body continues in `more` lines, because the length of a line is
+//! limited.
 //!
 //! A `protected` line records that only hosts of the cluster could send events to the agent when the event arrived. A
 //! `dequeued` line records that the event has left the queue of one handler.

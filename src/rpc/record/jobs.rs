@@ -37,7 +37,7 @@ record! {
         "Asked" asked: Vec<Text>,
         /// Failed members, most recent failure first.
         "Down" down: Vec<Text>,
-        /// Subset of `Unsupported` that runs HashiCorp's agent. Reported only by releases after 1.5.0.
+        /// Subset of `Unsupported` that runs HashiCorp's agent.
         "Hashicorp" hashicorp: Vec<Text>,
         /// Members that have left, most recent first.
         "Left" left: Vec<Text>,

@@ -19,8 +19,7 @@ record! {
         "Age" age: u64,
         /// Leader changes, oldest first.
         "Changes" changes: Vec<LeaderChangeRecord>,
-        /// Times when the agent's host temporarily lost the floating address, oldest first. Reported only by releases
-        /// after 1.8.0.
+        /// Times when the agent's host temporarily lost the floating address, oldest first.
         "Lapses" lapses: Vec<LapseRecord>,
     }
 }

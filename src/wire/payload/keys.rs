@@ -16,8 +16,7 @@ pub enum KeyStorage {
     File,
     /// The member loses all changes when it stops.
     Memory,
-    /// The member does not report where it stores its keys. This is the case for HashiCorp's agents and releases before
-    /// 1.3.0.
+    /// The member does not report where it stores its keys. This is the case for HashiCorp's agents.
     #[default]
     Unreported,
 }
@@ -89,8 +88,7 @@ pub fn write_key_request(key: &[u8]) -> Vec<u8> {
     w.out
 }
 
-/// Encodes a key request that is part of a key rotation. HashiCorp's agents and releases before 1.3.0 ignore the extra
-/// field `KnownKeys`.
+/// Encodes a key request that is part of a key rotation. HashiCorp's agents ignore the extra field `KnownKeys`.
 pub fn write_rotation_request(key: &[u8], known_keys: &[u32]) -> Vec<u8> {
     let mut w = Writer::start_message(KEY_REQUEST, 2);
     w.field("Key").write_bytes(key);

@@ -1,5 +1,5 @@
 //! Rolling replacement: HashiCorp agents are replaced by Rust agents one by one, and then back, with the same
-//! files and while events are sent. `scripts/test released` runs this test with an older release instead of
+//! files and while events are sent. `scripts/test released` runs this test with the previous release instead of
 //! HashiCorp's program.
 
 use super::KEY;

@@ -413,7 +413,7 @@ fn only_an_agent_with_the_same_settings_and_keys_needs_no_restart() {
     for (name, case, expected) in [
         ("no change", current(), true),
         ("stopped", current().stopped(), false),
-        ("earlier release", current().with_agent(|it| it.info.settings_checksum = None), false),
+        ("agent of HashiCorp", current().with_agent(|it| it.info.settings_checksum = None), false),
         ("changed file", current().with(|it| it.settings_checksum = SettingsChecksum(2)), false),
         ("missing setting", current().with_config(|it| it.tags_file = None), false),
         ("new address", current().moving(), false),

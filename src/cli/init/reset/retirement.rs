@@ -21,7 +21,7 @@ use std::path::Path;
 pub(super) enum Departure {
     /// The agent was connected to other members, and asked them to remove it from their member lists.
     Announced,
-    /// The members may not have been told, because the agent was cut off, runs an earlier release, or has not replied.
+    /// The members may not have been told, because the agent was cut off, is HashiCorp's, or has not replied.
     /// The agent also leaves without this request if it lists a HashiCorp agent.
     Unannounced,
     NotRunning,
@@ -72,7 +72,7 @@ pub(super) fn retire(
         AgentState::Silent(_) => return Departure::Unannounced,
     };
     if call(false).is_err() {
-        // Fall back to a plain leave, because agents before 1.3.0 do not support `retire`. If the leave fails too, the
+        // Fall back to a plain leave, because HashiCorp's agent does not support `retire`. If the leave fails too, the
         // service manager stops the agent later.
         let _ = connect(config).and_then(|mut client| client.leave());
         return Departure::Unannounced;

@@ -34,15 +34,14 @@ pub(super) fn may_lead_without_votes(peer: &Peer) -> bool {
     !peer.can_vote && peer.role.claims_leadership()
 }
 
-/// Returns whether a peer counts towards a candidate's majority in a group with older agents. Older agents cannot vote,
-/// so their acks to pings are counted as votes. Once a candidate has such a majority, it announces the takeover in its
-/// tag.
+/// Returns whether a peer counts towards a candidate's majority in a group with agents that cannot vote. Their acks
+/// to pings are counted as votes. Once a candidate has such a majority, it announces the takeover in its tag.
 pub(super) fn counts_for_claim(peer: &Peer) -> bool {
     !peer.has_failed && peer.role != Role::Isolated
 }
 
-/// Returns the next stage of a candidate whose group includes older agents that cannot vote. Votes cannot rule out a
-/// second leader there, so the candidate waits as long as another member may still be leading.
+/// Returns the next stage of a candidate whose group includes agents that cannot vote. Votes cannot rule out a second
+/// leader there, so the candidate waits as long as another member may still be leading.
 pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepContext<'_>) -> ContestStage {
     let precedes = |peer: &Peer| peer.role == Role::Active || peer.name < *ctx.members.local_name();
     // Wait if a peer responds although the table still lists it as failed. A partition is then healing, and that peer
@@ -75,7 +74,7 @@ pub(super) fn advance_claim(group: &Electorate, stage: ContestStage, ctx: &StepC
 ///
 /// The delay is longer if a voter has failed, because that voter may be the old leader and may still be running. For
 /// example, a host whose firewall rejects all connections is declared failed after only `crash_patience`. It still acts
-/// as the leader until its lease ends, which takes three probe intervals in earlier releases.
+/// as the leader until its lease ends, which takes three probe intervals if it leads without votes.
 fn claim_delay(group: &Electorate, ctx: &StepContext<'_>) -> Duration {
     let config = ctx.members.config();
     let delay = CLAIM_DELAY + config.probe_interval / 4;
