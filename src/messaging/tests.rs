@@ -3,9 +3,9 @@
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, addr, alive, dead, join, leave};
 use crate::model::{Moment, UserEvent};
+use crate::wire::EncodedMessage;
 use crate::wire::datagram::{self, Packer};
 use crate::wire::message::{Alive, Message};
-use crate::wire::{EncodedMessage, decode};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -38,7 +38,9 @@ fn run(g: &mut Gossip, b: &mut TestMember) -> Vec<(Moment, Datagram)> {
 }
 
 fn messages(datagram: &Datagram) -> Vec<Message> {
-    datagram::split_datagram(&datagram.bytes).unwrap().into_iter().map(|m| decode(m).unwrap()).collect()
+    let mut messages = Vec::new();
+    datagram::decode_datagram(&datagram.bytes, None, |message, _| messages.push(message)).unwrap();
+    messages
 }
 
 #[test]
