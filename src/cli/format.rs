@@ -2,7 +2,7 @@
 //! if a person reads the output.
 
 use crate::config::options::{DefaultValue, Flag, SettingKind, option};
-use crate::model::{Tags, Text, decode_utf8_lossy, describe_rest, is_unsafe_to_print};
+use crate::model::{Tags, Text, describe_rest, is_unsafe_to_print};
 use crate::rpc::record::MemberInfo;
 use serde::Serialize;
 
@@ -54,7 +54,7 @@ impl OutputFormat {
 /// HashiCorp's Serf does the same, and scripts may compare the output.
 pub(super) fn format_columns<const N: usize>(rows: &[[Vec<u8>; N]]) -> Vec<u8> {
     // Widths are counted in characters. Each invalid UTF-8 sequence counts as one replacement character.
-    let width_of = |cell: &[u8]| decode_utf8_lossy(cell).chars().count();
+    let width_of = |cell: &[u8]| String::from_utf8_lossy(cell).chars().count();
     let mut widths = [0; N];
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -96,7 +96,7 @@ impl OutputReader {
     pub(super) fn escape(self, text: impl AsRef<[u8]>) -> Vec<u8> {
         match self {
             OutputReader::Program => text.as_ref().to_vec(),
-            OutputReader::Person => escape_unsafe_chars(&decode_utf8_lossy(text.as_ref())).into_bytes(),
+            OutputReader::Person => escape_unsafe_chars(&String::from_utf8_lossy(text.as_ref())).into_bytes(),
         }
     }
 

@@ -6,7 +6,7 @@ use super::format::{FORMAT, OutputReader};
 use super::interrupt;
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, DefaultValue, Flag, Operands, SettingKind, option};
-use crate::model::{Text, decode_utf8_lossy};
+use crate::model::Text;
 use crate::rpc::Record;
 use crate::rpc::record::{MemberInfo, QueryEventRecord, UserEventRecord};
 use crate::telemetry::{level_name, parse_level};
@@ -70,14 +70,14 @@ impl RecordLine<'_> {
             Record::User(e) => RecordLine::User {
                 r#type: &e.event,
                 name: &e.name,
-                payload: decode_utf8_lossy(&e.payload),
+                payload: String::from_utf8_lossy(&e.payload),
                 ltime: e.ltime,
                 coalesce: e.coalesce,
             },
             Record::Query(e) => RecordLine::Query {
                 r#type: &e.event,
                 name: &e.name,
-                payload: decode_utf8_lossy(&e.payload),
+                payload: String::from_utf8_lossy(&e.payload),
                 ltime: e.ltime,
                 id: e.id,
             },

@@ -70,6 +70,9 @@ fn list_json_files(directory: &Path, skipped: &mut Vec<PathBuf>) -> Result<Vec<P
 fn read_config_file(path: &Path, raw: &mut RawConfig) -> Result<(), Problem> {
     let file = TextFile::read(path, FileKind::Settings, raw.is_reload)?;
     raw.files.push(path.into());
+    if let Some(warning) = file.encoding_warning() {
+        raw.warn(warning);
+    }
     let secret = json::read_settings(path, &file.text, raw).map_err(|problem| file.error_message(problem))?;
     if let Some(key) = secret {
         file.warn_if_world_readable(&format!("'{key}'"), raw);

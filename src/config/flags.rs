@@ -7,9 +7,7 @@
 use super::error_text::redact_keys;
 use super::nearest::suggest_flag;
 use super::options::{CommandSpec, DefaultValue, Flag, Operands, OptionSpec, SettingKind, Syntax};
-use crate::model::{
-    Problem, Text, decode_utf8_lossy, describe_lookalike, parse_duration, parse_number, problem, split_pair,
-};
+use crate::model::{Problem, Text, describe_lookalike, parse_duration, parse_number, problem, split_pair};
 use crate::wire::key_text::KeyText;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -172,7 +170,7 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
         };
         let body = body.strip_prefix(b"-").unwrap_or(body);
         let mut halves = body.splitn(2, |byte| *byte == b'=');
-        let name = decode_utf8_lossy(halves.next().unwrap_or_default());
+        let name = String::from_utf8_lossy(halves.next().unwrap_or_default());
         let inline = halves.next();
         let Some(option) = command.find_option(&name).filter(|_| !name.is_empty()) else {
             match &*name {

@@ -6,7 +6,7 @@ use super::options::setting_spec;
 use super::raw::{RawConfig, Value, ValueSource};
 use super::reading::Setting;
 use crate::messaging::event_filter::{EventFilter, MAX_EVENT_FILTERS};
-use crate::model::{Problem, Text, decode_utf8_lossy, problem, split_pair};
+use crate::model::{Problem, Text, problem, split_pair};
 pub(super) use crate::tasks::EventScript;
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ impl EventScript {
         }
         let parse_item = |item: &[u8]| {
             EventFilter::parse_item(item).ok_or_else(|| {
-                let event = decode_utf8_lossy(item);
+                let event = String::from_utf8_lossy(item);
                 let known = EventFilter::describe_valid_filters();
                 let advice = if item.ends_with(b" ") { "write no spaces around '='; " } else { "" };
                 format!(

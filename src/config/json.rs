@@ -7,8 +7,8 @@ use super::ignored_text::IgnoredText;
 use super::nearest::suggest_setting;
 use super::options::{OptionSpec, SettingKind, Syntax, settings};
 use super::raw::{RawConfig, Value, ValueSource};
-use super::text_file::{FileProblem, comment_error, first_non_utf8_line, locate_syntax_error};
-use crate::model::{Text, decode_utf8_lossy};
+use super::text_file::{FileProblem, comment_error, locate_syntax_error};
+use crate::model::Text;
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -34,13 +34,9 @@ pub fn read_settings(
     raw: &mut RawConfig,
 ) -> Result<Option<&'static str>, FileProblem> {
     // Invalid UTF-8 is replaced by U+FFFD, as in HashiCorp's Serf.
-    let text = decode_utf8_lossy(bytes);
+    let text = String::from_utf8_lossy(bytes);
     let breaks = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut reader = JsonReader { path, text: &text, breaks, raw, secret: None };
-    if let Some(line) = first_non_utf8_line(bytes) {
-        let warning = reader.describe(line, "not UTF-8; each such byte is read as U+FFFD");
-        reader.raw.warn(warning);
-    }
     reader.read_document()?;
     Ok(reader.secret)
 }

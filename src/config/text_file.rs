@@ -1,5 +1,5 @@
-//! Reads and parses text files: configuration, keys, keyrings and tags. Limits their size, accepts the encodings of
-//! common editors, and adds the line number to errors.
+//! Reads and parses text files: configuration, keys, keyrings and tags. Limits their size, skips a byte order mark,
+//! and adds the line number to errors.
 #![allow(clippy::disallowed_methods, reason = "reads the files")]
 
 use super::raw::RawConfig;
@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 
 /// Byte order mark that Windows programs write at the start of a UTF-8 file.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+const NOT_UTF8: &str = "is not UTF-8; save it as UTF-8";
 /// Permission bit that lets all users read a file.
 const READABLE_BY_ALL: u32 = 0o004;
 
@@ -113,25 +114,32 @@ impl TextFile {
         if text.len() > max_size {
             return Err(unreadable(&format!("it is too long (at most {max_size} bytes are read)")));
         }
-        let is_utf16 =
-            matches!(text[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=255, ..] | [1..=255, 0, ..]);
         if text.starts_with(BYTE_ORDER_MARK) {
             text.drain(..BYTE_ORDER_MARK.len());
         }
         let file = TextFile { kind, path: path.to_path_buf(), text, metadata };
-        let invalid = |what: &str| Err(file.error_message(FileProblem::on_line(0, what)));
-        if is_utf16 {
-            return invalid("the file is saved as UTF-16; save it as UTF-8");
-        }
         if file.text.trim_ascii().is_empty() {
-            return invalid(&format!("the file is empty (expected {content})"));
+            let what = format!("the file is empty (expected {content})");
+            return Err(file.error_message(FileProblem::on_line(0, what)));
         }
         Ok(file)
     }
 
-    /// Formats an error message with the kind of file, its path and the problem.
+    /// Formats an error message with the kind of file, its path and the problem. A wrong encoding is named too, because
+    /// it can be the cause of a syntax error.
     pub(crate) fn error_message(&self, problem: FileProblem) -> Problem {
-        problem!("Error in {}'{}'{problem}", self.kind.name_content_and_limit().0, self.path.display())
+        let name = self.kind.name_content_and_limit().0;
+        let hint = if self.is_utf8() { String::new() } else { format!("; the file {NOT_UTF8}") };
+        problem!("Error in {name}'{}'{problem}{hint}", self.path.display())
+    }
+
+    /// Returns a warning if the file is not UTF-8.
+    pub(crate) fn encoding_warning(&self) -> Option<String> {
+        (!self.is_utf8()).then(|| format!("'{}' {NOT_UTF8}", self.path.display()))
+    }
+
+    fn is_utf8(&self) -> bool {
+        str::from_utf8(&self.text).is_ok()
     }
 
     /// Returns whether this is a regular file. Unlike a pipe or a device, a regular file can be replaced with a new
@@ -162,12 +170,6 @@ impl TextFile {
 pub(crate) fn is_stream(path: &Path) -> bool {
     ["/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|start| path.starts_with(start))
         || fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir())
-}
-
-/// Returns the number of the first line with invalid UTF-8, starting from 1.
-pub(crate) fn first_non_utf8_line(text: &[u8]) -> Option<usize> {
-    let valid = std::str::from_utf8(text).err()?.valid_up_to();
-    Some(1 + text[..valid].iter().filter(|byte| **byte == b'\n').count())
 }
 
 pub(crate) fn parse_json<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T, FileProblem> {

@@ -2,7 +2,7 @@
 
 use super::maintenance::read_host_maintenance;
 use crate::config::AgentConfig;
-use crate::config::text_file::{self, FileKind, FileProblem, TextFile, first_non_utf8_line};
+use crate::config::text_file::{self, FileKind, FileProblem, TextFile};
 use crate::model::compact::CollectMap;
 use crate::model::{Problem, Tags, Text, problem};
 use crate::system::atomic_file;
@@ -48,8 +48,8 @@ fn read_tags_file(path: &Path, mut warn: impl FnMut(String)) -> io::Result<BTree
     let file = TextFile::read(path, FileKind::Tags, false).map_err(io::Error::other)?;
     let tags =
         parse_tags_file(&file.text).map_err(|problem| io::Error::other(file.error_message(problem)))?;
-    if let Some(line) = first_non_utf8_line(&file.text) {
-        warn(format!("'{}', line {line}: not UTF-8; each such byte is shown as U+FFFD", path.display()));
+    if let Some(warning) = file.encoding_warning() {
+        warn(warning);
     }
     Ok(tags)
 }

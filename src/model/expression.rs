@@ -12,7 +12,6 @@ mod translate;
 mod unicode;
 
 use super::problem::{Problem, problem};
-use super::text::decode_utf8_lossy;
 use regex_lite::{Regex, RegexBuilder};
 
 /// Maximum memory for a compiled expression, in bytes. All expressions of a query share this limit.
@@ -60,10 +59,12 @@ impl Expression {
     }
 
     fn compile(given: &[u8], before: &str, after: &str, count: usize) -> Result<Expression, BadExpression> {
-        let bad =
-            |problem: Problem| BadExpression { expression: decode_utf8_lossy(given).into_owned(), problem };
+        let bad = |problem: Problem| BadExpression {
+            expression: String::from_utf8_lossy(given).into_owned(),
+            problem,
+        };
         if given.len() > MAX_LENGTH {
-            let expression = decode_utf8_lossy(given).chars().take(40).chain("…".chars()).collect();
+            let expression = String::from_utf8_lossy(given).chars().take(40).chain("…".chars()).collect();
             let problem = problem!("it is {} bytes long; at most {MAX_LENGTH} are allowed", given.len());
             return Err(BadExpression { expression, problem });
         }
@@ -74,9 +75,9 @@ impl Expression {
         compiled.map(Expression).map_err(|e| bad(Problem::new(e)))
     }
 
-    /// Returns whether the expression matches a value. As in Go, each invalid UTF-8 byte is treated as U+FFFD.
+    /// Returns whether the expression matches a value. Invalid UTF-8 is treated as U+FFFD.
     pub fn is_match(&self, value: impl AsRef<[u8]>) -> bool {
-        self.0.is_match(&decode_utf8_lossy(value.as_ref()))
+        self.0.is_match(&String::from_utf8_lossy(value.as_ref()))
     }
 }
 

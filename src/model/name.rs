@@ -1,7 +1,7 @@
 //! Name of a member, which is unique in its cluster.
 
 use super::problem::{Problem, problem};
-use super::text::{Text, decode_utf8_lossy};
+use super::text::Text;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::{Borrow, Cow};
 use std::fmt;
@@ -52,9 +52,9 @@ impl NodeName {
         &self.0.slice
     }
 
-    /// Returns the name for display (see [`decode_utf8_lossy`]).
+    /// Returns the name for display, with U+FFFD in place of invalid UTF-8.
     pub fn to_lossy(&self) -> Cow<'_, str> {
-        decode_utf8_lossy(self.as_bytes())
+        String::from_utf8_lossy(self.as_bytes())
     }
 }
 

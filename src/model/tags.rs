@@ -1,6 +1,6 @@
 //! Tags of a member, which are pairs of a key and a value. `wire/tags.rs` encodes them.
 
-use super::text::{Text, decode_utf8_lossy, split_pair};
+use super::text::{Text, split_pair};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -91,6 +91,6 @@ impl Tags {
 /// Writes the same format as [`Tags::to_bytes`], with invalid UTF-8 replaced.
 impl fmt::Display for Tags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&decode_utf8_lossy(&self.to_bytes()))
+        f.write_str(&String::from_utf8_lossy(&self.to_bytes()))
     }
 }

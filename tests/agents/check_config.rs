@@ -65,15 +65,15 @@ fn missing_and_invalid_files_are_rejected() {
         ),
         (
             bytes("latin1.json", b"{\n\"caf\xe9\": 1}"),
-            "Error in 'latin1.json', line 2: unknown key 'caf\u{fffd}'",
+            "Error in 'latin1.json', line 2: unknown key 'caf\u{fffd}'; the file is not UTF-8; save it as UTF-8",
         ),
         (
             bytes("utf16.json", b"\xff\xfe{\0}\0"),
-            "Error in 'utf16.json': the file is saved as UTF-16; save it as UTF-8",
+            "Error in 'utf16.json', line 1: expected a JSON object: { ... }; the file is not UTF-8; save it as UTF-8",
         ),
         (
             bytes("without-mark.json", b"{\0}\0"),
-            "Error in 'without-mark.json': the file is saved as UTF-16; save it as UTF-8",
+            "Error in 'without-mark.json', line 1, column 2: key must be a string (found a control character, U+0000)",
         ),
         (
             bytes("long.json", &vec![b' '; 1024 * 1024 + 1]),
@@ -213,7 +213,10 @@ fn invalid_files_are_reported_without_starting_an_agent() {
     fs::write(&latin, b"{\"city\": \"K\xf6ln\"}").expect("the directory exists");
     let output = check(&["-tags-file", latin.to_str().expect("the path is UTF-8")]);
     let said = output.expect_success();
-    assert!(said.contains("line 1: not UTF-8") && said.ends_with("\nConfiguration is valid\n"), "{said}");
+    assert!(
+        said.contains("latin.json' is not UTF-8") && said.ends_with("\nConfiguration is valid\n"),
+        "{said}"
+    );
     for (args, expected) in [
         (["-discover", "a..b"], "the cluster name 'a..b' does not fit"),
         (["-keyring-file", "/nonexistent/keyring"], "Error reading keyring file '/nonexistent/keyring'"),

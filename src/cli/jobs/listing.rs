@@ -6,7 +6,7 @@ use crate::cli::console::{Console, Failure};
 use crate::cli::date::Date;
 use crate::cli::format::{OutputReader, escape_unsafe_chars};
 use crate::cli::run::{format_result_group, format_success_count};
-use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, decode_utf8_lossy, shorten_list};
+use crate::model::{JobOutcome, JobResult, RunLabel, Text, compact, shorten_list};
 use crate::runs::{RunState, RunSummary, TargetState, TargetSummary};
 use serde::Serialize;
 use std::borrow::Cow;
@@ -264,7 +264,7 @@ impl Listing {
                     exit_status: outcome.exit_status,
                     signal: outcome.signal,
                     message: &outcome.message,
-                    output: has_output.then(|| decode_utf8_lossy(&outcome.output)),
+                    output: has_output.then(|| String::from_utf8_lossy(&outcome.output)),
                     truncated: outcome.is_truncated,
                     drained: target.is_drained,
                 }

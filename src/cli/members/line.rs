@@ -6,7 +6,7 @@
 use super::plain::{FormattedMembers, format_matching_members};
 use super::watch::fetch_members;
 use crate::cli::console::Failure;
-use crate::model::{Problem, Text, decode_utf8_lossy, problem};
+use crate::model::{Problem, Text, problem};
 use crate::rpc::Client;
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 use std::collections::BTreeSet;
@@ -53,7 +53,8 @@ impl LineTemplate {
             }
             let end = field.iter().position(|byte| *byte == b'}');
             let (field, after) = field.split_at(end.map_or(field.len(), |end| end + 1));
-            let unknown_field = || problem!("'{}' is no field; there are {FIELDS}", decode_utf8_lossy(field));
+            let unknown_field =
+                || problem!("'{}' is no field; there are {FIELDS}", String::from_utf8_lossy(field));
             pieces.push(match field {
                 b"{name}" => Piece::Name,
                 b"{addr}" => Piece::Address {

@@ -4,7 +4,7 @@
 //! precedence over DNS, so a name in it must also be a valid host name that does not hide another host, such as
 //! `localhost` or a website.
 
-use crate::model::{Text, decode_utf8_lossy, is_dns_name};
+use crate::model::{Text, is_dns_name};
 use crate::rpc::record::MemberInfo;
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ pub(super) fn format_matching_members<'a>(
 
 /// Returns whether the text is a host name that is neither an IP address nor a name of the local host.
 fn is_host_name(name: &[u8]) -> bool {
-    let name = decode_utf8_lossy(name).to_ascii_lowercase();
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     let is_label =
         |label: &str| label.chars().all(is_plain) && !label.starts_with('-') && !label.ends_with('-');

@@ -87,11 +87,11 @@ fn expressions_match_the_same_values_as_in_go() {
 }
 
 #[test]
-fn each_invalid_utf8_byte_matches_one_replacement_character() {
+fn invalid_utf8_matches_replacement_characters() {
     let is = |expression: &str, value: &[u8]| Expression::anchored(expression).unwrap().is_match(value);
     assert!(is("a.b", b"a\xffb"));
     assert!(is("a\u{fffd}b", b"a\xffb"));
-    assert!(is("..", b"\xe2\x82"), "an incomplete character consists of two invalid bytes");
+    assert!(is(".", b"\xe2\x82"), "an incomplete character is replaced as a whole");
     assert!(is("...", b"\xed\xa0\x80"), "a surrogate consists of three invalid bytes");
     assert!(is("é.", b"\xc3\xa9\xc3"));
     assert!(!is("a.b", b"a\xff\xffb"));

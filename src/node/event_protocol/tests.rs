@@ -8,7 +8,7 @@ use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
 use crate::messaging::{QueryParams, QueryProgress};
 use crate::model::{HistoryStorage, MemberHistory};
-use crate::model::{MemberEvent, MemberEventKind, decode_utf8_lossy};
+use crate::model::{MemberEvent, MemberEventKind};
 use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
 use crate::runs::RunParams;
 use crate::runs::history::payload::decode_file;
@@ -112,7 +112,7 @@ fn describe(output: &EventOutput) -> Vec<String> {
         .snapshot_lines
         .iter()
         .filter(|line| !matches!(line, Line::Date(_) | Line::Completeness(_)))
-        .map(|line| format!("keep {}", decode_utf8_lossy(&line.to_bytes()).trim_end()));
+        .map(|line| format!("keep {}", String::from_utf8_lossy(&line.to_bytes()).trim_end()));
     let inputs = output.datagram_inputs.iter().map(|input| match input {
         DatagramInput::Broadcast(Message::Serf(SerfMessage::UserEvent(event))) => {
             format!("broadcast {}", event.name)

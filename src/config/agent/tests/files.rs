@@ -187,7 +187,7 @@ fn mistakes_that_hashicorp_serf_accepts_cause_a_warning() {
         (given.tags.value("a"), given.tags.value("b")),
         (Some(&"caf\u{fffd}".into()), Some(&"".into()))
     );
-    assert_eq!(warning, "Warning: 'one.json', line 2: not UTF-8; each such byte is read as U+FFFD");
+    assert_eq!(warning, "Warning: 'one.json' is not UTF-8; save it as UTF-8");
     let (_, warning) = load(b"{\"syslog_facility\": \"nine\"}");
     assert!(warning.starts_with("Warning: ignored because enable_syslog is off: "), "{warning}");
     assert!(scratch.load_error("{\"syslog_facility\": \"nine\", \"enable_syslog\": true}").contains("nine"));
