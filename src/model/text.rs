@@ -40,6 +40,18 @@ impl Text {
         OsStr::from_bytes(&self.0)
     }
 
+    /// Returns the text as a single shell word. Names come from other hosts and cannot be trusted, and the operator may
+    /// paste a suggested command into a shell.
+    pub(crate) fn quote_for_shell(&self) -> String {
+        let text = self.to_lossy();
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"%+,-./:=@_".contains(&byte);
+        if !text.is_empty() && text.bytes().all(is_plain) {
+            text.into()
+        } else {
+            format!("'{}'", text.replace('\'', r"'\''"))
+        }
+    }
+
     /// Returns whether the text begins with `prefix`.
     pub fn starts_with(&self, prefix: &str) -> bool {
         self.0.starts_with(prefix.as_bytes())

@@ -94,23 +94,12 @@ fn format_command(options: &[(&str, Text)], operands: &[Text]) -> String {
         words.push(if is_switch && *value == "true" {
             format!("-{name}")
         } else {
-            format!("-{name}={}", quote(value))
+            format!("-{name}={}", value.quote_for_shell())
         });
     }
     if operands.iter().any(|word| word.starts_with("-") && *word != "-") {
         words.push("--".into());
     }
-    words.extend(operands.iter().map(quote));
+    words.extend(operands.iter().map(Text::quote_for_shell));
     words.join(" ")
-}
-
-fn quote(word: &Text) -> String {
-    let word = word.to_lossy();
-    if !word.is_empty()
-        && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"%+,-./:=@_".contains(&byte))
-    {
-        word.into()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }

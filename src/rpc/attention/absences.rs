@@ -1,7 +1,7 @@
 //! Concerns about members that should be running, but have failed or are shut down.
 
 use super::summary::{AbsentMembers, ExpectedMembers, MAX_NAMES, MemberGroup};
-use super::{ClusterSummary, Concern, ConcernKind, Concerns, describe_age, quote};
+use super::{ClusterSummary, Concern, ConcernKind, Concerns, describe_age};
 use crate::membership::Contact;
 use crate::model::{ResultTag, Text};
 use crate::rpc::record::AgentInfo;
@@ -108,7 +108,7 @@ fn describe_lost_services(
 fn advise_prune(name: &Text) -> String {
     // If the name starts with a dash, the suggested command needs `--` so that the name is not parsed as a flag.
     let separator = if name.starts_with("-") { "-- " } else { "" };
-    format!("If it will not return: sudo serf force-leave -prune {separator}{}", quote(name))
+    format!("If it will not return: sudo serf force-leave -prune {separator}{}", name.quote_for_shell())
 }
 
 /// Returns whether the local agent may itself be cut off from the cluster, for example by a network partition or a
