@@ -19,7 +19,7 @@ jobs:
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - id: list
         run: |
           names=$(scripts/test release --list)
@@ -43,7 +43,7 @@ jobs:
     env:
       SERF_SIM_SERIES: ${{ inputs.series }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           # The tests beside the previous release build it from the history.
           fetch-depth: 0
@@ -53,7 +53,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - uses: actions/cache@v5
+      - uses: actions/cache@v6
         with:
           # The packages and the systems in which they are installed are created again by each run.
           path: |
@@ -66,7 +66,7 @@ jobs:
       - run: scripts/test release ${{ matrix.part }}
       - name: Keep the inputs with which the fuzzer has found a fault
         if: failure() && matrix.part == 'fuzz'
-        uses: actions/upload-artifact@v6
+        uses: actions/upload-artifact@v7
         with:
           name: fuzz-artifacts
           path: tests/fuzz/artifacts
@@ -84,7 +84,7 @@ jobs:
       # The same compiler as in the other jobs.
       RUSTUP_TOOLCHAIN: 1.100.1
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install --profile minimal "$RUSTUP_TOOLCHAIN"

@@ -23,7 +23,7 @@ jobs:
       # The same compiler as in the tests.
       RUSTUP_TOOLCHAIN: 1.100.1
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           # Only the upload gets the token, not the build scripts of the dependencies.
           persist-credentials: false

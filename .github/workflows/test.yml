@@ -23,7 +23,7 @@ jobs:
       image: rust:1.100-slim-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - run: useradd --create-home tester && chown -R tester .
       - run: runuser -u tester -- cargo test
 
@@ -43,10 +43,10 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - name: Let root read the history of the checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/cache@v5
+      - uses: actions/cache@v6
         with:
           path: |
             /usr/local/cargo/registry
