@@ -90,66 +90,48 @@ pub mod rpc;
 mod system;
 
 // The simulator, the fuzz targets and the benchmarks import these modules.
-#[cfg(not(any(test, feature = "internals")))]
-mod agent;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod agent;
-#[cfg(not(any(test, feature = "internals")))]
-mod config;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod config;
-#[cfg(not(any(test, feature = "internals")))]
-mod dns;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod dns;
-#[cfg(not(any(test, feature = "internals")))]
-mod election;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod election;
-#[cfg(not(any(test, feature = "internals")))]
-mod membership;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod membership;
-#[cfg(not(any(test, feature = "internals")))]
-mod messaging;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod messaging;
-#[cfg(not(any(test, feature = "internals")))]
-mod model;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod model;
-#[cfg(not(any(test, feature = "internals")))]
-mod node;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod node;
-#[cfg(not(any(test, feature = "internals")))]
-mod runs;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod runs;
-#[cfg(not(any(test, feature = "internals")))]
-mod tasks;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod tasks;
-#[cfg(not(any(test, feature = "internals")))]
-mod telemetry;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod telemetry;
-#[cfg(not(any(test, feature = "internals")))]
-mod wire;
-#[cfg(any(test, feature = "internals"))]
-#[doc(hidden)]
-pub mod wire;
+cfg_select! {
+    any(test, feature = "internals") => {
+        #[doc(hidden)]
+        pub mod agent;
+        #[doc(hidden)]
+        pub mod config;
+        #[doc(hidden)]
+        pub mod dns;
+        #[doc(hidden)]
+        pub mod election;
+        #[doc(hidden)]
+        pub mod membership;
+        #[doc(hidden)]
+        pub mod messaging;
+        #[doc(hidden)]
+        pub mod model;
+        #[doc(hidden)]
+        pub mod node;
+        #[doc(hidden)]
+        pub mod runs;
+        #[doc(hidden)]
+        pub mod tasks;
+        #[doc(hidden)]
+        pub mod telemetry;
+        #[doc(hidden)]
+        pub mod wire;
+    }
+    _ => {
+        mod agent;
+        mod config;
+        mod dns;
+        mod election;
+        mod membership;
+        mod messaging;
+        mod model;
+        mod node;
+        mod runs;
+        mod tasks;
+        mod telemetry;
+        mod wire;
+    }
+}
 
 #[cfg(feature = "programs")]
 #[doc(hidden)]

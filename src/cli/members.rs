@@ -78,7 +78,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
 /// regex engine would increase the size of `serf-ctl` by an eighth.
 fn warn_about_status(expression: &str, console: &mut Console<'_>) {
     let expression = expression.trim_start_matches('^').trim_end_matches('$');
-    let group = expression.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+    let group = expression.strip_circumfix('(', ')');
     let words = group.unwrap_or(expression);
     if words.is_empty() || words.contains(['(', ')', '[', '{', '\\', '?', '+', '^', '$']) {
         return;

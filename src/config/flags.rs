@@ -168,7 +168,7 @@ pub(crate) fn parse_arguments(command: &CommandSpec, arguments: Vec<OsString>) -
             }
             break;
         };
-        let body = body.strip_prefix(b"-").unwrap_or(body);
+        let body = body.trim_prefix(b"-");
         let mut halves = body.splitn(2, |byte| *byte == b'=');
         let name = String::from_utf8_lossy(halves.next().unwrap_or_default());
         let inline = halves.next();

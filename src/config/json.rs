@@ -259,7 +259,7 @@ impl<'a> JsonReader<'a, '_> {
     }
 
     fn byte_offset(&self, slice: &str) -> usize {
-        slice.as_ptr().addr().saturating_sub(self.text.as_ptr().addr())
+        self.text.substr_range(slice).map_or(0, |range| range.start)
     }
 }
 

@@ -189,7 +189,7 @@ pub(super) fn locate_syntax_error(
     let line = line + at;
     let column = if at == 0 { indent + e.column() } else { e.column() };
     let rest = text.split(|byte| *byte == b'\n').nth(at).unwrap_or_default();
-    let rest = rest.strip_suffix(b"\r").unwrap_or(rest);
+    let rest = rest.trim_suffix(b"\r");
     let byte = e.column().saturating_sub(1);
     // The reported position may be in the middle of a multi-byte character.
     let start = (0..=byte).rev().find(|at| rest.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80));

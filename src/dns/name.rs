@@ -23,7 +23,7 @@ impl FromStr for Domain {
     type Err = Problem;
 
     fn from_str(text: &str) -> Result<Domain, Problem> {
-        let text = text.strip_suffix('.').unwrap_or(text);
+        let text = text.trim_suffix('.');
         encode(text.as_bytes()).filter(|_| text.len() <= MAX_DOMAIN_LEN).map(Domain).ok_or_else(|| {
             problem!(
                 "a name such as 'serf' or 'serf.example.com': letters, digits, '-' and '_', at most \

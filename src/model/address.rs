@@ -148,7 +148,7 @@ impl SeedAddress {
         match text.trim().strip_prefix("srv:") {
             // If only digits follow `srv:`, parse the text as the host name `srv` with a port.
             Some(name) if !name.bytes().all(|byte| byte.is_ascii_digit()) => {
-                if is_dns_name(name.strip_suffix('.').unwrap_or(name)) {
+                if is_dns_name(name.trim_suffix('.')) {
                     Ok(SeedAddress::Service(name.to_string()))
                 } else {
                     Err(problem!("'{text}' names no service (expected srv:_serf._tcp.example.com)"))

@@ -23,7 +23,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, Problem> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
+    let mut rest = text.trim_prefix('+');
     if rest.is_empty() {
         return Err(bad());
     }

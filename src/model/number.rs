@@ -6,10 +6,10 @@ const PREFIXES: [(&str, u32); 4] = [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8)];
 /// Parses an integer like Go's `strconv.ParseInt` with base 0. Returns `None` if the text is invalid or the number too
 /// large.
 pub fn parse_number(text: &str) -> Option<i64> {
-    let digits = text.strip_prefix(['-', '+']).unwrap_or(text).to_ascii_lowercase();
+    let digits = text.trim_prefix(['-', '+']).to_ascii_lowercase();
     let prefixed = PREFIXES.iter().find_map(|(prefix, radix)| Some((*radix, digits.strip_prefix(prefix)?)));
     let (radix, rest) = match prefixed.filter(|_| digits != "0") {
-        Some((radix, rest)) => (radix, rest.strip_prefix('_').unwrap_or(rest)),
+        Some((radix, rest)) => (radix, rest.trim_prefix('_')),
         None => (10, &*digits),
     };
     // An underscore must be between two digits, or between the prefix and a digit.

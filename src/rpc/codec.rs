@@ -152,7 +152,7 @@ impl Field for String {
     const KIND: &str = "str";
 
     fn read(r: &mut Reader) -> Result<String, DecodeError> {
-        Vec::read(r).map(|bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned())
+        Vec::read(r).map(String::from_utf8_lossy_owned)
     }
 
     fn write(&self, out: &mut Vec<u8>) {

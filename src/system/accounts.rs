@@ -43,7 +43,7 @@ pub(crate) fn may_be_unmapped(uid: u32) -> bool {
 impl Accounts {
     /// Reads `/etc/passwd` and `/etc/group`. An unreadable file is treated as empty.
     pub(crate) fn read() -> Accounts {
-        let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+        let read = |path| String::from_utf8_lossy_owned(fs::read(path).unwrap_or_default());
         Accounts { users: read("/etc/passwd"), groups: read("/etc/group") }
     }
 

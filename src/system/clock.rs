@@ -29,9 +29,9 @@ impl Clock {
 }
 
 fn read_monotonic_clock() -> Duration {
-    #[cfg(target_os = "linux")]
-    const CLOCK: ClockId = ClockId::Boottime;
-    #[cfg(not(target_os = "linux"))]
-    const CLOCK: ClockId = ClockId::Monotonic;
+    const CLOCK: ClockId = cfg_select! {
+        target_os = "linux" => ClockId::Boottime,
+        _ => ClockId::Monotonic,
+    };
     Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default()
 }

@@ -22,10 +22,10 @@ use std::path::{Path, PathBuf};
 pub(crate) const MAX_LINKS: usize = 40;
 
 /// Flag with which the folders of a path are opened. On Linux, `O_PATH` does not require permission to list a folder.
-#[cfg(target_os = "linux")]
-const FOLDER_ACCESS: OFlags = OFlags::PATH;
-#[cfg(not(target_os = "linux"))]
-const FOLDER_ACCESS: OFlags = OFlags::RDONLY;
+const FOLDER_ACCESS: OFlags = cfg_select! {
+    target_os = "linux" => OFlags::PATH,
+    _ => OFlags::RDONLY,
+};
 
 /// Resolves the symbolic links in an absolute path, one component at a time. For `/a/b`, `inspect` is called with `/`,
 /// `/a` and `/a/b`. It returns the target of a link to follow, or `None` to keep the component.

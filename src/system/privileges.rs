@@ -77,10 +77,10 @@ pub(crate) fn lowest_own_port() -> u16 {
 
 /// Returns whether `setcap` has given capabilities to the file of this program.
 pub(crate) fn has_file_capabilities() -> bool {
-    #[cfg(target_os = "linux")]
-    return rustix::fs::getxattr("/proc/self/exe", "security.capability", &mut [0_u8; 32]).is_ok();
-    #[cfg(not(target_os = "linux"))]
-    false
+    cfg_select! {
+        target_os = "linux" => rustix::fs::getxattr("/proc/self/exe", "security.capability", &mut [0_u8; 32]).is_ok(),
+        _ => false,
+    }
 }
 
 /// Permanently switches this process to the given user and groups.

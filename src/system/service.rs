@@ -162,5 +162,5 @@ pub(crate) fn systemctl(arguments: &[&str]) -> io::Result<String> {
         let why = String::from_utf8_lossy(&output.stderr);
         return Err(io::Error::other(format!("'systemctl {command}' has failed: {}", why.trim())));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }

@@ -127,13 +127,14 @@ pub(crate) fn create_socket(ip: IpAddr, kind: SocketType) -> io::Result<OwnedFd>
     let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     // On Linux, set the close-on-exec flag atomically with the creation of the socket. With two separate calls, an
     // event handler that started between them would inherit the socket.
-    #[cfg(target_os = "linux")]
-    let socket = rustix::net::socket_with(family, kind, rustix::net::SocketFlags::CLOEXEC, None)?;
-    #[cfg(not(target_os = "linux"))]
-    let socket = rustix::net::socket(family, kind, None)?;
-    #[cfg(not(target_os = "linux"))]
-    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
-    Ok(socket)
+    cfg_select! {
+        target_os = "linux" => Ok(rustix::net::socket_with(family, kind, rustix::net::SocketFlags::CLOEXEC, None)?),
+        _ => {
+            let socket = rustix::net::socket(family, kind, None)?;
+            rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
+            Ok(socket)
+        }
+    }
 }
 
 /// Size in bytes that is requested for each of the UDP socket's two buffers. memberlist uses the same size for its

@@ -280,7 +280,7 @@ fn rpc_address_can_be_set_in_the_environment() {
     let members = |variable: String, flags: &[String]| {
         let mut command = Command::new(serf_ctl());
         let output = command.arg("members").args(flags).env("SERF_RPC_ADDR", variable).output().unwrap();
-        (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
+        (output.status.code(), String::from_utf8_lossy_owned(output.stdout))
     };
     let (code, listed) = members(zoe.rpc().to_string(), &[]);
     assert_eq!(code, Some(0));

@@ -19,7 +19,7 @@ fn run_in_path(program: &Path, arguments: &[&str]) -> String {
     path.push(std::env::var_os("PATH").unwrap_or_default());
     let mut command = Command::new(program);
     let output = command.args(arguments).env("PATH", path).env("SERF_RPC_ADDR", "127.0.0.1:1").output();
-    String::from_utf8_lossy(&output.expect("the program starts").stdout).into_owned()
+    String::from_utf8_lossy_owned(output.expect("the program starts").stdout)
 }
 
 /// Command line up to the cursor, and the expected completions.

@@ -18,7 +18,7 @@ fn in_container(spec: AgentSpec) -> Option<AgentSpec> {
             Some(spec.run_through(CONTAINER.map(str::to_string).to_vec()))
         }
         Ok(output) => {
-            let why = String::from_utf8_lossy(&output.stderr).into_owned();
+            let why = String::from_utf8_lossy_owned(output.stderr);
             skip(&format!("process namespaces need root: {why}"))
         }
         Err(e) => skip(&format!("process namespaces need unshare: {e}")),

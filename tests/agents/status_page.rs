@@ -85,7 +85,7 @@ impl Browser {
         }
         browser.arg(format!("--window-size={},900", self.width));
         browser.arg(format!("--user-data-dir={}", profile.path().display())).arg(format!("http://{addr}/"));
-        String::from_utf8_lossy(&browser.stderr(Stdio::null()).output().unwrap().stdout).into_owned()
+        String::from_utf8_lossy_owned(browser.stderr(Stdio::null()).output().unwrap().stdout)
     }
 
     /// Waits until each part contains its text. An empty text stands for a part that is left out.

@@ -33,7 +33,7 @@ impl Terminal {
         // With `-N`, a command does not start a server of its own.
         let mut tmux = build_tmux_command(&self.tmux, &self.scratch, &[&["-N"], arguments].concat());
         let output = tmux.output().expect("tmux starts");
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        String::from_utf8_lossy_owned(output.stdout)
     }
 
     /// Presses keys, given by their tmux names.

@@ -101,7 +101,7 @@ pub(crate) fn is_in_hosts_file(host: &str) -> bool {
 }
 
 fn read_hosts_file() -> String {
-    String::from_utf8_lossy(&std::fs::read("/etc/hosts").unwrap_or_default()).into_owned()
+    String::from_utf8_lossy_owned(std::fs::read("/etc/hosts").unwrap_or_default())
 }
 
 /// Returns the addresses that `text`, the content of a hosts file, lists for `host`.

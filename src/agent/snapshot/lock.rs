@@ -8,9 +8,8 @@
 
 use crate::config::BesideSnapshot;
 use crate::system::links;
-use rustix::fs::{FlockOperation, OFlags, flock};
-use rustix::io::Errno;
-use std::fs::File;
+use rustix::fs::OFlags;
+use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -41,18 +40,18 @@ pub(super) fn acquire(snapshot: &Path, owner: &str) -> io::Result<Option<File>> 
         Err(why) => return unlocked(why),
     };
     for attempt in 1.. {
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => break,
-            Err(Errno::WOULDBLOCK) if attempt >= MAX_ATTEMPTS => {
+            Err(TryLockError::WouldBlock) if attempt >= MAX_ATTEMPTS => {
                 let holder = match read_lock_owner(&mut file) {
                     unknown if unknown.is_empty() => "another agent".to_string(),
                     holder => format!("the agent {holder}"),
                 };
                 return Err(io::Error::other(format!("{} is in use by {holder}", snapshot.display())));
             }
-            Err(Errno::WOULDBLOCK) => std::thread::sleep(RETRY_INTERVAL),
-            Err(Errno::INTR) => {}
-            Err(why) => return unlocked(why.into()),
+            Err(TryLockError::WouldBlock) => std::thread::sleep(RETRY_INTERVAL),
+            Err(TryLockError::Error(why)) if why.kind() == io::ErrorKind::Interrupted => {}
+            Err(TryLockError::Error(why)) => return unlocked(why),
         }
     }
     // Write this agent's name into the lock file, but only if the file is empty or holds the name of an agent. Any
@@ -83,7 +82,7 @@ fn open_held_lock(snapshot: &Path) -> Option<File> {
 /// Opens a file for reading if another process holds an exclusive lock on it. Does not follow symbolic links.
 pub(crate) fn open_if_locked(path: &Path) -> Option<File> {
     let file = links::open(path, OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK).ok()?;
-    (flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)).then_some(file)
+    matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)).then_some(file)
 }
 
 fn open_lock_file(path: &Path) -> io::Result<File> {

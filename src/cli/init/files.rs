@@ -13,10 +13,8 @@ use crate::system::privileges::explain_file_error;
 use crate::system::service::{self, CONFIG_FOLDER};
 use crate::system::{atomic_file, links, with_context};
 use crate::wire::seal::Keyring;
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, fchown};
 use std::path::Path;
@@ -111,7 +109,7 @@ pub(super) fn lock_host() -> Result<File, Problem> {
     let folder = service::state_folder();
     let lock = File::open(folder).map_err(explain_file_error);
     let lock = lock.context(format_args!("Error opening {}", folder.display()))?;
-    if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+    if let Err(TryLockError::WouldBlock) = lock.try_lock() {
         return Err(OTHER_CALL.into());
     }
     Ok(lock)

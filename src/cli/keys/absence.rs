@@ -129,7 +129,7 @@ fn describe_reaped_hosts(reaped: &[Text]) -> Option<String> {
 }
 
 fn format_names(names: &[&Text]) -> String {
-    String::from_utf8_lossy(&OutputReader::Person.format_name_list(names)).into_owned()
+    String::from_utf8_lossy_owned(OutputReader::Person.format_name_list(names))
 }
 
 /// Returns a warning that names the members that may have missed a key change because they were down.

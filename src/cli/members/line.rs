@@ -63,7 +63,7 @@ impl LineTemplate {
                 b"{port}" => Piece::Port,
                 b"{status}" => Piece::Status,
                 _ => {
-                    let tag = field.strip_prefix(b"{tag:").and_then(|tag| tag.strip_suffix(b"}"));
+                    let tag = field.strip_circumfix(b"{tag:", b"}");
                     let mut halves = tag.ok_or_else(unknown_field)?.splitn(2, |byte| *byte == b'|');
                     let mut half = || Text::from(halves.next().unwrap_or_default());
                     Piece::Tag { name: half(), if_missing: half() }

@@ -382,13 +382,13 @@ fn invalid_requests_get_error_reply_and_connection_is_closed() {
     ] {
         let mut socket = server.raw();
         socket.write_all(bytes).unwrap();
-        let reply = String::from_utf8_lossy(&read_all(&socket)).into_owned();
+        let reply = String::from_utf8_lossy_owned(read_all(&socket));
         assert!(reply.contains(error), "{reply}");
     }
     let mut socket = server.raw();
     send_handshake(&socket);
     socket.write_all(b"\x82\xa7Command\xa5event\xa3Seq\x05\xc6\x00\x20\x00\x00").unwrap();
-    let reply = String::from_utf8_lossy(&read_all(&socket)).into_owned();
+    let reply = String::from_utf8_lossy_owned(read_all(&socket));
     assert!(reply.contains("larger than 1048576 bytes"), "{reply}");
     assert_eq!(server.client().members().unwrap().len(), 2);
 }
@@ -401,7 +401,7 @@ fn clients_without_handshake_are_closed_after_timeout() {
     let mut halfway = server.raw();
     halfway.write_all(b"\x82\xa7Comm").unwrap();
     for socket in [silent, halfway] {
-        let reply = String::from_utf8_lossy(&read_all(&socket)).into_owned();
+        let reply = String::from_utf8_lossy_owned(read_all(&socket));
         assert!(reply.contains("No handshake within 10 seconds"), "{reply}");
     }
     assert!(begun.elapsed() >= crate::rpc::server::connection::limits::HANDSHAKE_TIMEOUT);

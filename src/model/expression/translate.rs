@@ -295,7 +295,7 @@ impl<'a> Translator<'a> {
         let Some((name, rest)) = self.rest.strip_prefix("[:").and_then(|rest| rest.split_once(":]")) else {
             return Ok(false);
         };
-        if !NAMED_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name)) {
+        if !NAMED_CLASSES.contains(&name.trim_prefix('^')) {
             return Err(invalid_range_error(format!("[:{name}:]")));
         }
         self.rest = rest;

@@ -82,7 +82,7 @@ impl SnapshotReader {
     fn finish_line(&mut self) {
         self.classify_line(false);
         // Text editors may have added a byte order mark.
-        let line = self.line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.line);
+        let line = self.line.trim_prefix(b"\xef\xbb\xbf");
         let is_valid = match self.members.parse(line) {
             _ if self.line.len() > MAX_LINE_BYTES => false,
             Ok(Some(line)) => self.state.replay_line(line),
@@ -103,7 +103,7 @@ impl SnapshotReader {
     /// Checks whether the current line suggests that the file is a snapshot, or some other kind of file. Lines with
     /// only white space or null bytes are ignored, because a power failure can leave them in any file.
     fn classify_line(&mut self, is_torn: bool) {
-        let line = self.line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.line);
+        let line = self.line.trim_prefix(b"\xef\xbb\xbf");
         let begins =
             |key: &&str| line.starts_with(key.as_bytes()) || is_torn && key.as_bytes().starts_with(line);
         let is_unique = UNIQUE_PREFIXES.iter().any(begins);

@@ -105,7 +105,7 @@ impl Agent {
     /// Returns all that the agent has logged so far. The log contains standard output and usually standard error.
     pub(crate) fn log(&self) -> String {
         await_logged_lines(self.pid());
-        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+        String::from_utf8_lossy_owned(fs::read(&self.log).unwrap_or_default())
     }
 
     /// Counts the lines of the log that contain `text`.

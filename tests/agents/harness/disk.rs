@@ -58,5 +58,5 @@ impl Drop for Disk {
 
 fn mount(at: &Path, options: &[&str]) -> Result<(), String> {
     let mounted = Command::new("mount").args(options).arg(at).output().map_err(|e| e.to_string())?;
-    if mounted.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&mounted.stderr).into_owned()) }
+    if mounted.status.success() { Ok(()) } else { Err(String::from_utf8_lossy_owned(mounted.stderr)) }
 }

@@ -2,9 +2,9 @@
 //! stalls, in which the machine is paused or overloaded.
 
 use super::notes::test_name;
-use rustix::fs::{FlockOperation, flock};
 use std::cell::Cell;
 use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::sync::{Mutex, Once};
 use std::thread;
@@ -30,7 +30,7 @@ pub(crate) struct MachineLease {
 impl MachineLease {
     /// Waits until no exclusive test runs, then runs in parallel with other tests.
     pub(crate) fn shared() -> MachineLease {
-        MachineLease::acquire(FlockOperation::LockShared)
+        MachineLease::acquire(File::lock_shared)
     }
 
     /// Waits until no test of any process holds a lease. Only tests of `scripts/test release` may call this function,
@@ -41,12 +41,12 @@ impl MachineLease {
             name.starts_with("attacks::") || name.contains("::release::"),
             "a test that needs the machine for itself belongs into `attacks`, or into a module `release`"
         );
-        MachineLease::acquire(FlockOperation::LockExclusive)
+        MachineLease::acquire(File::lock)
     }
 
-    fn acquire(operation: FlockOperation) -> MachineLease {
+    fn acquire(lock: fn(&File) -> io::Result<()>) -> MachineLease {
         assert!(!HAS_LEASE.replace(true), "a test may hold only one lease");
-        MachineLease { _lock: lock_file(&std::env::temp_dir().join(LOCK_FILE), operation) }
+        MachineLease { _lock: lock_file(&std::env::temp_dir().join(LOCK_FILE), lock) }
     }
 }
 
@@ -57,11 +57,11 @@ impl Drop for MachineLease {
 }
 
 /// Waits for a lock on a file, which is created if necessary. Closing the returned file releases the lock.
-pub(super) fn lock_file(path: &Path, operation: FlockOperation) -> File {
+pub(super) fn lock_file(path: &Path, lock: fn(&File) -> io::Result<()>) -> File {
     // The file may belong to another user. A lock needs no permission to write.
     let file = File::open(path).or_else(|_| File::create(path));
     let file = file.unwrap_or_else(|e| panic!("cannot open {}: {e}", path.display()));
-    rustix::io::retry_on_intr(|| flock(&file, operation)).expect("the file system supports locks");
+    lock(&file).expect("the file system supports locks");
     file
 }
 

@@ -10,7 +10,6 @@ use super::program::RunningCommand;
 use super::scratch::Scratch;
 use super::spec::AgentSpec;
 use super::wait::{soon, wait_until};
-use rustix::fs::FlockOperation;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -48,7 +47,7 @@ impl Hosts {
 
     fn with_lease(count: u8, lease: MachineLease) -> Option<Hosts> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let _building = lock_file(&std::env::temp_dir().join(BUILD_LOCK_FILE), FlockOperation::LockExclusive);
+        let _building = lock_file(&std::env::temp_dir().join(BUILD_LOCK_FILE), std::fs::File::lock);
         remove_stale_namespaces();
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         // From here on, dropping `hosts` removes the namespaces that exist.
@@ -357,7 +356,7 @@ fn ip(words: &[&str]) -> Result<String, String> {
     let output =
         Command::new("ip").args(words).stdin(Stdio::null()).output().map_err(|e| format!("ip: {e}"))?;
     if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        return Ok(String::from_utf8_lossy_owned(output.stdout));
     }
     Err(format!("ip {}: {}", words.join(" "), String::from_utf8_lossy(&output.stderr).trim()))
 }

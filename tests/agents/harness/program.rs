@@ -203,7 +203,7 @@ impl RunningCommand {
     pub(crate) fn text(&self) -> String {
         let printed = self.printed.lock().expect("no thread panics while it holds the lock");
         let bytes: Vec<u8> = printed.iter().flat_map(|chunk| &chunk.bytes).copied().collect();
-        String::from_utf8_lossy(&bytes).into_owned()
+        String::from_utf8_lossy_owned(bytes)
     }
 
     /// Returns the complete lines of the standard output so far, each with the time at which it has arrived.

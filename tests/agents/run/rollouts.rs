@@ -100,7 +100,7 @@ impl Site {
 pub(super) fn assert_ends(mut child: Child, code: i32, expected: &str) {
     wait_until(soon(), "the command ends", || child.try_wait().unwrap().ok_or(String::new()));
     let output = child.wait_with_output().unwrap();
-    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let printed = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     assert!(
         output.status.code() == Some(code) && printed.starts_with(expected),
         "{}\n{printed}",
