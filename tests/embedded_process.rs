@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "the test reads files and clocks")]
 
 use serf::{Agent, Config, Error, QueryRequest, StopReason};
+use std::assert_matches;
 use std::fs;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Mutex;
@@ -63,7 +64,7 @@ fn check_warnings() {
 
     let silent = TcpListener::bind((alone.local_addr().ip(), 0)).unwrap();
     let unjoined = Agent::start(config("unjoined").seeds([silent.local_addr().unwrap()])).unwrap();
-    assert!(matches!(unjoined.wait_until_joined(Duration::from_millis(50)), Err(serf::Error::Join(_))));
+    assert_matches!(unjoined.wait_until_joined(Duration::from_millis(50)), Err(serf::Error::Join(_)));
     send(&unjoined);
     assert_eq!(count("has not joined"), 2);
 
@@ -119,7 +120,7 @@ fn members_leave_nothing_behind_even_after_a_panic() {
     let _ = agent.user_event("boom", "");
     events.for_each(drop);
     assert_eq!(agent.stop_reason(), Some(StopReason::Panicked));
-    assert!(matches!(agent.leave(), Err(Error::Stopped(StopReason::Panicked))));
+    assert_matches!(agent.leave(), Err(Error::Stopped(StopReason::Panicked)));
     assert_port_is_free(agent.local_addr());
     drop(agent);
     wait_for_state(&before);

@@ -291,6 +291,7 @@ mod tests {
     use super::*;
     use crate::config::options::{AGENT, option};
     use proptest::prelude::*;
+    use std::assert_matches;
     use std::os::unix::ffi::OsStringExt;
 
     const REPLAY: OptionSpec = option(SettingKind::Switch, "--replay", "");
@@ -461,7 +462,7 @@ mod tests {
     #[test]
     fn commands_without_arguments_ignore_unknown_flags() {
         for arguments in [&["-bogus"][..], &["x", "y"], &["--", "x"]] {
-            assert!(matches!(read(&KEYGEN, arguments), Ok(Parsed::Run(_))), "{arguments:?}");
+            assert_matches!(read(&KEYGEN, arguments), Ok(Parsed::Run(_)), "{arguments:?}");
         }
         assert_eq!(read(&KEYGEN, &["x", "-h"]), Ok(Parsed::Help));
     }

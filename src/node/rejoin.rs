@@ -120,6 +120,7 @@ impl Rejoin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn member(n: u8) -> (NodeName, SocketAddr) {
         (NodeName::new(format!("n{n}")).unwrap(), SocketAddr::from(([10, 0, 0, n], 7946)))
@@ -163,7 +164,7 @@ mod tests {
         let me = member(1);
         let mut rng = Rng::with_seed(1);
         let rejoin = Rejoin::begin(vec![member(1), member(2), member(3)], (&me.0, me.1), &mut rng).unwrap();
-        assert!(matches!(rejoin.handle_join_result(Ok::<(), &str>(())), NextAttempt::Rejoined));
+        assert_matches!(rejoin.handle_join_result(Ok::<(), &str>(())), NextAttempt::Rejoined);
         assert!(Rejoin::begin(vec![member(1)], (&me.0, me.1), &mut rng).is_none());
     }
 }

@@ -77,13 +77,14 @@ pub fn decompress(message: &[u8], limit: usize) -> Result<Vec<u8>, WireError> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::assert_matches;
 
     #[test]
     fn decompression_stops_at_the_size_limit() {
         let bomb = compress(vec![0; 10 << 20]);
         assert!(bomb.len() < 100_000, "{} bytes", bomb.len());
         let result = decompress(&bomb, MAX_DECOMPRESSED_DATAGRAM);
-        assert!(matches!(result, Err(WireError::TooLong { limit: MAX_DECOMPRESSED_DATAGRAM, .. })));
+        assert_matches!(result, Err(WireError::TooLong { limit: MAX_DECOMPRESSED_DATAGRAM, .. }));
         let full = compress(vec![0; MAX_DECOMPRESSED_DATAGRAM]);
         assert_eq!(decompress(&full, MAX_DECOMPRESSED_DATAGRAM).unwrap().len(), MAX_DECOMPRESSED_DATAGRAM);
     }

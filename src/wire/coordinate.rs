@@ -52,6 +52,7 @@ fn read_coordinate_fields(r: &Record) -> Result<(Vec<f64>, f64, f64, f64), Decod
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::assert_matches;
 
     /// Payload of an ack that was recorded from a HashiCorp agent (version 0.8.2).
     const CAPTURED: &str = "0184aa41646a7573746d656e74cb3ee9a05cd4aa2d7da54572726f72cb3ff4e5ec73b413fca6486569676874\
@@ -107,7 +108,7 @@ mod tests {
             position.iter().for_each(|part| w.write_float(*part));
             w.out
         };
-        assert!(matches!(decode(&with(&[0.0; 8], 1.0)), Ok(Some(_))));
+        assert_matches!(decode(&with(&[0.0; 8], 1.0)), Ok(Some(_)));
         assert_eq!(error_for(&with(&[0.0; 7], 1.0)), "7 dimensions instead of 8");
         for invalid in [f64::NAN, f64::INFINITY, 1e300] {
             assert!(error_for(&with(&[invalid; 8], 1.0)).ends_with("out of range"));

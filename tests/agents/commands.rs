@@ -5,6 +5,7 @@ use crate::harness::{
     wait_until, within,
 };
 use serde_json::Value;
+use std::assert_matches;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -218,7 +219,7 @@ fn closed_pipe_is_not_an_error() {
         let errors = String::from_utf8_lossy(&ended.stderr);
         assert!(!errors.contains("panicked"), "{args:?}: {errors}");
         // A command that SIGPIPE ended has no exit code, which is acceptable here.
-        assert!(matches!(ended.status.code(), Some(0) | None), "{args:?} ended with {}", ended.status);
+        assert_matches!(ended.status.code(), Some(0) | None, "{args:?} ended with {}", ended.status);
     }
 
     let piped = Command::new("sh")

@@ -13,6 +13,7 @@ use crate::harness::{
 };
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, Question, RCODE, TYPE};
+use std::assert_matches;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -75,7 +76,7 @@ fn read_reply(stream: &mut TcpStream) -> Vec<u8> {
 #[track_caller]
 fn assert_closed(stream: &mut TcpStream) {
     let read = stream.read(&mut [0]).map_err(|e| e.kind());
-    assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "{read:?}");
+    assert_matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset));
 }
 
 fn expect(found: String, expected: &str) -> Result<(), String> {

@@ -7,6 +7,7 @@ use serf::{
     Agent, Config, Error, Event, MemberEventKind, MemberStatus, Profile, QueryRequest, StopReason,
     Subscription,
 };
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::thread;
@@ -67,9 +68,9 @@ fn member_exchanges_events_and_queries_with_daemons_of_both_programs() {
             let query =
                 next(&mut events, |event| if let Event::Query(query) = event { Some(query) } else { None });
             assert_eq!((query.sender(), query.name(), query.payload()), (daemon.name(), "load", &b"now"[..]));
-            assert!(matches!(query.respond(vec![0; 2000]), Err(Error::TooLarge { limit: 1024, .. })));
+            assert_matches!(query.respond(vec![0; 2000]), Err(Error::TooLarge { limit: 1024, .. }));
             query.respond("0.42").unwrap();
-            assert!(matches!(query.respond("again"), Err(Error::QueryClosed)));
+            assert_matches!(query.respond("again"), Err(Error::QueryClosed));
             assert!(asked.join().unwrap().expect_success().contains("Response from 'app': 0.42"));
         });
     }
@@ -87,7 +88,7 @@ fn member_exchanges_events_and_queries_with_daemons_of_both_programs() {
     });
     app.leave().unwrap();
     wait_until(soon(), "the member has left", || check_statuses(&[&ours, &theirs], &[("app", "left")]));
-    assert!(matches!(app.user_event("late", ""), Err(Error::Stopped(StopReason::Left))));
+    assert_matches!(app.user_event("late", ""), Err(Error::Stopped(StopReason::Left)));
     assert!(app.leave().is_ok() && app.subscribe().next().is_none());
 }
 
@@ -107,11 +108,9 @@ fn slow_reader_is_told_how_many_events_it_has_missed() {
     drop(agent);
     let events: Vec<Event> = slow.collect();
     let delivered = events.iter().filter(|event| matches!(event, Event::User(_))).count() as u64;
-    assert!(
-        matches!(events.last(), Some(Event::Lagged(missed)) if delivered + missed == 5000),
+    assert_matches!(events.last(), Some(Event::Lagged(missed)) if delivered + missed == 5000,
         "{:?}",
-        events.last()
-    );
+        events.last());
 }
 
 #[test]
@@ -121,7 +120,7 @@ fn burst_of_a_member_without_subscriptions_arrives_completely() {
     let b = Agent::start(Config::new("b").bind(net.gossip(2))).unwrap();
     b.join([a.local_addr()]).unwrap();
     (0..100).for_each(|i| b.user_event(i.to_string(), "").unwrap());
-    assert!(matches!(b.user_event("long", [0; 600]), Err(Error::TooLarge { .. })));
+    assert_matches!(b.user_event("long", [0; 600]), Err(Error::TooLarge { .. }));
     let mut received: Vec<u32> = (0..100).map(|_| next_user_event(&mut events).parse().unwrap()).collect();
     received.sort_unstable();
     assert!(received.into_iter().eq(0..100));
@@ -171,8 +170,8 @@ fn member_with_a_keyring_file_returns_after_the_key_was_replaced() {
     let b = Agent::start(config("b", 2)).unwrap();
     b.join([a.local_addr()]).unwrap();
     let refused = b.manage_keys(KeyAction::Use, OTHER_KEY).unwrap_err();
-    assert!(matches!(&refused, Error::Keys(why) if why.contains("; a: ")), "{refused}");
-    assert!(matches!(b.manage_keys(KeyAction::Install, "!"), Err(Error::Invalid(_))));
+    assert_matches!(&refused, Error::Keys(why) if why.contains("; a: "), "{refused}");
+    assert_matches!(b.manage_keys(KeyAction::Install, "!"), Err(Error::Invalid(_)));
     for (action, key) in
         [(KeyAction::Install, OTHER_KEY), (KeyAction::Use, OTHER_KEY), (KeyAction::Remove, KEY)]
     {
@@ -202,7 +201,7 @@ fn member_knows_itself_and_round_trip_times_and_removes_a_failed_member() {
     wait_for_member_event(&mut events, MemberEventKind::Failed, "b");
     assert_eq!((a.round_trip_time("a"), a.round_trip_time("b")), (None, None));
     assert!(a.manage_keys(KeyAction::Use, KEY).unwrap_err().to_string().contains("'b' has failed"));
-    assert!(matches!(a.force_leave("c", false), Err(Error::Invalid(_))));
+    assert_matches!(a.force_leave("c", false), Err(Error::Invalid(_)));
     a.force_leave("b", false).unwrap();
     assert_eq!(a.members()[1].status, MemberStatus::Left);
     a.force_leave("b", true).unwrap();
@@ -246,22 +245,20 @@ fn errors_are_typed_and_name_their_cause_without_keys() {
     ] {
         assert!(!format!("{invalid:?}").contains(&KEY[1..]));
         let error = Agent::start(invalid).unwrap_err();
-        assert!(
-            matches!(&error, Error::Invalid(text) if text.contains(cause) && !text.contains(&KEY[1..])),
-            "{error}"
-        );
+        assert_matches!(&error, Error::Invalid(text) if text.contains(cause) && !text.contains(&KEY[1..]),
+            "{error}");
     }
     let link_local = Agent::start(config().bind("fe80::1")).unwrap_err().to_string();
     assert!(link_local.contains("with Config::advertise another address"), "{link_local}");
-    assert!(matches!(Agent::start(config().keyring_file("/nonexistent")), Err(Error::Start(_))));
+    assert_matches!(Agent::start(config().keyring_file("/nonexistent")), Err(Error::Start(_)));
     let agent = Agent::start(config().encryption_keys([KEY])).unwrap();
     assert!(!format!("{agent:?}").contains(KEY));
-    assert!(matches!(Agent::start(config()), Err(Error::Start(why)) if why.kind() == ErrorKind::AddrInUse));
-    assert!(matches!(agent.join([net.gossip(2)]), Err(Error::Join(reasons)) if reasons.len() == 1));
-    assert!(matches!(agent.set_tags([("a", "x".repeat(600))]), Err(Error::TooLarge { limit: 512, .. })));
-    assert!(matches!(agent.user_event("a", [0; 600]), Err(Error::TooLarge { limit: 512, .. })));
+    assert_matches!(Agent::start(config()), Err(Error::Start(why)) if why.kind() == ErrorKind::AddrInUse);
+    assert_matches!(agent.join([net.gossip(2)]), Err(Error::Join(reasons)) if reasons.len() == 1);
+    assert_matches!(agent.set_tags([("a", "x".repeat(600))]), Err(Error::TooLarge { limit: 512, .. }));
+    assert_matches!(agent.user_event("a", [0; 600]), Err(Error::TooLarge { limit: 512, .. }));
     for request in [QueryRequest::new("_serf_list-keys"), QueryRequest::new("a").tag("role", "(")] {
-        assert!(matches!(agent.query(request), Err(Error::Invalid(_))));
+        assert_matches!(agent.query(request), Err(Error::Invalid(_)));
     }
 }
 
@@ -277,7 +274,7 @@ fn first_event_after_the_join_arrives_and_the_documented_response_fits() {
 
     let mut responses = member.query(QueryRequest::new("large").timeout(TIMEOUT)).unwrap();
     let query = next(&mut events, |event| if let Event::Query(query) = event { Some(query) } else { None });
-    assert!(matches!(query.respond(vec![0; 1000 - name.len()]), Err(Error::TooLarge { .. })));
+    assert_matches!(query.respond(vec![0; 1000 - name.len()]), Err(Error::TooLarge { .. }));
     query.respond(vec![0; 970 - name.len()]).unwrap();
     assert_eq!(responses.next().unwrap().payload.len(), 970 - name.len());
 }

@@ -3,6 +3,7 @@
 use crate::harness::{Agent, Network, Scratch, run, serf, soon, wait_until};
 use serf::rpc::record::{MembersFilteredCall, QueryCall};
 use serf::rpc::{Client, ClientConfig, ClientError, KeyAction, QueryAnswer, Record};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ fn all_calls_of_the_rpc_client_work() {
         config
     };
     let refused = Client::connect(&ClientConfig::new(one.rpc().to_string())).unwrap().members();
-    assert!(matches!(refused, Err(ClientError::Server(why)) if why == "Authentication required"));
+    assert_matches!(refused, Err(ClientError::Server(why)) if why == "Authentication required");
 
     let mut client = Client::connect(&config(&one)).unwrap();
     let mut other_client = Client::connect(&config(&two)).unwrap();
@@ -49,7 +50,7 @@ fn all_calls_of_the_rpc_client_work() {
     assert!(client.coordinate("one").unwrap().is_some() && client.coordinate("nobody").unwrap().is_none());
 
     let log = client.monitor("debug").unwrap();
-    assert!(matches!(client.next_record_of(log, TIMEOUT), Ok(Some(Record::Log(_)))));
+    assert_matches!(client.next_record_of(log, TIMEOUT), Ok(Some(Record::Log(_))));
     client.stop(log).unwrap();
     let events = client.stream("user,query").unwrap();
     client.event("deploy", b"v1", false).unwrap();

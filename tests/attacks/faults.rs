@@ -7,6 +7,7 @@ use crate::harness::netns::Hosts;
 use crate::harness::{Agent, Network, Signal, check_statuses, check_throughout, wait_until, within};
 use serf::wire::message::PushPull;
 use serf::wire::stream::StreamMessage;
+use std::assert_matches;
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
@@ -30,10 +31,7 @@ fn hundreds_of_push_pulls_at_once_all_succeed() {
         cluster.agents[0].signal(Signal::Continue);
         for (number, stream) in streams.iter_mut().enumerate() {
             let response = insider.read(stream);
-            assert!(
-                matches!(response, Ok(StreamMessage::PushPull(_))),
-                "{dialect:?}, {number}: {response:?}"
-            );
+            assert_matches!(response, Ok(StreamMessage::PushPull(_)), "{dialect:?}, {number}: {response:?}");
         }
     }
     health::check(&mut cluster);

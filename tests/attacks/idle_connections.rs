@@ -12,6 +12,7 @@ use serf::wire::Dialect;
 use serf::wire::delta::{DeltaMessage, Hello, Rows};
 use serf::wire::message::PushPull;
 use serf::wire::stream::{self, StreamMessage};
+use std::assert_matches;
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -106,7 +107,7 @@ fn idle_gossip_streams_do_not_prevent_a_push_pull() {
         }
         let request_start = Instant::now();
         let result = insider.push_pull(agent, Dialect::Native, request.clone());
-        assert!(matches!(result, Ok(StreamMessage::PushPull(_))), "{requests}: {result:?}");
+        assert_matches!(result, Ok(StreamMessage::PushPull(_)), "{requests}: {result:?}");
         requests += 1;
         longest = longest.max(request_start.elapsed());
     }

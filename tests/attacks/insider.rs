@@ -13,6 +13,7 @@ use serf::wire::message::{Alive, Message, PeerRow, PushPull};
 use serf::wire::seal::{Key, Keyring, SharedKeyring};
 use serf::wire::stream::{self, MAX_FRAME, StreamMessage};
 use serf::wire::{Dialect, encode};
+use std::assert_matches;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::thread;
@@ -160,7 +161,7 @@ impl Insider {
         for rows in rows.chunks(10_000) {
             let state = PushPull { ltime: LamportTime(1), rows: rows.to_vec(), ..PushPull::default() };
             let response = self.push_pull(agent, Dialect::Native, state);
-            assert!(matches!(response, Ok(StreamMessage::PushPull(_))), "{response:?}");
+            assert_matches!(response, Ok(StreamMessage::PushPull(_)));
         }
     }
 }

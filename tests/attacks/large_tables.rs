@@ -7,6 +7,7 @@ use serf::model::{Incarnation, LamportTime, NodeName, Tags, Versions};
 use serf::wire::Dialect;
 use serf::wire::message::{PeerRow, PeerState};
 use serf::wire::stream::StreamMessage;
+use std::assert_matches;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
@@ -57,7 +58,7 @@ fn agents_can_join_and_list_fifty_thousand_members_with_full_tags() {
     let member = FakeMember::start("s", net.gossip(9), Versions::OURS.to_bytes());
     for rows in invented().chunks(MEMBERS_PER_PUSH_PULL) {
         let response = member.join(first.gossip(), Dialect::Native, rows.to_vec());
-        assert!(matches!(response, StreamMessage::PushPull(_)), "{response:?}");
+        assert_matches!(response, StreamMessage::PushPull(_));
     }
     wait_until(soon(), "the first agent has all members", || {
         check_member_count(&first, INVENTED_MEMBERS + 2..=INVENTED_MEMBERS + 2)

@@ -65,6 +65,7 @@ impl Buffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn buffer_returns_all_added_bytes_in_steps_of_any_size() {
@@ -78,10 +79,10 @@ mod tests {
                 assert_eq!(buffer.len(), all.len());
             }
             assert!(buffer.as_mut_slice() == &all[..], "in steps of {step}");
-            assert!(matches!(buffer, Buffer::Mapped(..)));
+            assert_matches!(buffer, Buffer::Mapped(..));
         }
         let mut small = Buffer::default();
         small.extend(&[7; MAX_ALLOCATED_BYTES]).unwrap();
-        assert!(matches!(small, Buffer::Allocated(_)));
+        assert_matches!(small, Buffer::Allocated(_));
     }
 }

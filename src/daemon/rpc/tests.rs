@@ -21,6 +21,7 @@ use crate::system::clock::Clock;
 use crate::system::thread::Service;
 use crate::telemetry::LogLine;
 use log::{Level, LevelFilter};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -297,9 +298,9 @@ fn reply_to_leave_is_delivered_before_thread_ends() {
     server.handle.sender.reply(call_id, RpcReply::from_body::<LeaveCall>(&()));
     server.handle.thread.stop();
     left.join().unwrap().unwrap();
-    assert!(matches!(idle.next_record(Some(TIMEOUT)), Ok(None)));
-    assert!(matches!(monitor.next_record(Some(TIMEOUT)), Ok(Some((_, Record::Log(_))))));
-    assert!(matches!(monitor.next_record(Some(TIMEOUT)), Ok(None)));
+    assert_matches!(idle.next_record(Some(TIMEOUT)), Ok(None));
+    assert_matches!(monitor.next_record(Some(TIMEOUT)), Ok(Some((_, Record::Log(_)))));
+    assert_matches!(monitor.next_record(Some(TIMEOUT)), Ok(None));
 }
 
 #[test]
@@ -313,7 +314,7 @@ fn wrong_keys_are_rejected_and_third_attempt_closes_connection() {
         let result = client.call(&AuthCall { auth_key: "guess".into() });
         assert_eq!(server_error(result), "Invalid authentication token");
     }
-    assert!(matches!(client.next_record(Some(TIMEOUT)), Ok(None)), "the third attempt closes the connection");
+    assert_matches!(client.next_record(Some(TIMEOUT)), Ok(None), "the third attempt closes the connection");
     // A changed key applies to new clients.
     server.handle.sender.send(RpcMessage::Access { auth_key: "other".into(), users: None });
     let deadline = clock() + TIMEOUT;
@@ -355,7 +356,7 @@ fn client_that_does_not_read_does_not_affect_others() {
     for _ in 0..400 {
         assert!(server.event(200));
         let (_, record) = active.next_record(Some(TIMEOUT)).unwrap().unwrap();
-        assert!(matches!(record, Record::Members(e) if e.members.len() == 200));
+        assert_matches!(record, Record::Members(e) if e.members.len() == 200);
     }
     assert_eq!(active.members().unwrap().len(), 2);
     // When the client reads again, it receives complete records, then the reason why the stream ended. After that,

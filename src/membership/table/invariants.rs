@@ -4,6 +4,7 @@ use super::index::{Index, IndexedRow};
 use super::{LocalStatus, MAX_TOMBSTONES, Members};
 use crate::membership::name_reclaims::MAX_CLAIMS;
 use crate::membership::row::State;
+use std::assert_matches;
 
 impl Members {
     /// Panics if the index does not match the rows, or if a limit is exceeded. Tests and the simulator call this after
@@ -21,7 +22,7 @@ impl Members {
         match self.local_status {
             LocalStatus::Alive => assert!(me.is_alive() && !me.leaving, "is not listed as alive by itself"),
             LocalStatus::Leaving => assert!(me.is_alive() && me.leaving),
-            LocalStatus::Left => assert!(matches!(me.state, State::Left)),
+            LocalStatus::Left => assert_matches!(me.state, State::Left),
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::model::MAX_META_LEN;
 use crate::wire::{WireError, datagram, decode};
+use std::assert_matches;
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -172,9 +173,7 @@ fn malformed_tags_are_shown_as_empty_and_broadcast_unchanged() {
     let mut b = TestMember::alone();
     b.receive_message(Message::from(Alive { meta: vec![255, 0xc1], ..alive("a", 1) }));
     assert!(b.members.row("a").unwrap().meta.tags().0.is_empty());
-    assert!(
-        matches!(&b.effects.broadcasts[..], [Message::Membership(MembershipMessage::Alive(m))] if m.meta == [255, 0xc1])
-    );
+    assert_matches!(&b.effects.broadcasts[..], [Message::Membership(MembershipMessage::Alive(m))] if m.meta == [255, 0xc1]);
 }
 
 #[test]

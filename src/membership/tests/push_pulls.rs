@@ -1,6 +1,7 @@
 //! Tests of push/pulls: all combinations of states, invalid rows, and the schedule.
 
 use super::*;
+use std::assert_matches;
 
 /// Returns the status and the incarnation of a member, for example `suspect 5`.
 fn state(b: &TestMember, node: &str) -> String {
@@ -330,7 +331,7 @@ fn push_pulls_need_an_alive_peer_and_stop_after_a_leave() {
     b.dead("left", 1, "left");
     for _ in 0..50 {
         let partner = b.members.random_push_pull_request(&mut b.rng).unwrap();
-        assert!(matches!(partner, StreamRequest::PushPull { node, .. } if node == name("alive")));
+        assert_matches!(partner, StreamRequest::PushPull { node, .. } if node == name("alive"));
     }
     b.apply_rule(|m, _, effects| m.begin_leave(effects));
     let mut schedule = PushPullSchedule::new(&b.members, b.now, &mut b.rng);

@@ -1,6 +1,7 @@
 //! Tests of the selection of random members for indirect pings, gossip and syncs.
 
 use super::*;
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 /// Any number of forged members can be listed at the address of a real one.
@@ -79,6 +80,6 @@ fn failed_push_pull_with_a_silent_member_is_replaced() {
     assert!(instead_of(&mut b, "m1").is_none(), "no member has responded");
     b.members.update_probe_record(&name("m2"), |probes| probes.udp_ok = 1);
     let partner = instead_of(&mut b, "m1").expect("one member responds");
-    assert!(matches!(partner, StreamRequest::PushPull { node, .. } if node == name("m2")));
+    assert_matches!(partner, StreamRequest::PushPull { node, .. } if node == name("m2"));
     assert!(instead_of(&mut b, "m2").is_none(), "the failed member has responded before");
 }

@@ -8,6 +8,7 @@ use super::super::seal::tests::key;
 use super::super::{Dialect, WireError};
 use super::*;
 use proptest::prelude::*;
+use std::assert_matches;
 
 /// Content of the test datagrams, with a type byte of the native dialect.
 const CONTENT: &[u8] = b"\x80 what is said";
@@ -219,7 +220,7 @@ fn unencrypted_pings_are_distinguished_from_encrypted_messages() {
 fn nested_labels_and_encryption_are_rejected() {
     let assert_rejected = |envelope: &Envelope, bytes: &[u8]| {
         let datagram = unwrap(envelope, bytes).unwrap_err();
-        assert!(matches!(datagram, WireError::Header(_)), "{datagram:?}");
+        assert_matches!(datagram, WireError::Header(_));
     };
     let label = labelled("blue");
     let seal = sealing();
@@ -230,7 +231,7 @@ fn nested_labels_and_encryption_are_rejected() {
 
     let assert_rejected = |envelope: &Envelope, bytes: &[u8]| {
         let stream = read(envelope, Side::Opener, bytes).unwrap_err();
-        assert!(matches!(stream, WireError::Header(_)), "{stream:?}");
+        assert_matches!(stream, WireError::Header(_));
     };
     let request = label.wrap_request(frame(&message())).unwrap();
     assert_rejected(&label, &label.wrap_request(request.clone()).unwrap());
@@ -242,14 +243,14 @@ fn nested_labels_and_encryption_are_rejected() {
 fn malformed_headers_cause_errors() {
     for bad in [&[LABEL][..], &[LABEL, 0], &[LABEL, 0, 9], &[LABEL, 5, b'b', b'l'], &[LABEL, 255]] {
         for envelope in all() {
-            assert!(matches!(unwrap(&envelope, bad), Err(WireError::Header(_))), "{bad:?}");
+            assert_matches!(unwrap(&envelope, bad), Err(WireError::Header(_)), "{bad:?}");
         }
     }
     assert_eq!(unwrap(&plain(), &[]), Err(WireError::Empty));
     assert_eq!(unwrap(&sealing(), &[]), Err(WireError::Empty));
     assert_eq!(unwrap(&labelled("a"), &[LABEL, 1, b'a']), Ok(Vec::new()), "the next layer rejects it");
     assert_eq!(unwrap(&sealing(), &[1; 20]), Err(WireError::Truncated));
-    assert!(matches!(unwrap(&sealing(), &[77; 200]), Err(WireError::Header(_))));
+    assert_matches!(unwrap(&sealing(), &[77; 200]), Err(WireError::Header(_)));
     assert_eq!(unwrap(&sealing(), &[12; 200]), Err(WireError::NotEncrypted));
     assert_eq!(read(&plain(), Side::Opener, &[LABEL, 0]), Err(WireError::Header("the label is empty")));
 }

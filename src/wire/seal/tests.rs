@@ -2,6 +2,7 @@
 
 use super::*;
 use proptest::prelude::*;
+use std::assert_matches;
 
 pub(crate) fn key(size: usize, seed: u8) -> Key {
     let bytes: Vec<u8> = (0..size).map(|i| (i as u8).wrapping_mul(17).wrapping_add(seed)).collect();
@@ -132,7 +133,7 @@ fn invalid_padding_is_rejected() {
     for bad in [[0; 16], [17; 16], [255; 16], [[3; 15].as_slice(), &[4]].concat().try_into().unwrap()] {
         let mut sealed = seal(&key, b"", &bad);
         sealed[0] = PADDED_VERSION;
-        assert!(matches!(decrypt_in_place([&key], b"", &mut sealed), Err(WireError::Header(_))), "{bad:?}");
+        assert_matches!(decrypt_in_place([&key], b"", &mut sealed), Err(WireError::Header(_)), "{bad:?}");
     }
 }
 
@@ -141,7 +142,7 @@ fn damaged_messages_cause_errors() {
     let keys = [key(16, 3)];
     let error_for = |bytes: &[u8]| decrypt(&keys, b"", bytes).unwrap_err();
     assert_eq!(error_for(&[]), WireError::Empty);
-    assert!(matches!(error_for(&[2; 100]), WireError::Header(_)));
+    assert_matches!(error_for(&[2; 100]), WireError::Header(_));
     assert_eq!(error_for(&[1; OVERHEAD - 1]), WireError::Truncated);
     assert_eq!(error_for(&[0; MAX_OVERHEAD - 1]), WireError::Truncated);
     assert_eq!(error_for(&[1; OVERHEAD]), WireError::Undecryptable);

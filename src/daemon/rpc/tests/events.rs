@@ -5,6 +5,7 @@ use crate::messaging::QueryProgress;
 use crate::model::{Moment, QueryEvent};
 use crate::rpc::QueryAnswer;
 use crate::rpc::server::connection::limits::MAX_STREAM_BACKLOG;
+use std::assert_matches;
 
 fn query(id: u32, deadline: Moment) -> Event {
     let key = QueryKey { ltime: LamportTime(3), id };
@@ -165,16 +166,16 @@ fn query_responses_can_be_iterated() {
     let mut answers = client.ask(&request("load"), Some(TIMEOUT)).unwrap();
     let (_, call_id) = server.queries.recv_timeout(TIMEOUT).unwrap();
     server.progress(call_id, QueryProgress::Ack { from: name("a") });
-    assert!(matches!(answers.next(), Some(Ok(QueryAnswer::Ack { .. }))));
+    assert_matches!(answers.next(), Some(Ok(QueryAnswer::Ack { .. })));
     drop(answers);
     server.progress(call_id, QueryProgress::Ack { from: name("b") });
     server.progress(call_id, QueryProgress::Done);
     assert!(server.deliver(user("after", b"")));
-    assert!(matches!(next(&mut client), (_, Record::User(e)) if e.name == "after"));
+    assert_matches!(next(&mut client), (_, Record::User(e)) if e.name == "after");
     // If the agent stops, the iterator returns an error and ends.
     let mut answers = client.ask(&request("load"), Some(TIMEOUT)).unwrap();
     server.handle.thread.stop();
-    assert!(matches!(answers.next(), Some(Err(ClientError::Closed))));
+    assert_matches!(answers.next(), Some(Err(ClientError::Closed)));
     assert!(answers.next().is_none());
 }
 
@@ -251,7 +252,7 @@ fn each_record_lost_by_stalled_client_is_counted_once() {
         );
         sent += 1;
         let (_, record) = next(&mut active);
-        assert!(matches!(record, Record::User(_)), "{i}: {record:?}");
+        assert_matches!(record, Record::User(_), "{i}: {record:?}");
     }
     assert!(server.progress(call_id, QueryProgress::Done));
     assert_eq!(active.members().unwrap().len(), 2);

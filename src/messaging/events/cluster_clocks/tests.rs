@@ -1,4 +1,5 @@
 use super::*;
+use std::assert_matches;
 
 const S: fn(u64) -> Duration = Duration::from_secs;
 
@@ -56,7 +57,7 @@ fn new_host_takes_the_clock_of_the_cluster_whoever_starts_the_sync() {
         } else {
             sync(&mut new, &mut member, 30);
         }
-        assert!(matches!(new.date(past), Dating::BeforeJoin(_)));
+        assert_matches!(new.date(past), Dating::BeforeJoin(_));
         assert_eq!(member.date(lone), Dating::OtherCluster);
         assert_eq!(stamp(&mut new, 31), stamp(&mut member, 31));
         assert!(is_due(&new, stamp(&mut member, 31)));
@@ -76,7 +77,7 @@ fn restarted_member_keeps_its_join_time_unless_it_has_moved() {
 
     let mut moved = restart(&stopped, 100, 200);
     sync(&mut moved, &mut stranger, 200);
-    assert!(matches!(moved.date(foreign), Dating::BeforeJoin(_)));
+    assert_matches!(moved.date(foreign), Dating::BeforeJoin(_));
     assert_eq!(stranger.date(missed), Dating::OtherCluster);
     assert_eq!(restart(&moved, 300, 300).date(missed), Dating::OtherCluster);
 }
@@ -106,7 +107,7 @@ fn members_that_learn_of_a_merge_later_date_their_join_back_to_it() {
     sync(&mut returned, &mut young, 300);
     sync_known(&mut other_old, &mut other_young, 205, 305);
     for (clocks, foreign) in [(&returned, 0), (&other_young, 0), (&other_old, 1)] {
-        assert!(matches!(clocks.date(before[foreign]), Dating::BeforeJoin(_)));
+        assert_matches!(clocks.date(before[foreign]), Dating::BeforeJoin(_));
         assert!(after.iter().all(|stamp| is_due(clocks, *stamp)));
     }
     assert_eq!(stamp(&mut returned, 400), stamp(&mut old, 400), "all stamp with the older clock");

@@ -7,6 +7,7 @@ use crate::model::{Incarnation, LamportTime, NodeName, Tags, UserEvent, Versions
 use crate::wire::Dialect;
 use crate::wire::delta::{Hello, Ids, Rows};
 use crate::wire::stream;
+use std::assert_matches;
 use std::time::Duration;
 
 const INITIATOR: &str = "opener";
@@ -137,7 +138,7 @@ fn delta_sync(initiator: &mut Side, responder: &mut Side, breaks_after: usize) -
         };
         is_initiators_turn = !is_initiators_turn;
         if last {
-            assert!(matches!(effects[..], [StreamEffect::EndSession(_)]), "{effects:?}");
+            assert_matches!(effects[..], [StreamEffect::EndSession(_)]);
             break;
         }
     }

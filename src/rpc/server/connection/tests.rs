@@ -19,6 +19,7 @@ use crate::telemetry::LogLine;
 use crate::wire::frame::FrameScanner;
 use log::Level;
 use proptest::prelude::*;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,16 +137,16 @@ fn handshake_must_be_first_and_have_supported_version() {
     assert_eq!(t.header(), (3, String::new()));
     t.ask(4, &HandshakeCall { version: 1 });
     assert_eq!(t.header(), (4, "Handshake already performed".into()));
-    assert!(matches!(
+    assert_matches!(
         t.bare("members", 5),
         Some((CallId { connection: 7, seq: 5 }, Request::Agent(AgentRequest::Members(_))))
-    ));
+    );
 
     for command in ["members", "auth", "no-such-command", ""] {
         let mut t = connect("");
         assert!(t.bare(command, 9).is_none());
         assert_eq!(t.header(), (9, "Handshake required".into()));
-        assert!(matches!(t.connection.phase, ConnectionPhase::Lingering(_)), "{command}");
+        assert_matches!(t.connection.phase, ConnectionPhase::Lingering(_), "{command}");
     }
 }
 
@@ -168,7 +169,7 @@ fn key_is_required_before_other_commands() {
     }
     t.ask(6, &AuthCall { auth_key: "secret".into() });
     assert_eq!(t.header(), (6, String::new()));
-    assert!(matches!(t.bare("stats", 7), Some((_, Request::Agent(AgentRequest::Stats { .. })))));
+    assert_matches!(t.bare("stats", 7), Some((_, Request::Agent(AgentRequest::Stats { .. }))));
 }
 
 #[test]
@@ -246,7 +247,7 @@ fn invalid_expression_does_not_close_connection() {
     assert!(seq == 1 && error.starts_with("Failed to compile regex: '['"), "{error}");
     assert!(t.body::<MembersReply>().members.is_empty());
     let asked = t.ask(2, &filter("alive"));
-    assert!(matches!(asked, Some((_, Request::Agent(AgentRequest::Members(_))))));
+    assert_matches!(asked, Some((_, Request::Agent(AgentRequest::Members(_)))));
 }
 
 #[test]
@@ -297,7 +298,7 @@ fn request_size_is_limited_more_before_handshake() {
 
     let mut t = open();
     let event = EventCall { payload: vec![1; MAX_FRAME - 100], ..Default::default() };
-    assert!(matches!(t.ask(1, &event), Some((_, Request::Agent(AgentRequest::Event(e)))) if e == event));
+    assert_matches!(t.ask(1, &event), Some((_, Request::Agent(AgentRequest::Event(e)))) if e == event);
 }
 
 #[test]
@@ -486,7 +487,7 @@ fn monitor_receives_recent_lines_and_each_new_line_once() {
     t.ask(1, &MonitorCall { log_level: "loud".into() });
     assert_eq!(t.header(), (1, "Unknown log level: LOUD".into()));
     let (call_id, asked) = t.ask(2, &MonitorCall { log_level: "Info".into() }).unwrap();
-    assert!(matches!(asked, Request::Monitor(Level::Info)));
+    assert_matches!(asked, Request::Monitor(Level::Info));
     assert!(t.connection.start_monitor(call_id, Level::Info, &recent));
     for number in 0..5 {
         t.connection.deliver_log_line(&line(number, Level::Warn, &number.to_string()));

@@ -10,6 +10,7 @@ use serf::model::{Incarnation, Versions};
 use serf::wire::message::{Message, PeerRow, PeerState};
 use serf::wire::stream::StreamMessage;
 use serf::wire::{Dialect, encode};
+use std::assert_matches;
 use std::time::Instant;
 
 const BOTH: [Dialect; 2] = [Dialect::Native, Dialect::Hashicorp];
@@ -68,7 +69,7 @@ fn invalid_version_vector_is_rejected_without_side_effects() {
     // A join in either direction is refused with the reason.
     let why = invalid_member.join(o1.gossip(), Dialect::Hashicorp, vec![]);
     let expected = "cannot be a member: its protocol versions make no sense";
-    assert!(matches!(&why, StreamMessage::Error(why) if why.contains(expected)), "{why:?}");
+    assert_matches!(&why, StreamMessage::Error(why) if why.contains(expected));
     let refused = o1.ctl(&["join", &net.gossip(9).to_string()]);
     assert!(refused.expect_failure().contains(expected), "{refused}");
     // A push/pull that contains invalid members also contains a valid member.
@@ -96,8 +97,9 @@ fn invalid_version_vector_is_rejected_without_side_effects() {
         other_rows.extend(["o2", "h1"].map(|of| known_row(of, versions)));
     }
     let response = valid_member.join(o1.gossip(), Dialect::Hashicorp, other_rows);
-    assert!(
-        matches!(response, StreamMessage::PushPull(_)),
+    assert_matches!(
+        response,
+        StreamMessage::PushPull(_),
         "an invalid entry must not block the join: {response:?}"
     );
 
