@@ -418,6 +418,27 @@ fn upgrade_by_serf_run_keeps_the_election_the_drains_and_waiting_events() {
     }
 }
 
+/// A join with `native_only` carries the clocks of the cluster, except if the previous release sends it.
+#[test]
+fn releases_join_each_other_with_native_only() {
+    let Some(earlier) = earlier_release() else { return };
+    let net = Network::claim();
+    let records = EventRecords::new();
+    let mut agents: Vec<Agent> = Vec::new();
+    for (name, host) in ["old1", "new", "old2"].into_iter().zip(1..) {
+        let spec = records.configure(net.agent(name, host).flag("-native-only"));
+        let spec = if name.starts_with("old") { spec.program(&earlier) } else { spec };
+        let spec = if host == 1 { spec } else { spec.join(net.gossip(host - 1)) };
+        agents.push(spec.start());
+        wait_for_all(&agents);
+    }
+    for sender in &agents {
+        client(sender).event("from", sender.name().as_bytes(), false).expect("the agent accepts the event");
+        let event = format!("from {}", sender.name());
+        wait_until(soon(), "all agents run the event", || records.check_last_event(&agents, &event));
+    }
+}
+
 #[test]
 fn earlier_release_and_this_one_continue_from_each_others_snapshots() {
     let Some(earlier) = earlier_release() else { return };

@@ -48,7 +48,7 @@ fn native_only_rejects_hashicorps_dialect() {
             "[WARN] memberlist: Ignoring a stream from *: it is in HashiCorp's dialect and native_only is set*",
         ),
         // HashiCorp's agent does not understand the join request in the native dialect.
-        ExpectedWarning::new("h1", "[ERR] memberlist: Received invalid msgType (160) from=*"),
+        ExpectedWarning::new("h1", "[ERR] memberlist: Received invalid msgType (176) from=*"),
     ]);
     let refused = mixed.agent("h1").ctl(&["join", &o1.to_string()]);
     assert!(refused.expect_failure().contains("native_only"), "the error names the reason: {refused}");
