@@ -14,7 +14,7 @@ mod sweeper;
 
 use super::launcher::{Launcher, Pending};
 use crate::election::AddressObstacle;
-use crate::model::{Network, Text};
+use crate::model::{Moment, Network, Text};
 use crate::system::clock::Clock;
 use crate::system::connections::close_local_connections;
 use crate::system::netlink::{InterfaceAddress, Netlink};
@@ -187,35 +187,90 @@ impl FloatingAddresses {
 
     fn try_execute(
         &mut self,
-        task @ AddressTask { election, config, step }: &AddressTask,
+        task: &AddressTask,
         is_member_address: &IsMemberAddress,
     ) -> io::Result<AddressResult> {
-        let netlink = self.netlink.take().map_or_else(Netlink::open, Ok)?;
-        let netlink = self.netlink.insert(netlink);
-        if *step == AddressStep::Remove {
-            self.address_list.discard();
-        }
-        let now = self.clock.now();
-        let Listing { addresses: all, listed } = self.address_list.read(netlink, now)?;
+        let mut netlink = self.netlink.take().map_or_else(Netlink::open, Ok)?;
+        let result = if task.step == AddressStep::Remove {
+            self.remove(task, &mut netlink)
+        } else {
+            self.inspect_and_hold(task, is_member_address, &mut netlink)
+        };
+        self.netlink = Some(netlink);
+        result
+    }
+
+    fn remove(
+        &mut self,
+        AddressTask { election, config, .. }: &AddressTask,
+        netlink: &mut Netlink,
+    ) -> io::Result<AddressResult> {
+        self.address_list.discard();
+        let all = self.address_list.read(netlink, self.clock.now())?.addresses;
         let present = find_configured(config, &all, &self.link_local, netlink);
-        if *step == AddressStep::Remove {
-            for found in present.iter().filter(|found| found.is_floating) {
-                netlink.remove(found.interface, found.network)?;
-            }
-            self.link_local.remove(config);
-            self.routes.remove(election, config, &all, netlink);
-            return Ok(AddressResult::Done);
+        for found in present.iter().filter(|found| found.is_floating) {
+            netlink.remove(found.interface, found.network)?;
         }
+        self.link_local.remove(config);
+        self.routes.remove(election, config, &all, netlink);
+        Ok(AddressResult::Done)
+    }
+
+    /// Checks whether this host can have the addresses. For [`AddressStep::Hold`], then assigns and announces them.
+    fn inspect_and_hold(
+        &mut self,
+        task: &AddressTask,
+        is_member_address: &IsMemberAddress,
+        netlink: &mut Netlink,
+    ) -> io::Result<AddressResult> {
+        let now = self.clock.now();
+        let listing = self.address_list.read(netlink, now)?;
+        let present = find_configured(&task.config, &listing.addresses, &self.link_local, netlink);
         // Check for address conflicts before checking privileges, because an unprivileged agent must detect conflicts
         // too. For example, another program may have put the address on this host. In a two-host election, this agent
         // must then not vote for its peer, or both hosts would have the address.
-        if let Some(obstacle) = find_obstacle(config, &present, is_member_address) {
+        if let Some(obstacle) = find_obstacle(&task.config, &present, is_member_address) {
             return Ok(AddressResult::Unfit(obstacle));
         }
-        let Some(announcer) = open_announcer(&mut self.announcer, netlink)? else {
-            return Ok(AddressResult::Unfit(AddressObstacle::NoRights));
+        let placements = match self.prepare_interfaces(task, &listing, netlink)? {
+            Ok(placements) => placements,
+            Err(obstacle) => return Ok(AddressResult::Unfit(obstacle)),
         };
-        let placements = match place_addresses(config, &all, netlink) {
+        let AddressStep::Hold { gone_by, renews, announces } = task.step else {
+            return Ok(AddressResult::Done);
+        };
+        let was_missing = !placements.iter().all(|placement| is_assigned(placement, &present));
+        if was_missing {
+            // The address list is about to change, so discard the cache. If the list came from that cache, the address
+            // may only seem to be missing. In that case, start over with a fresh list before adding anything.
+            self.address_list.discard();
+            if listing.listed < now {
+                return self.inspect_and_hold(task, is_member_address, netlink);
+            }
+        }
+        let renews = renews || was_missing;
+        let lifetime = self.hold(task, &placements, &present, gone_by, renews, netlink)?;
+        if lifetime.is_zero() {
+            return Ok(AddressResult::Done);
+        }
+        if announces || was_missing {
+            self.announce(&task.election, &placements, listing.listed);
+        }
+        Ok(if renews { AddressResult::Held { lifetime, was_missing } } else { AddressResult::Done })
+    }
+
+    /// Selects an interface for each address, and prepares the announcements on it. Returns the obstacle if this
+    /// process lacks the rights, or an address has no working interface.
+    fn prepare_interfaces(
+        &mut self,
+        AddressTask { election, config, .. }: &AddressTask,
+        listing: &Listing,
+        netlink: &mut Netlink,
+    ) -> io::Result<Result<Vec<Placement>, AddressObstacle>> {
+        let Some(announcer) = open_announcer(&mut self.announcer, netlink)? else {
+            return Ok(Err(AddressObstacle::NoRights));
+        };
+        let placements = match place_addresses(config, &listing.addresses, netlink) {
             Ok(placements) => placements,
             Err(obstacle) => {
                 // systemd-networkd removes an interface's addresses when its link goes down. The error is then
@@ -224,37 +279,32 @@ impl FloatingAddresses {
                 let mut last = self.last_interfaces.get(election).into_iter().flatten();
                 let is_down = obstacle == AddressObstacle::NoNetwork
                     && last.any(|interface| matches!(netlink.has_link(*interface), Ok(false)));
-                return Ok(AddressResult::Unfit(if is_down { AddressObstacle::NoLink } else { obstacle }));
+                return Ok(Err(if is_down { AddressObstacle::NoLink } else { obstacle }));
             }
         };
         self.last_interfaces.insert(election.clone(), placements.iter().map(|it| it.interface).collect());
         for Placement { interface, .. } in &placements {
             if !netlink.has_link(*interface)? {
-                return Ok(AddressResult::Unfit(AddressObstacle::NoLink));
+                return Ok(Err(AddressObstacle::NoLink));
             }
-            announcer.prepare(*interface, listed)?;
+            announcer.prepare(*interface, listing.listed)?;
         }
-        let AddressStep::Hold { gone_by, renews, announces } = *step else {
-            return Ok(AddressResult::Done);
-        };
-        let is_present = |placement: &Placement| {
-            present
-                .iter()
-                .any(|it| (it.interface, it.network) == (placement.interface, placement.assigned_address()))
-        };
-        let was_missing = !placements.iter().all(is_present);
-        if was_missing {
-            // The address list is about to change, so discard the cache. If `listed < now`, the list came from that
-            // cache, and the address may only seem to be missing. In that case, start over with a fresh list before
-            // adding anything.
-            self.address_list.discard();
-            if listed < now {
-                return self.try_execute(task, is_member_address);
-            }
-        }
-        let renews = renews || was_missing;
+        Ok(Ok(placements))
+    }
+
+    /// Updates the routes of the addresses, and with `renews` also adds or renews the addresses. Returns the lifetime
+    /// of the last address, which is zero if it is too late to hold all of them.
+    fn hold(
+        &mut self,
+        AddressTask { election, config, .. }: &AddressTask,
+        placements: &[Placement],
+        present: &[&InterfaceAddress],
+        gone_by: Moment,
+        renews: bool,
+        netlink: &mut Netlink,
+    ) -> io::Result<Duration> {
         let mut lifetime = Duration::ZERO;
-        for placement @ Placement { address, interface, .. } in &placements {
+        for placement @ Placement { address, interface, .. } in placements {
             if placement.routing == Routing::Prefix && netlink.enable_promote_secondaries(*interface)? {
                 log::info!(target: "agent", "Election '{election}': turned on promote_secondaries on the interface of {address}");
             }
@@ -262,26 +312,32 @@ impl FloatingAddresses {
             // request.
             lifetime = address_lifetime(gone_by, self.clock.now());
             if lifetime.is_zero() {
-                return Ok(AddressResult::Done);
+                break;
             }
             self.link_local.insert(*address, config, *interface);
             if renews {
-                assign_address(placement, lifetime, &present, netlink)
+                assign_address(placement, lifetime, present, netlink)
                     .map_err(with_context(&address.ip.to_string()))?;
             }
             self.routes.update(election, placement, netlink)?;
         }
-        let places: Vec<_> =
-            placements.iter().map(|placement| (placement.interface, placement.address.ip)).collect();
-        // A failed announcement is only logged, because announcements are repeated. The typical cause is a full
-        // transmit queue.
-        if (announces || was_missing)
+        Ok(lifetime)
+    }
+
+    /// Announces the addresses. A failure is only logged, because announcements are repeated. The typical cause is a
+    /// full transmit queue.
+    fn announce(&mut self, election: &Text, placements: &[Placement], listed: Moment) {
+        let places: Vec<_> = placements.iter().map(|it| (it.interface, it.address.ip)).collect();
+        if let Some(announcer) = &mut self.announcer
             && let Err(why) = announcer.announce(&places, listed)
         {
             self.log_error(election, "announce", &why);
         }
-        Ok(if renews { AddressResult::Held { lifetime, was_missing } } else { AddressResult::Done })
     }
+}
+
+fn is_assigned(placement: &Placement, present: &[&InterfaceAddress]) -> bool {
+    present.iter().any(|it| (it.interface, it.network) == (placement.interface, placement.assigned_address()))
 }
 
 /// Adds an address or renews its lifetime. If `present` has the same address with a different prefix length, the old
