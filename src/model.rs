@@ -50,8 +50,8 @@ pub use history::{
     TargetStep,
 };
 pub use job::{
-    CheckDeadline, CheckFacts, HostFacts, Job, JobEvent, JobId, JobOptions, JobOutcome, JobRecord, JobResult,
-    JobUpdate, MAX_JOB_OUTPUT, RebootEvidence, RebootVerdict, RecoveredJob, ScriptLimit, judge_reboot,
+    CheckFacts, HostFacts, JobId, JobOptions, JobOutcome, JobRecord, JobResult, MAX_JOB_OUTPUT,
+    RebootEvidence, RebootVerdict, RecoveredJob, judge_reboot,
 };
 pub(crate) use join_token::hide_token;
 #[cfg(feature = "programs")]

@@ -9,7 +9,7 @@
 //! | `progress` | reports tell the snapshot which events still wait for handlers |
 //! | `event_names`, `drop_log` | the log names the events that are dropped, kept or restored |
 //! | `responses` | the output of the first handler that succeeds is the response to a query |
-//! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check |
+//! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check; the responses to its caller |
 //! | `drains` | a job can take its host out of the tag of a check, and waits for the handlers of other members |
 //! | `storage` | a drain is stored before it takes effect, and a write that has failed is repeated |
 //! | `checks` | a [`Check`] runs at an interval; the result is a tag |
@@ -44,10 +44,10 @@ mod tags;
 use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
-    CheckDeadline, CheckFacts, CheckState, Event, EventProgress, HostFacts, JobEvent, JobId, JobUpdate,
-    Moment, NodeName, Protection, RecoveredJob, ResultTag, StoredEvents, Text, VoterState,
+    CheckState, Event, EventProgress, HostFacts, JobId, Moment, NodeName, Protection, RecoveredJob,
+    ResultTag, StoredEvents, Text,
 };
-use crate::runs::MAX_TIMEOUT;
+use crate::runs::{JobQuery, JobReport};
 use checks::CheckSchedule;
 pub use checks::{Check, CheckMethod};
 pub use drains::DrainMap;
@@ -70,7 +70,8 @@ use handlers::HandlerQueues;
 #[cfg(any(test, feature = "internals"))]
 pub use handlers::MAX_QUEUED_BYTES;
 pub use handlers::{HandlerTrouble, MAX_QUEUED_EVENTS, TroubledHandler};
-use jobs::ScriptJobs;
+use jobs::Jobs;
+use jobs::requests::RequestContext;
 pub use launches::{LaunchOutcome, LaunchReport, Launches};
 #[cfg(test)]
 pub(crate) use responses::RESPONSE_MARGIN;
@@ -110,7 +111,7 @@ impl ScriptConfig {
 #[derive(Debug)]
 pub enum ScriptInput {
     Event(Arc<Event>),
-    Job(JobEvent),
+    JobQuery(Box<JobQuery>),
     /// Result of writing [`Scripts::drains`] to disk. This input arrives after the resulting tags have been announced
     /// to the cluster.
     DrainsWritten(DrainWrite),
@@ -124,7 +125,7 @@ pub enum ScriptInput {
 #[derive(Debug)]
 pub struct Scripts {
     handlers: HandlerQueues,
-    jobs: ScriptJobs,
+    jobs: Jobs,
     checks: BTreeMap<Text, CheckSchedule>,
     elections: BTreeMap<Text, ElectionSchedule>,
     /// Elections whose `stop` script has failed, and which are missing from `elections`. This happens when a reload
@@ -135,30 +136,25 @@ pub struct Scripts {
     maintenance: BTreeSet<Text>,
     /// See [`ScriptConfig::is_stopping`].
     is_stopping: bool,
-    /// State of the health checks in the last `Action::Report`, kept to detect changes.
-    reported_checks: BTreeMap<Text, CheckFacts>,
-    /// State of the elections in the last `Action::Report`, kept to detect changes. `None` before the first report.
-    reported_voter_states: Option<Vec<VoterState>>,
     /// Actions for the next call of [`Scripts::tick`].
     actions: Vec<Action>,
 }
 
 impl Scripts {
     /// Creates the state with no scripts configured. `handler_timeout` is the maximum run time of event handlers. If it
-    /// is `None`, they have no limit.
-    pub fn new(handler_timeout: Option<Duration>, host: HostFacts) -> Scripts {
+    /// is `None`, they have no limit. `process` identifies this process in the tickets of `serf run`. It must not be 0,
+    /// and has to change with each restart, or a job could run twice.
+    pub fn new(handler_timeout: Option<Duration>, host: HostFacts, process: u64, now: Moment) -> Scripts {
         Scripts {
             handlers: HandlerQueues::new(handler_timeout),
-            jobs: ScriptJobs::new(handler_timeout, host),
+            jobs: Jobs::new(handler_timeout, host, process, now),
             checks: BTreeMap::new(),
             elections: BTreeMap::new(),
             stuck_without_schedule: BTreeSet::new(),
             arp_budget: ArpBudget::default(),
             maintenance: BTreeSet::new(),
             is_stopping: false,
-            reported_checks: BTreeMap::new(),
-            reported_voter_states: None,
-            actions: vec![Action::Report(JobUpdate::Host(host))],
+            actions: vec![Action::Report(JobReport::Host(host))],
         }
     }
 
@@ -182,9 +178,6 @@ impl Scripts {
             self.handlers.last_unprotected = u64::MAX;
         }
         self.jobs.configure(&config.checks, config.is_stopping);
-        if config.is_stopping {
-            self.actions.push(Action::Report(JobUpdate::Stopping));
-        }
         self.maintenance = config.maintenance.clone();
         self.is_stopping = config.is_stopping;
         let elections = if config.is_stopping { &[] } else { config.elections.as_slice() };
@@ -219,7 +212,6 @@ impl Scripts {
 
     /// Removes all checks and elections when the agent shuts down. Event handlers keep running, but no job starts.
     pub fn shut_down(&mut self) {
-        self.actions.push(Action::Report(JobUpdate::Stopping));
         self.checks.clear();
         self.elections.clear();
         self.jobs.shut_down();
@@ -256,18 +248,11 @@ impl Scripts {
     pub fn handle_input(&mut self, input: ScriptInput, now: Moment) {
         match input {
             ScriptInput::Event(event) => self.handlers.enqueue_event(&event, now, &mut self.actions),
-            ScriptInput::Job(JobEvent::Run(job)) => self.jobs.enqueue(*job, self.handlers.next_position()),
-            ScriptInput::Job(JobEvent::AwaitCheck { id, check, deadline }) => {
-                self.await_check(id, check, deadline, now)
+            ScriptInput::JobQuery(query) => {
+                let Scripts { jobs, handlers, checks, elections, maintenance, actions, .. } = self;
+                let mut ctx = RequestContext { handlers, checks, elections, maintenance, now, actions };
+                jobs.handle_query(&query, &mut ctx);
             }
-            ScriptInput::Job(JobEvent::Withdraw(id)) => self.jobs.withdraw(id, &mut self.actions),
-            ScriptInput::Job(JobEvent::WatchCheck(name)) => {
-                if let Some(check) = self.checks.get_mut(&name) {
-                    check.run_more_often(now);
-                }
-            }
-            ScriptInput::Job(JobEvent::DrainNotice(sender)) => self.jobs.record_drain_notice(&sender, now),
-            ScriptInput::Job(JobEvent::Logged(id)) => self.jobs.archive_logged_job(id, &mut self.actions),
             ScriptInput::DrainsWritten(write) => self.jobs.handle_drain_write(&write, now, &mut self.actions),
             ScriptInput::EndDrain(check) => self.jobs.end_drain(&check),
             ScriptInput::Reloaded => {
@@ -278,19 +263,10 @@ impl Scripts {
         }
     }
 
-    /// Starts a job that waits for a check to pass. If the check needs a longer deadline than the caller's default,
-    /// reports the extended deadline.
-    fn await_check(&mut self, id: JobId, check: Text, deadline: CheckDeadline, now: Moment) {
-        let extension = self.checks.get(&check).map_or(Duration::ZERO, CheckSchedule::time_for_successes);
-        let deadline = match deadline {
-            CheckDeadline::Default(at) if !extension.is_zero() => {
-                let extended = at + extension.min(MAX_TIMEOUT);
-                self.actions.push(Action::Report(JobUpdate::Started(id, extended)));
-                extended
-            }
-            CheckDeadline::Default(at) | CheckDeadline::Fixed(at) => at,
-        };
-        self.jobs.await_check(id, check, deadline, now);
+    /// Records whether a shutdown of the host is scheduled. While it is, `serf run -reboot` gets no response that it
+    /// could mistake for the end of the reboot.
+    pub fn set_shutdown_scheduled(&mut self, is_scheduled: bool) {
+        self.jobs.is_shutdown_scheduled = is_scheduled;
     }
 
     /// Returns the number of events that were dropped from the handlers' queues since the last call.
@@ -337,10 +313,10 @@ impl Scripts {
                 }
             }
             ScriptId::Job(job, part) => {
-                if let Some(name) =
-                    self.jobs.name_of(*job).filter(|_| error.kind == StartErrorKind::Permanent)
+                if let Some(record) =
+                    self.jobs.record_of(*job).filter(|_| error.kind == StartErrorKind::Permanent)
                 {
-                    self.handlers.record_unstartable_job(name, *part);
+                    self.handlers.record_unstartable_job(&record.name, *part);
                 }
                 self.finish_execution(id, ExecutionEnd::not_started(error.message), now)
             }
@@ -350,8 +326,8 @@ impl Scripts {
 
     /// Records that the script of a job has started. This can be later than the creation of the process, because a
     /// helper process (the *keeper*) may store the job's record first and then start the script.
-    pub fn confirm_start(&mut self, id: JobId) {
-        self.jobs.confirm_start(id, &mut self.actions);
+    pub fn confirm_start(&mut self, id: JobId, now: Moment) {
+        self.jobs.confirm_start(id, now, &mut self.actions);
     }
 
     /// Records that a script has ended.
@@ -359,15 +335,11 @@ impl Scripts {
         match id {
             ScriptId::Handler(queue) => self.handlers.finish_execution(*queue, end, now, &mut self.actions),
             ScriptId::Job(job, part) => {
-                if let Some(name) = self.jobs.name_of(*job) {
-                    self.handlers.finish_job_script(name, *part, &end, now);
-                }
-                if self.jobs.belongs_to_rollout(*job) {
-                    self.elections.values_mut().for_each(|election| election.retest_from = now);
-                    // Report the election state before the script's outcome. The rollout's coordinator queries the
-                    // election state as soon as it receives the outcome, and must not get a stale answer.
-                    let report = self.report_voter_states();
-                    self.actions.extend(report);
+                if let Some(record) = self.jobs.record_of(*job) {
+                    self.handlers.finish_job_script(&record.name, *part, &end, now);
+                    if record.is_rollout {
+                        self.elections.values_mut().for_each(|election| election.retest_from = now);
+                    }
                 }
                 self.jobs.finish_execution(*job, *part, end, now, &mut self.actions)
             }
@@ -419,12 +391,7 @@ impl Scripts {
                 .any(|election| election.is_handing_over() && election.required_check() == Some(check))
         };
         self.jobs.tick(&self.handlers, &is_handing_over, now, &mut actions);
-        let finished_checks = self.jobs.poll_checks(&mut self.checks, now);
-        // Report the state of the checks before the results of the jobs that waited for them. A rollout's caller sends
-        // a status query as soon as it gets such a result, and the response must already show the check as passing.
-        self.report_checks(&mut actions);
-        self.jobs.report_drains(&mut actions);
-        actions.extend(finished_checks);
+        self.jobs.poll_checks(&mut self.checks, now, &mut actions);
         self.elections.retain(|name, election| {
             let election_result =
                 election_results.iter().find(|election_result| election_result.name == *name);
@@ -462,7 +429,6 @@ impl Scripts {
             .collect();
         actions
             .extend(next_arp_tasks(&mut questions, &mut self.arp_budget, now).into_iter().map(Action::Arp));
-        actions.extend(self.report_voter_states());
         self.checks.retain(|_, check| {
             actions.extend(check.tick(now, rng));
             !check.has_ended()
@@ -471,27 +437,6 @@ impl Scripts {
         self.handlers.tick_drain_notices(self.jobs.has_draining_job(), now, &mut actions);
         self.handlers.drop_log.tick(now);
         actions
-    }
-
-    fn report_checks(&mut self, actions: &mut Vec<Action>) {
-        let facts = self.checks.iter().filter(|(_, check)| check.is_configured()).map(|(name, check)| {
-            let is_out = self.maintenance.contains(name) || self.jobs.drains().contains_key(name);
-            (name, CheckFacts { is_passing: check.state().map(|state| state == CheckState::Passing), is_out })
-        });
-        if !facts.clone().eq(self.reported_checks.iter().map(|(name, facts)| (name, *facts))) {
-            self.reported_checks = facts.map(|(name, facts)| (name.clone(), facts)).collect_map();
-            actions.push(Action::Report(JobUpdate::Checks(self.reported_checks.clone())));
-        }
-    }
-
-    /// Returns a report of this member's state in its elections, if that state has changed since the last report.
-    fn report_voter_states(&mut self) -> Option<Action> {
-        let voter_states: Vec<VoterState> =
-            self.elections.values().filter_map(ElectionSchedule::voter_state).collect();
-        (self.reported_voter_states.as_ref() != Some(&voter_states)).then(|| {
-            self.reported_voter_states = Some(voter_states.clone());
-            Action::Report(JobUpdate::VoterStates(voter_states))
-        })
     }
 
     /// Returns the time at which [`Scripts::tick`] has to be called, even without another input.
@@ -524,6 +469,12 @@ impl Scripts {
     /// [`ScriptInput::DrainsWritten`].
     pub fn drains(&self) -> &DrainMap {
         self.jobs.drains()
+    }
+
+    /// Returns the jobs that have begun to drain this host, and have not started their scripts.
+    #[cfg(feature = "internals")]
+    pub fn jobs_in_drain(&self) -> Vec<JobId> {
+        self.jobs.jobs_in_drain()
     }
 
     /// Returns the event handlers that need the operator's attention, in the order of the configuration.

@@ -41,7 +41,7 @@ SECTIONS {
         *(.text._RNvNtC*4serf3cli* .text._RNCNvNtC*4serf3cli* .text.*3cli*7Program[0-9]* .text.*3cli5agent*)
         *(.text.*3cli7console*)
         *(.text.*4http5actor* .text.*4http6server* .text.*8snapshot6sender* .text.*8snapshot4line*)
-        *(.text.*4runs10known_jobs* .text.*8floating8segments* .text.*8floating9listeners*)
+        *(.text.*8floating8segments* .text.*8floating9listeners*)
         *(.text.*8election*9Elections* .text.*8election*15SharedElections*)
     }
 

@@ -4,7 +4,7 @@
 //! for this consumer are dropped.
 
 use super::channels::{EVENT_FETCH_INTERVAL, ToEvents, ToLifecycle, ToSync};
-use super::hooks::{EndReason, OnEnd, OnEvent, OnHistory, OnJobEvent, Requester};
+use super::hooks::{EndReason, OnEnd, OnEvent, OnHistory, OnJobQuery, Requester};
 use super::shared_state::SharedState;
 use crate::channel::ParkedReceiver;
 use crate::model::{Event, Moment};
@@ -29,7 +29,7 @@ pub(crate) struct EventActor {
     /// Inputs from other threads.
     pub messages: ParkedReceiver<ToEvents>,
     pub on_event: OnEvent,
-    pub on_job_event: OnJobEvent,
+    pub on_job_query: OnJobQuery,
     pub on_history: OnHistory,
     pub on_end: OnEnd,
     /// Callers that wait for replies, by the id of their request.
@@ -180,7 +180,7 @@ impl EventActor {
             outgoing,
             replies,
             events,
-            job_events,
+            job_queries,
             key_changes,
             name_lost,
         } = output;
@@ -213,7 +213,7 @@ impl EventActor {
             }
         }
         events.into_iter().for_each(|event| (self.on_event)(&Arc::new(event)));
-        job_events.into_iter().for_each(&self.on_job_event);
+        job_queries.into_iter().for_each(&self.on_job_query);
         for (change, query) in key_changes {
             let step = change.step;
             if self.shared.channels.lifecycle.send(ToLifecycle::ChangeKey { change, query }).is_err() {

@@ -7,13 +7,14 @@ use crate::election::SharedElections;
 use crate::membership::{ChangeFlag, Changes, FirstJoin, Members};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{
-    ClusterAttachment, EventProgress, JobId, JobUpdate, LamportTime, Member, MemberHistory, Meta, Moment,
-    NodeName, QueryKey,
+    ClusterAttachment, EventProgress, JobId, LamportTime, Member, MemberHistory, Meta, Moment, NodeName,
+    QueryKey,
 };
 use crate::node::inputs::{DatagramInput, EventInput, EventRequest};
 use crate::node::output::EventReply;
 use crate::node::stream_protocol::JoinOrigin;
 use crate::node::{EventProtocol, Table};
+use crate::runs::JobReport;
 use crate::system::clock::Clock;
 use crate::wire::seal::Keyring;
 use std::ops::Deref;
@@ -232,15 +233,21 @@ impl Handle {
         self.0.channels.events.force_send(EventInput::HandlerResponse { query, response }.into());
     }
 
-    /// Passes the stored history for `serf jobs` to the member. Call this before [`Handle::update_jobs`].
+    /// Passes the stored history for `serf jobs` to the member. Call this before [`Handle::report_jobs`].
     pub(crate) fn restore_history(&self, stored: MemberHistory) {
         self.0.channels.events.force_send(EventInput::StoredHistory(Box::new(stored)).into());
     }
 
-    /// Reports the progress of `serf run` jobs. The report is queued even if the channel is full. The queue still stays
-    /// bounded, because only a limited number of jobs and checks can exist.
-    pub(crate) fn update_jobs(&self, update: JobUpdate) {
-        self.0.channels.events.force_send(EventInput::JobUpdate(Box::new(update)).into());
+    /// Records whether the last attempt to write the history has failed.
+    pub(crate) fn set_history_unwritten(&self, is_unwritten: bool) {
+        self.0.channels.events.force_send(EventInput::HistoryUnwritten(is_unwritten).into());
+    }
+
+    /// Passes a report of the scripts about `serf run` to the member. The report is queued even if the channel is full.
+    /// The queue still stays bounded, because each report belongs to one of a limited number of jobs and drains, or to
+    /// a query that `serf-events` has relayed.
+    pub(crate) fn report_jobs(&self, report: JobReport) {
+        self.0.channels.events.force_send(EventInput::JobReport(Box::new(report)).into());
     }
 
     /// Saves in the snapshot which handlers are still waiting to run for each user event, so that they can run after a

@@ -2,13 +2,14 @@
 //! member while the table is not locked, and must not block.
 
 use crate::messaging::name_vote::NameLost;
-use crate::model::{Event, JobEvent, Moment};
+use crate::model::{Event, Moment};
 use crate::node::output::EventReply;
+use crate::runs::JobQuery;
 use crate::system::thread::OnPanic;
 use std::sync::Arc;
 
 pub(super) type OnEvent = Box<dyn FnMut(&Arc<Event>) + Send>;
-pub(super) type OnJobEvent = Box<dyn Fn(JobEvent) + Send>;
+pub(super) type OnJobQuery = Box<dyn Fn(JobQuery) + Send>;
 pub(super) type OnHistory = Box<dyn Fn(Vec<u8>) + Send>;
 pub(super) type OnEnd = Arc<dyn Fn(EndReason) + Send + Sync>;
 /// Callback that receives the current time and returns the time at which it should be called next.
@@ -17,9 +18,8 @@ pub(crate) type Watchdog = Box<dyn FnMut(Moment) -> Moment + Send>;
 pub(crate) struct Hooks {
     /// Receives all events, in order.
     pub(crate) on_event: OnEvent,
-    /// Receives the job events of `serf run`, in order. The owner of the member reports the progress of the jobs by
-    /// calling `Handle::update_jobs`.
-    pub(crate) on_job_event: OnJobEvent,
+    /// Receives the queries of `serf run`, once the owner of the member has begun to call `Handle::report_jobs`.
+    pub(crate) on_job_query: OnJobQuery,
     /// Receives the new content of the `serf jobs` history file whenever the history changes. Used only after
     /// `Handle::restore_history` has been called.
     pub(crate) on_history: OnHistory,
@@ -38,7 +38,7 @@ impl Hooks {
     ) -> Hooks {
         Hooks {
             on_event: Box::new(on_event),
-            on_job_event: Box::new(drop),
+            on_job_query: Box::new(drop),
             on_history: Box::new(drop),
             on_end: Arc::new(on_end),
             on_election_results: Box::new(|| ()),

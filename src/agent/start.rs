@@ -194,7 +194,7 @@ impl<'a> PreparedMember<'a> {
             shared: Arc::clone(&shared),
             messages: ends.events,
             on_event: hooks.on_event,
-            on_job_event: hooks.on_job_event,
+            on_job_query: hooks.on_job_query,
             on_history: hooks.on_history,
             on_end: Arc::clone(on_end),
             requesters: BTreeMap::new(),

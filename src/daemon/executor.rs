@@ -2,11 +2,12 @@
 //! manages all running scripts.
 //!
 //! The thread polls the pipes of the scripts without blocking, and SIGCHLD reports that a child process has ended.
-//! Other threads decide which events occur, and send the responses to queries.
+//! Other threads decide which events occur, and send the responses to queries and to `serf run`.
 //!
 //! | queue | limit, and what happens if the queue is full |
 //! | --- | --- |
 //! | events on their way to the thread | [`EVENTS_CAPACITY`] events, `MAX_EVENT_BYTES`; new events are refused and counted, member events only at twice these limits |
+//! | queries of `serf run`, in the same channel | the same limits; new queries are dropped and counted, and their senders repeat them |
 //! | events that wait for a script | `MAX_QUEUED_EVENTS` events, `MAX_QUEUED_BYTES`; queries are dropped first, and member events last |
 //!
 //! Architecture invariant: the thread waits only for its poll, and never for a script or a disk. Other threads and
@@ -72,12 +73,13 @@ use super::launcher::Launcher;
 use crate::channel::Receiver;
 use crate::election::SharedElections;
 use crate::model::{
-    EventProgress, HostFacts, JobResult, JobUpdate, Member, Moment, QueryKey, RecoveredJob, StoredEvents,
-    Text,
+    EventProgress, HostFacts, JobResult, Member, Moment, QueryKey, RecoveredJob, StoredEvents, Text,
 };
+use crate::runs::{JobNote, JobReport};
 use crate::system::clock::Clock;
 use crate::system::shell::REAP_TIMEOUT;
 use crate::system::thread::{Actor, Service, StopFlag, Thread, wait_for_events};
+use crate::system::with_context;
 use crate::tasks::{Action, ExecutionEnd, ScriptConfig, ScriptId, ScriptInput, Scripts};
 use crate::telemetry::RateLimit;
 use archive::Archive;
@@ -140,7 +142,7 @@ pub(crate) struct ExecutorSettings {
     /// Callback that wakes the election thread. It is called when this member's status as a candidate has changed.
     pub(crate) on_candidacies: Box<dyn Fn() + Send>,
     pub(crate) is_member_address: IsMemberAddress,
-    pub(crate) on_job_update: Box<dyn Fn(JobUpdate) + Send>,
+    pub(crate) on_job_report: Box<dyn Fn(JobReport) + Send>,
     /// Boot id of the host: a number that changes with each boot.
     pub(crate) boot: Option<u64>,
     /// Folder in which jobs and drained checks are stored across agent restarts. `None` without a snapshot.
@@ -180,12 +182,12 @@ pub(crate) fn spawn(
 ) -> io::Result<Service<ExecutorSender>> {
     let poll = Poll::new()?;
     let (sender, events) = channel(Waker::new(poll.registry(), WAKER)?, settings.status.clone());
-    sender.shared.has_job_files.store(settings.job_files.is_some(), Ordering::Relaxed);
     sender.configure(scripts);
     let running = RunningScripts::new(poll.registry())?;
     let keeps_jobs = settings.job_files.as_ref().is_some_and(JobFiles::can_keep_jobs);
     let waker = sender.events.clone();
     let launcher = Launcher::new(move || waker.wake(), clock);
+    let mut rng = Rng::with_seed(getrandom::u64().map_err(with_context("Failed to read random data"))?);
     let mut actor = ExecutorActor {
         poll,
         sender: sender.clone(),
@@ -194,6 +196,8 @@ pub(crate) fn spawn(
         scripts: Scripts::new(
             settings.timeout.filter(|timeout| !timeout.is_zero()),
             HostFacts { boot: settings.boot, keeps_jobs },
+            rng.u64(1..),
+            clock.now(),
         ),
         running,
         launcher,
@@ -201,12 +205,12 @@ pub(crate) fn spawn(
         archive: Archive::default(),
         addresses: FloatingAddresses::new(clock),
         has_elections: false,
-        is_shutdown_scheduled: Path::new(SYSTEMD_MARK).exists().then_some(false),
+        has_systemd: Path::new(SYSTEMD_MARK).exists(),
         stop_deadline: None,
         settings,
         warning_limit: RateLimit::new(1, WARNING_INTERVAL),
         clock,
-        rng: Rng::with_seed(getrandom::u64().unwrap_or_default()),
+        rng,
     };
     // Load the stored `serf run` jobs and apply the configuration now, before the thread starts. Both must be in place
     // by the time the first `serf run` request arrives.
@@ -236,9 +240,7 @@ pub(crate) struct ExecutorActor {
     /// Whether this member took part in any election at the last call of `advance_scripts`. While this is false, that
     /// function does not need to lock the shared election state.
     has_elections: bool,
-    /// Whether a shutdown of the host is scheduled, as last reported through [`JobUpdate::ShutdownScheduled`]. `None`
-    /// on a host without systemd.
-    is_shutdown_scheduled: Option<bool>,
+    has_systemd: bool,
     /// Deadline for running scripts to finish while the agent stops. `None` until the agent begins to stop.
     stop_deadline: Option<Moment>,
     settings: ExecutorSettings,
@@ -271,11 +273,14 @@ impl Actor for ExecutorActor {
             // launch of a script that has in fact already started.
             self.finish_launches();
             self.update_config();
-            self.enqueue_events();
             if !keep_running {
+                self.enqueue_events();
                 return self.stop(&mut polled);
             }
             busy = self.poll_executions();
+            // Read the channel right before the scripts advance. After a stall in between, a waiting job would be
+            // withdrawn although the repeated requests of its caller have arrived.
+            self.enqueue_events();
             busy |= self.advance_scripts();
             self.publish_results();
             if let Some(request) = finish_request {
@@ -407,11 +412,14 @@ impl ExecutorActor {
                 Action::Start(launch) => self.begin_launch(&launch),
                 Action::Connect(attempt) => self.network_checks.start(attempt, self.clock.now()),
                 Action::Respond(query, response) => (self.settings.on_response)(query, response),
-                Action::Report(update) => {
-                    if matches!(update, JobUpdate::Host(_) | JobUpdate::Ended(..)) {
-                        self.report_scheduled_shutdown();
+                Action::Report(report) => {
+                    // A script may have scheduled a shutdown, also one that an earlier process has started.
+                    if self.has_systemd
+                        && matches!(report, JobReport::Host(_) | JobReport::Note(JobNote::ScriptEnded(..)))
+                    {
+                        self.scripts.set_shutdown_scheduled(Path::new(SCHEDULED_SHUTDOWN).exists());
                     }
-                    (self.settings.on_job_update)(update);
+                    (self.settings.on_job_report)(report);
                 }
                 Action::Archive(job) => {
                     if let Some(files) = &self.settings.job_files {
@@ -444,15 +452,6 @@ impl ExecutorActor {
             (store.on_progress)(reports);
         }
         is_busy
-    }
-
-    /// Reports to the member if a shutdown of the host has been scheduled or cancelled since the last call.
-    fn report_scheduled_shutdown(&mut self) {
-        let Some(reported) = &mut self.is_shutdown_scheduled else { return };
-        let is_scheduled = Path::new(SCHEDULED_SHUTDOWN).exists();
-        if std::mem::replace(reported, is_scheduled) != is_scheduled {
-            (self.settings.on_job_update)(JobUpdate::ShutdownScheduled(is_scheduled));
-        }
     }
 
     fn publish_results(&self) {

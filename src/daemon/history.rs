@@ -10,7 +10,7 @@
 use crate::agent::Handle;
 use crate::channel::{Mailbox, ParkedReceiver, bounded};
 use crate::config::{AgentConfig, BesideSnapshot};
-use crate::model::{HistoryStorage, JobUpdate, Lock, MemberHistory, Problem, problem};
+use crate::model::{HistoryStorage, Lock, MemberHistory, Problem, problem};
 use crate::runs::MAX_HISTORY_BYTES;
 use crate::runs::history::payload::decode_file;
 use crate::system::thread::{Actor, Service, StopFlag, Thread};
@@ -127,7 +127,7 @@ impl Actor for HistoryActor {
                     atomic_file::create_private_file(mark).map(drop)
                 };
                 if result.is_err() != retry.is_pending() {
-                    member.update_jobs(JobUpdate::HistoryUnwritten(result.is_err()));
+                    member.set_history_unwritten(result.is_err());
                 }
                 retry.record(&result, clock.now());
                 unwritten = result.is_err().then_some(content);

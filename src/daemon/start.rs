@@ -19,7 +19,7 @@ use crate::config::{AgentConfig, ConfigSources, Flags};
 use crate::election::SharedElections;
 use crate::system::sockets::is_local_address;
 use crate::system::with_context;
-use crate::tasks::{DrainFile, ScriptInput, WriteRetry, initial_tags};
+use crate::tasks::{DrainFile, WriteRetry, initial_tags};
 use crate::telemetry::Logger;
 use std::cell::Cell;
 use std::io;
@@ -77,7 +77,7 @@ pub(super) fn start(
             handle.elections().clone(),
             mailbox.clone(),
         )),
-        on_job_event: Box::new(move |event| for_jobs.send_input(ScriptInput::Job(event))),
+        on_job_query: Box::new(move |query| for_jobs.send_job_query(query)),
         on_history: Box::new(services.history_writer()),
         watchdog: notify::watchdog_from_environment(),
         ..Hooks::new(services.event_dispatcher(handle.clone()), move |ending| {

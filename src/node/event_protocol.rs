@@ -31,7 +31,7 @@ use crate::node::inputs::{DatagramInput, EventInput, EventRequest, HistorySource
 use crate::node::output::EventOutput;
 pub use crate::node::output::{EventReply, StartedQuery};
 use crate::node::snapshot::{Clocks, DepartureEvent, Line};
-use crate::runs::{History, JOBS_QUERY, Jobs, RUN_QUERY, Rollout, Survey};
+use crate::runs::{History, JOBS_QUERY, RUN_QUERY, Rollout, Survey};
 use crate::telemetry::{RateLimit, counters, metrics};
 use crate::wire::message::{EventHistory, Message, Query, ResponseKind};
 use crate::wire::payload::keys::KeyStorage;
@@ -97,7 +97,8 @@ struct ClientSurvey {
 struct Runs {
     /// `serf run` commands in progress that clients of this agent have started.
     rollouts: BTreeMap<RequestId, Rollout>,
-    jobs: Jobs,
+    /// Whether the member has scripts, which own its jobs.
+    has_scripts: bool,
     history: History,
     surveys: Vec<ClientSurvey>,
 }
@@ -106,7 +107,7 @@ impl Runs {
     fn next_deadline(&self) -> Moment {
         let rollouts = self.rollouts.values().map(Rollout::next_deadline);
         let surveys = self.surveys.iter().map(|it| it.survey.next_deadline());
-        rollouts.chain(surveys).fold(self.jobs.next_deadline().min(self.history.next_deadline()), Moment::min)
+        rollouts.chain(surveys).fold(self.history.next_deadline(), Moment::min)
     }
 }
 
@@ -310,7 +311,7 @@ impl EventProtocol {
         match input {
             EventInput::UserEvent(event, Ok(())) => self.deliver_user_event(Arc::unwrap_or_clone(event), ctx),
             EventInput::UserEvent(event, Err(reason)) => self.skipped.add(&event, reason, ctx.now),
-            EventInput::Query(query) if query.name == RUN_QUERY => self.handle_job_request(&query, ctx),
+            EventInput::Query(query) if query.name == RUN_QUERY => self.relay_job_query(query, ctx),
             EventInput::Query(query) if query.name == JOBS_QUERY => self.handle_history_request(&query, ctx),
             EventInput::Query(query) => self.admit_query(query, ctx),
             EventInput::QueryResponse(response) | EventInput::ReceivedOnStream(_, response) => {
@@ -329,11 +330,12 @@ impl EventProtocol {
                 self.send_handler_response(query, payload, ctx);
             }
             EventInput::HandlerResponse { query, response: None } => self.decline_query(query, ctx),
-            EventInput::JobUpdate(update) => self.handle_job_update(*update, ctx),
+            EventInput::JobReport(report) => self.handle_job_report(*report, ctx),
             EventInput::StoredHistory(stored) => {
                 let keys = self.keyring.as_ref().map(|keyring| keyring.load().fingerprints());
                 self.runs.history.restore(*stored, &keys.unwrap_or_default());
             }
+            EventInput::HistoryUnwritten(is_unwritten) => self.runs.history.is_unwritten = is_unwritten,
             EventInput::CancelRun(id) => self.cancel_run(id, ctx),
             EventInput::KeyChangeFinished { query, step, result } => {
                 self.handle_key_change_result(query, step, result, ctx);

@@ -7,8 +7,8 @@ use crate::messaging::event_filter::EventFilter;
 use crate::messaging::events::event_rule::SkipReason;
 use crate::messaging::keys::KeyOperation;
 use crate::messaging::keys::command::KeyCommand;
-use crate::model::{Footprint, JobId, JobUpdate, MemberHistory, Problem, QueryKey, Text, UserEvent};
-use crate::runs::{RunParams, SurveyParams};
+use crate::model::{Footprint, JobId, MemberHistory, Problem, QueryKey, Text, UserEvent};
+use crate::runs::{JobReport, RunParams, SurveyParams};
 use crate::wire::message::{EventHistory, Message, Query, QueryResponse, Relay, SerfMessage};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -79,11 +79,13 @@ pub enum EventInput {
         /// Output of the handler. `None` if no handler responds.
         response: Option<Vec<u8>>,
     },
-    /// Progress report from this member's script executor about the jobs of `serf run`.
-    JobUpdate(Box<JobUpdate>),
+    /// Report of this member's scripts about the jobs of `serf run`.
+    JobReport(Box<JobReport>),
     /// Job history that was saved before the agent restarted. This input must precede the first
-    /// [`EventInput::JobUpdate`].
+    /// [`EventInput::JobReport`].
     StoredHistory(Box<MemberHistory>),
+    /// Whether the last attempt to write the history has failed.
+    HistoryUnwritten(bool),
     /// The client of this run has cancelled it, or has disappeared.
     CancelRun(JobId),
     /// The agent has tried to change the keyring.
@@ -144,14 +146,15 @@ impl EventInput {
             EventInput::Respond { payload, .. } => payload.len(),
             // A handler's response is always queued. If it counted, it would displace events and requests.
             EventInput::HandlerResponse { .. } => 0,
-            EventInput::JobUpdate(update) => match &**update {
-                JobUpdate::Ended(_, outcome) => outcome.output.len(),
+            EventInput::JobReport(report) => match &**report {
+                JobReport::Response(response) => response.payload.len(),
                 _ => 0,
             },
             // The remaining inputs count as 0 bytes. They come from the configuration, or their size is already limited
             // by the code that creates them.
             EventInput::KeyChangeFinished { .. }
             | EventInput::StoredHistory(_)
+            | EventInput::HistoryUnwritten(_)
             | EventInput::CancelRun(_)
             | EventInput::SetHandlerFilters(_)
             | EventInput::SetStreamFilters(_) => 0,

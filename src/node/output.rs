@@ -12,10 +12,10 @@ use crate::messaging::keys::{KeyChange, KeyReport};
 use crate::messaging::name_vote::NameLost;
 use crate::messaging::queries::QueryError;
 use crate::messaging::{Datagram, NotifyId, QueryProgress};
-use crate::model::{Event, JobEvent, Moment, Problem, QueryKey};
+use crate::model::{Event, Moment, Problem, QueryKey};
 use crate::node::inputs::RequestId;
 use crate::node::snapshot::line::Line;
-use crate::runs::{RunProgress, SurveyPlan};
+use crate::runs::{JobQuery, RunProgress, SurveyPlan};
 use crate::wire::EncodedMessage;
 use std::time::Duration;
 
@@ -54,9 +54,8 @@ pub struct EventOutput {
     pub replies: Vec<(RequestId, EventReply)>,
     /// Events to deliver to the daemon, or to the program that embeds the member.
     pub events: Vec<Event>,
-    /// Events about `serf run` jobs, for the script executor. Always empty on a member without event handlers and
-    /// health checks.
-    pub job_events: Vec<JobEvent>,
+    /// Queries of `serf run` for the scripts. Always empty on a member without scripts.
+    pub job_queries: Vec<JobQuery>,
     /// Changes of the keyring and its file, each with the query that has requested the change.
     /// [`EventInput::KeyChangeFinished`] reports the result.
     pub key_changes: Vec<(KeyChange, QueryKey)>,

@@ -1,7 +1,7 @@
 //! Reservations of this member's handlers. A rollout reserves its handler on each target, so that no other run of the
 //! same handler can start meanwhile.
 
-use crate::model::{JobId, Moment, Text};
+use crate::model::{JobId, JobOptions, Moment, Text};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -12,14 +12,18 @@ const MAX_CLAIMS: usize = 256;
 
 /// Resources that a run reserves on each of its targets.
 #[derive(Clone, Debug)]
-pub(super) struct Needs {
-    pub(super) handler: Text,
+pub(crate) struct Needs {
+    pub(crate) handler: Text,
     /// Health check whose tag the run sets to `drained`, in order to move traffic away from the target. Only one
     /// rollout at a time may drain a check, because two rollouts would take two batches out of service at once.
-    pub(super) drained: Option<Text>,
+    pub(crate) drained: Option<Text>,
 }
 
 impl Needs {
+    pub(crate) fn of_job(handler: &Text, options: &JobOptions) -> Needs {
+        Needs { handler: handler.clone(), drained: options.drained_check().cloned() }
+    }
+
     fn overlaps(&self, other: &Needs) -> bool {
         self.handler == other.handler || self.drained.is_some() && self.drained == other.drained
     }
@@ -40,13 +44,13 @@ struct Claim {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Claims(VecDeque<Claim>);
+pub(crate) struct Claims(VecDeque<Claim>);
 
 impl Claims {
     /// Looks for another run that conflicts with `run`, and returns the name of the member that started it. Two runs
     /// conflict if they need the same handler or check. The other run counts while its reservation is active. It also
     /// counts if it has reserved or used the handler or check at any time since `run` reserved them.
-    pub(super) fn find_conflicting_caller(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
+    pub(crate) fn find_conflicting_caller(&self, run: JobId, needs: &Needs, now: Moment) -> Option<&Text> {
         self.0.iter().filter(|claim| claim.needs.overlaps(needs)).find_map(|claim| {
             if claim.run == run {
                 claim.overtaken_by.as_ref()
@@ -56,13 +60,13 @@ impl Claims {
         })
     }
 
-    pub(super) fn is_released(&self, run: JobId) -> bool {
+    pub(crate) fn is_released(&self, run: JobId) -> bool {
         self.0.iter().any(|claim| claim.run == run && claim.is_released)
     }
 
     /// Reserves a handler for `run`, or renews the reservation. A released reservation is not renewed. Returns false if
     /// the table of reservations is full.
-    pub(super) fn renew(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
+    pub(crate) fn renew(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
         self.mark_others_as_overtaken(run, needs, &caller);
         let Some(claim) = self.find_or_add(run, needs, caller, now) else { return false };
         if !claim.is_released {
@@ -73,7 +77,7 @@ impl Claims {
 
     /// Permanently ends the reservation of a handler for this run. Returns false if there is no room to record the
     /// release.
-    pub(super) fn release(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
+    pub(crate) fn release(&mut self, run: JobId, needs: &Needs, caller: Text, now: Moment) -> bool {
         let Some(claim) = self.find_or_add(run, needs, caller, now) else { return false };
         claim.is_released = true;
         claim.until = Moment::ZERO;
@@ -100,7 +104,7 @@ impl Claims {
     ///
     /// The other rollouts must then stop, for two reasons. `run` may have taken hosts out of service, and the hosts
     /// would end up with a mix of the changes from both runs.
-    pub(super) fn mark_others_as_overtaken(&mut self, run: JobId, needs: &Needs, caller: &Text) {
+    pub(crate) fn mark_others_as_overtaken(&mut self, run: JobId, needs: &Needs, caller: &Text) {
         for claim in self.0.iter_mut().filter(|claim| claim.run != run && claim.needs.overlaps(needs)) {
             claim.overtaken_by = Some(caller.clone());
         }
@@ -108,6 +112,6 @@ impl Claims {
 }
 
 /// Returns the reason why a run cannot start or continue.
-pub(super) fn describe_conflict(rival: &Text) -> String {
+pub(crate) fn describe_conflict(rival: &Text) -> String {
     format!("another run is in the way; it was started on '{rival:.128}'")
 }

@@ -20,13 +20,13 @@ pub mod payload;
 pub(super) mod summary;
 pub(super) mod survey;
 
-use super::known_jobs::{JobNote, JobResponse, MAX_DATAGRAM_STATE};
 use super::params::{RunParams, RunProgress};
+use super::relay::{JobNote, JobResponse, MAX_DATAGRAM_STATE};
 use crate::membership::Config;
 use crate::model::{
     Audience, CallerPart, HistoryEntry, HistoryRequest, HistoryStorage, HostFacts, JobId, JobOutcome,
-    JobResult, JobUpdate, MemberHistory, Moment, NodeName, QueryKey, RebootEvidence, RebootVerdict,
-    ResultGroup, RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text, judge_reboot,
+    JobResult, MemberHistory, Moment, NodeName, QueryKey, RebootEvidence, RebootVerdict, ResultGroup,
+    RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text, judge_reboot,
 };
 use crate::wire::message::Query;
 use outline::outline_entries;
@@ -68,7 +68,7 @@ pub struct History {
     own: MemberHistory,
     host: HostFacts,
     /// Whether the last attempt to write the file has failed.
-    is_unwritten: bool,
+    pub is_unwritten: bool,
     /// Time at which [`History::flush`] applies the size limits and stores the entries. `None` if nothing has changed.
     store_at: Option<Moment>,
     recent_streams: Vec<RecentStream>,
@@ -109,23 +109,13 @@ impl History {
         }
     }
 
-    /// Records the updates that concern the whole host. The progress of individual jobs arrives as [`JobNote`]s
-    /// instead.
-    pub fn handle_update(&mut self, update: &JobUpdate) {
-        match update {
-            JobUpdate::Host(host) => {
-                self.host = *host;
-                for entry in &mut self.own.entries {
-                    if let RunPart::Target(part @ TargetPart { step: TargetStep::Reboot, .. }) =
-                        &mut entry.part
-                    {
-                        advance_after_script(part, *host);
-                    }
-                }
+    /// Records the facts about this host, which can show that the reboot of an earlier job has happened.
+    pub fn set_host(&mut self, host: HostFacts) {
+        self.host = host;
+        for entry in &mut self.own.entries {
+            if let RunPart::Target(part @ TargetPart { step: TargetStep::Reboot, .. }) = &mut entry.part {
+                advance_after_script(part, host);
             }
-            JobUpdate::Drains(runs) => self.own.drained_for.clone_from(runs),
-            JobUpdate::HistoryUnwritten(is_unwritten) => self.is_unwritten = *is_unwritten,
-            _ => {}
         }
     }
 
@@ -167,6 +157,7 @@ impl History {
                 part.step = TargetStep::Done;
                 Activity::Idle
             }),
+            JobNote::Drains(runs) => self.own.drained_for = runs,
         }
     }
 

@@ -17,7 +17,7 @@ const MAX_OUTPUT_DELAY: Duration = Duration::from_secs(60);
 pub(super) const RESTART_TIME: Duration = Duration::from_secs(15);
 
 /// Returns the time until which the large output of a job may be sent, if the script ends now.
-pub(super) fn output_deadline(job_deadline: Moment, now: Moment) -> Moment {
+pub(crate) fn output_deadline(job_deadline: Moment, now: Moment) -> Moment {
     job_deadline.clamp(now, now + MAX_OUTPUT_DELAY) + OUTPUT_GRACE
 }
 

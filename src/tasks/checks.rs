@@ -72,6 +72,8 @@ pub(super) struct CheckSchedule {
     last_result: Option<(Moment, Moment)>,
     /// State that is announced to the cluster. `None` until enough results in a row agree.
     state: Option<CheckState>,
+    /// Number of times that `state` has changed from passing to failing.
+    lapses: u32,
     /// Output of the last execution.
     output: String,
     /// Whether the last result was `passing`.
@@ -155,7 +157,9 @@ impl CheckSchedule {
         self.last_result = Some((self.started, now));
         let needed = if is_good { check.successes } else { check.failures };
         if self.streak >= needed && self.state != Some(state) {
-            self.state = Some(state);
+            if self.state.replace(state) == Some(CheckState::Passing) {
+                self.lapses = self.lapses.saturating_add(1);
+            }
             let level = if is_good { log::Level::Info } else { log::Level::Warn };
             log::log!(target: "agent", level, "Check '{}' is {}: {}", check.name, state.as_str(), self.output);
         }
@@ -209,6 +213,10 @@ impl CheckSchedule {
 
     pub(super) fn state(&self) -> Option<CheckState> {
         self.state
+    }
+
+    pub(super) fn lapses(&self) -> u32 {
+        self.lapses
     }
 
     /// Returns whether the check was removed from the configuration and its script is no longer running.

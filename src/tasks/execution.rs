@@ -2,9 +2,8 @@
 
 use super::endpoint::Endpoint;
 use super::floating::{AddressTask, ArpTask};
-use crate::model::{
-    CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, JobUpdate, Moment, QueryKey, Text,
-};
+use crate::model::{CheckState, Event, JobId, JobOutcome, JobRecord, JobResult, Moment, QueryKey, Text};
+use crate::runs::JobReport;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,8 +104,8 @@ pub enum Action {
     Interrupt(ScriptId),
     /// Sends a handler's response to a query, or reports that no handler responds.
     Respond(QueryKey, Option<Vec<u8>>),
-    /// Reports a change in the state of jobs, checks or elections to the code that responds to `serf run` requests.
-    Report(JobUpdate),
+    /// Passes a response for `serf run`, or a note for its history, to the member.
+    Report(JobReport),
     /// Writes the final outcome of a job to its files, and marks the result as logged.
     Archive(EndedJob),
     Address(AddressTask),

@@ -6,6 +6,7 @@ mod health;
 mod jobs;
 mod launches;
 mod progress;
+mod requests;
 mod retries;
 mod stops;
 mod turns;
@@ -15,7 +16,11 @@ use crate::election::{ScriptTimeout, VotingRules};
 use crate::membership::tests::{MS, S};
 use crate::messaging::event_filter::EventFilter;
 use crate::model::{JobOutcome, JobResult, LamportTime, MemberEventKind, UserEvent};
+use crate::runs::JobNote;
 use CheckState::{Critical, Passing, Warning};
+
+/// Id of the process in the tickets of `serf run`.
+const PROCESS: u64 = 7;
 
 struct Bench {
     scripts: Scripts,
@@ -32,7 +37,7 @@ impl Bench {
         let now = Default::default();
         let election_result = ElectionResult { name: "vip".into(), ..ElectionResult::default() };
         let mut bench = Bench {
-            scripts: Scripts::new(None, HostFacts::default()),
+            scripts: Scripts::new(None, HostFacts::default(), PROCESS, now),
             config,
             election_result,
             running,
@@ -87,9 +92,9 @@ impl Bench {
                 })
             }
             Action::Interrupt(_) => Some("interrupt".to_string()),
-            Action::Report(JobUpdate::Ended(id, outcome)) => {
-                Some(format!("{} {}", id.0, outcome.result.as_str()))
-            }
+            Action::Report(JobReport::Note(
+                JobNote::ScriptEnded(id, outcome) | JobNote::CheckEnded(id, outcome),
+            )) => Some(format!("{} {}", id.0, outcome.result.as_str())),
             Action::Respond(..)
             | Action::Report(_)
             | Action::Connect(_)

@@ -8,8 +8,9 @@ use crate::harness::{Network, Scratch, command, run_command, serf_ctl, soon, wai
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use serf::messaging::event_filter::EventFilter;
-use serf::model::{JobId, JobOutcome, JobUpdate, MAX_JOB_OUTPUT, Moment, NodeName, Versions};
-use serf::runs::{JobOutput, JobResponse, Jobs};
+use serf::model::{HostFacts, JobOutcome, MAX_JOB_OUTPUT, Moment, NodeName, Versions};
+use serf::runs::{JobQuery, JobReport, JobResponse};
+use serf::tasks::{Action, EventScript, ExecutionEnd, ScriptConfig, ScriptInput, Scripts};
 use serf::wire::Dialect;
 use serf::wire::envelope::Side;
 use serf::wire::message::{Message, QueryResponse, ResponseKind, SerfMessage};
@@ -44,19 +45,26 @@ fn send_until_acknowledged(to: SocketAddr, response: QueryResponse) {
 
 /// Returns the handler of a member whose jobs end at once.
 fn run_jobs(name: NodeName) -> MessageHandler {
-    let mut jobs = Jobs::default();
+    let now = Moment::ZERO;
+    let handler =
+        EventScript { filters: vec![EventFilter::Query(Some("long".into()))], script: "true".into() };
+    let mut scripts = Scripts::new(None, HostFacts::default(), 1, now);
+    scripts.configure(&ScriptConfig { handlers: vec![handler], ..ScriptConfig::default() }, now);
     let mut rng = fastrand::Rng::with_seed(1);
     Box::new(move |_, message| {
         let Message::Serf(SerfMessage::Query(query)) = message else { return Vec::new() };
-        let handlers = [EventFilter::Query(Some("long".into()))];
-        let mut out = JobOutput::default();
-        jobs.handle_request(query, &handlers, false, Moment::ZERO, &mut rng, &mut out);
-        if !out.events.is_empty() {
+        let query = JobQuery { query: query.clone(), received: now };
+        scripts.handle_input(ScriptInput::JobQuery(Box::new(query)), now);
+        let mut actions = scripts.tick(&[], now, &mut rng);
+        if let Some(Action::Start(launch)) = actions.last() {
             let outcome = JobOutcome { output: output_of(&name.to_lossy()).into(), ..JobOutcome::default() };
-            jobs.handle_update(JobUpdate::Ended(JobId(query.id), outcome), Moment::ZERO, &mut out);
+            scripts.finish_execution(&launch.id, ExecutionEnd { outcome, ..ExecutionEnd::default() }, now);
+            actions.extend(scripts.tick(&[], now, &mut rng));
         }
         let mut datagrams = Vec::new();
-        for JobResponse { key, to, payload, stream_deadline, .. } in out.responses {
+        for action in actions {
+            let Action::Report(JobReport::Response(response)) = action else { continue };
+            let JobResponse { key, to, payload, stream_deadline, .. } = response;
             let from = name.clone();
             let kind = ResponseKind::Payload;
             let response =

@@ -12,15 +12,16 @@ use serf::messaging::events::user_events::{UserEventSettings, UserEvents};
 use serf::messaging::queries::QueryLimits;
 use serf::messaging::{BroadcastKind, QueryParams};
 use serf::model::Role;
-use serf::model::{
-    Ceilings, CheckFacts, JobEvent, JobId, JobResult, JobUpdate, Moment, NodeName, Status, Tags,
-};
+use serf::model::{Ceilings, HostFacts, JobId, Moment, NodeName, RunLabel, Status, Tags};
 use serf::node::event_protocol::{EventReply, EventSettings};
 use serf::node::inputs::{EventInput, EventRequest, RequestId};
 use serf::node::snapshot::Clocks;
 use serf::node::stream_protocol::{StreamFailure, StreamId, StreamPurpose};
-use serf::runs::payload::JobState;
-use serf::runs::{BatchSize, RunParams, RunProgress};
+use serf::runs::{BatchSize, JobNote, JobReport, RunParams, RunProgress};
+use serf::tasks::{
+    Action, Check, CheckMethod, DrainWrite, EventScript, ExecutionEnd, ScriptConfig, ScriptId, ScriptInput,
+    Scripts,
+};
 use serf::wire::datagram::Packer;
 use serf::wire::message::{DisseminationMessage, Message, ProbeMessage, SerfMessage, Source};
 use serf::wire::{Dialect, decode_datagram, encode};
@@ -33,6 +34,8 @@ const MAX_WAKES: usize = 64;
 const MAX_STREAMS: usize = 32;
 /// Time without messages after which the received data must have no effect any more.
 const SETTLING_TIME: Duration = Duration::from_secs(400);
+/// Id of the member's process in the tickets of `serf run`. The insider knows it, because any member can ask for it.
+const PROCESS: u64 = 7;
 
 /// Makes choices by the input bytes. When they are used up, each choice is 0.
 struct Script<'a>(&'a [u8]);
@@ -58,8 +61,9 @@ struct Environment {
     opened: Vec<(StreamPurpose, SocketAddr)>,
     /// Number of streams that other members have opened.
     inbound_streams: usize,
-    /// Jobs of `serf run` that the member has passed to its event handlers, and that have not ended.
-    jobs: Vec<JobId>,
+    scripts: Scripts,
+    /// Scripts of checks and jobs that have been launched, and have not ended.
+    launched: Vec<ScriptId>,
     /// Runs that the member has started.
     runs: Vec<JobId>,
     has_ended: bool,
@@ -67,6 +71,24 @@ struct Environment {
 
 fn addr(n: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, n], 7946))
+}
+
+/// Returns scripts with the handler `deploy` and the check `web`.
+fn build_scripts() -> Scripts {
+    let handler =
+        EventScript { filters: vec![EventFilter::Query(Some("deploy".into()))], script: "true".into() };
+    let check = Check {
+        name: "web".into(),
+        method: CheckMethod::Script("true".into()),
+        interval: Duration::from_secs(60),
+        timeout: Duration::from_secs(5),
+        failures: 1,
+        successes: 1,
+    };
+    let mut scripts = Scripts::new(None, HostFacts::default(), PROCESS, Moment::ZERO);
+    let config = ScriptConfig { handlers: vec![handler], checks: vec![check], ..ScriptConfig::default() };
+    scripts.configure(&config, Moment::ZERO);
+    scripts
 }
 
 /// Runs a member with an input.
@@ -101,15 +123,13 @@ impl Environment {
         };
         let now = Moment::ZERO;
         let mut out = Outbox::default();
-        let mut node = Node::new(settings, me, now, fastrand::Rng::with_seed(1), &mut out).expect("no tags");
-        node.event_protocol.set_handler_filters(vec![EventFilter::Query(Some("deploy".into()))]);
-        let checks = [("web".into(), CheckFacts { is_passing: Some(true), is_out: false })].into();
-        node.handle_event_input(EventInput::JobUpdate(Box::new(JobUpdate::Checks(checks))), now, &mut out);
+        let node = Node::new(settings, me, now, fastrand::Rng::with_seed(1), &mut out).expect("no tags");
         let scene = Scene {
             names: names.to_vec(),
             addrs: (1..=4).map(addr).collect(),
             outsiders: vec![SocketAddr::from(([203, 0, 113, 1], 7946))],
             receiver: Some(names[0].clone()),
+            processes: vec![PROCESS],
             ..Scene::default()
         };
         let mut environment = Environment {
@@ -118,10 +138,12 @@ impl Environment {
             scene,
             opened: Vec::new(),
             inbound_streams: 0,
-            jobs: Vec::new(),
+            scripts: build_scripts(),
+            launched: Vec::new(),
             runs: Vec::new(),
             has_ended: false,
         };
+        environment.tick_scripts(&mut out);
         environment.process_output(out);
         environment
     }
@@ -207,7 +229,7 @@ impl Environment {
             5 => drop(self.node.join(vec![addr(2)], script.below(2) == 0, now, out)),
             6 => self.join_election(script, out),
             7 => self.start_run(script, out),
-            8 => self.update_job(script, out),
+            8 => self.advance_job(script),
             _ => {
                 if let Some(id) = self.runs.pop() {
                     self.node.handle_event_input(EventInput::CancelRun(id), now, out);
@@ -216,18 +238,43 @@ impl Environment {
         }
     }
 
-    /// Reports the next step of the latest job, as the scripts do.
-    fn update_job(&mut self, script: &mut Script, out: &mut Outbox) {
-        let Some(&id) = self.jobs.last() else { return };
-        let update = match script.below(3) {
-            0 => JobUpdate::Draining(id, self.now + Duration::from_secs(20)),
-            1 => JobUpdate::Started(id, self.now + Duration::from_secs(20)),
-            _ => {
-                self.jobs.pop();
-                JobUpdate::Ended(id, JobResult::Ok.with_message(""))
+    /// Stores the drains, or lets the latest script start or end.
+    fn advance_job(&mut self, script: &mut Script) {
+        match (script.below(3), self.launched.last().cloned()) {
+            (0, _) | (_, None) => {
+                let write = DrainWrite { drains: self.scripts.drains().clone(), result: Ok(()) };
+                self.scripts.handle_input(ScriptInput::DrainsWritten(write), self.now);
             }
-        };
-        self.node.handle_event_input(EventInput::JobUpdate(Box::new(update)), self.now, out);
+            (1, Some(ScriptId::Job(job, _))) => self.scripts.confirm_start(job, self.now),
+            (_, Some(id)) => {
+                self.launched.pop();
+                self.scripts.finish_execution(&id, ExecutionEnd::default(), self.now);
+            }
+        }
+    }
+
+    /// Executes the actions of the scripts.
+    fn tick_scripts(&mut self, out: &mut Outbox) {
+        for action in self.scripts.tick(&[], self.now, &mut fastrand::Rng::with_seed(1)) {
+            match action {
+                Action::Start(launch) => {
+                    self.scripts.confirm_launch(&launch.id, Duration::ZERO);
+                    self.launched.push(launch.id);
+                }
+                Action::Report(report) => {
+                    // Withdrawals and repeated requests need the id of a known job.
+                    if let JobReport::Note(
+                        JobNote::ScriptAccepted { label: RunLabel { id, .. }, .. }
+                        | JobNote::CheckAccepted(id),
+                    ) = &report
+                    {
+                        remember(&mut self.scene.numbers, id.0);
+                    }
+                    self.node.handle_event_input(EventInput::JobReport(Box::new(report)), self.now, out);
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Makes the member a candidate of the election that most ballots name.
@@ -299,7 +346,7 @@ impl Environment {
         let end = self.now + length;
         let mut wakes = 0;
         while !self.has_ended {
-            let due = self.node.deadline(self.now).max(self.now);
+            let due = self.node.deadline(self.now).min(self.scripts.next_deadline()).max(self.now);
             if due > end {
                 break;
             }
@@ -308,12 +355,14 @@ impl Environment {
             self.now = due;
             let mut out = Outbox::default();
             self.node.tick(self.now, &mut out);
+            self.tick_scripts(&mut out);
             self.process_output(out);
         }
         self.now = end;
     }
 
-    /// Checks the datagrams that the member sends, and remembers its streams and jobs.
+    /// Checks the datagrams that the member sends, remembers its streams, and passes the queries of `serf run`
+    /// to the scripts.
     fn process_output(&mut self, out: Outbox) {
         let budget = self.node.members().config().datagram_budget;
         for datagram in &out.datagrams {
@@ -325,29 +374,14 @@ impl Environment {
                     remember(&mut self.scene.queries, query.key());
                 }
                 Message::Probe(ProbeMessage::Ballot(ballot)) => remember(&mut self.scene.ballots, ballot),
-                Message::Serf(SerfMessage::QueryResponse(response)) => {
-                    if let Some(JobState::Ready { process, .. }) = JobState::decode(&response.payload) {
-                        remember(&mut self.scene.processes, process);
-                    }
-                }
                 Message::Dissemination(DisseminationMessage::IHave(have)) => {
                     have.ids.into_iter().for_each(|id| remember(&mut self.scene.broadcast_ids, id));
                 }
                 _ => {}
             });
         }
-        for event in &out.job_events {
-            let id = match event {
-                JobEvent::Run(job) => JobId(job.query.key.id),
-                JobEvent::AwaitCheck { id, .. } => *id,
-                JobEvent::Withdraw(_)
-                | JobEvent::WatchCheck(_)
-                | JobEvent::DrainNotice(_)
-                | JobEvent::Logged(_) => continue,
-            };
-            remember(&mut self.jobs, id);
-            // Withdrawals and repeated requests need the id of a known job.
-            remember(&mut self.scene.numbers, id.0);
+        for query in out.job_queries {
+            self.scripts.handle_input(ScriptInput::JobQuery(Box::new(query)), self.now);
         }
         for (_, reply) in &out.client_replies {
             if let EventReply::Run(RunProgress::Started(Ok((id, _)))) = reply {
@@ -435,7 +469,7 @@ fn random_inputs_reach_votes_and_jobs() {
             environment.step(&mut script);
             let mut kinds = environment.scene.ballots.iter().map(|ballot| &ballot.kind);
             has_voted |= kinds.any(|kind| matches!(kind, BallotKind::Response { is_granted: true, .. }));
-            has_started_job |= !environment.jobs.is_empty();
+            has_started_job |= environment.launched.iter().any(|id| matches!(id, ScriptId::Job(..)));
         }
         environment.check_settled_state();
     }

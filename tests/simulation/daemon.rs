@@ -9,11 +9,11 @@ use crate::shortage::SlowLaunch;
 use crate::world::{Event, Start, World};
 use serf::messaging::event_filter::EventFilter;
 use serf::model::{
-    HistoryStorage, HostFacts, JobEvent, JobId, JobResult, JobUpdate, MemberHistory, Moment, RecoveredJob,
-    Role, Tags, Text,
+    HistoryStorage, HostFacts, JobResult, MemberHistory, Moment, RecoveredJob, Role, Tags, Text,
 };
 use serf::node::inputs::EventInput;
 use serf::runs::history::payload::decode_file;
+use serf::runs::{JobNote, JobReport};
 use serf::tasks::{
     Action, DrainFile, DrainWrite, EventScript, ExecutionEnd, Launch, Launches, OwnTags, ScriptConfig,
     ScriptId, ScriptInput, Scripts, initial_tags,
@@ -141,7 +141,8 @@ impl World {
         host.pid = pid;
         self.processes[pid].host = Some(at);
         let facts = HostFacts { boot: Some(host.boot), keeps_jobs: host.keeps_jobs() };
-        let mut scripts = Scripts::new(None, facts);
+        let mut scripts =
+            Scripts::new(None, facts, pid as u64 + 1, self.processes[pid].clock.local(self.now));
         if host.keeps_jobs() {
             let jobs = host.runs.iter().filter_map(|run| {
                 Some(RecoveredJob { record: run.record.clone()?, is_logged: run.is_logged })
@@ -317,16 +318,6 @@ impl World {
         let scripts = &mut daemon.scripts;
         let now = self.processes[pid].clock.local(self.now);
         for input in std::mem::take(&mut self.processes[pid].script_inputs) {
-            match &input {
-                ScriptInput::Job(JobEvent::Run(job)) => {
-                    self.note(at, || Fact::Queued(JobId(job.query.key.id)))
-                }
-                ScriptInput::Job(JobEvent::AwaitCheck { id, .. }) => {
-                    self.note(at, || Fact::AwaitsCheck(id.run_id()))
-                }
-                ScriptInput::Job(JobEvent::Logged(id)) => self.hosts[at].logged_jobs.push(*id),
-                _ => {}
-            }
             scripts.handle_input(input, now);
         }
         self.hosts[at].runs.retain_mut(|run| {
@@ -342,12 +333,16 @@ impl World {
         let elections = self.node(pid).datagram_protocol.elections.clone();
         let results = elections.lock().election_results();
         let actions = scripts.tick(&results, now, &mut self.rng);
+        let draining = scripts.jobs_in_drain();
         let mut is_busy = !actions.is_empty();
         if !is_busy {
             self.release_guarded_start(at, daemon);
         }
         for action in actions {
             self.execute_action(at, action, daemon);
+        }
+        for id in draining {
+            self.note(at, || Fact::Draining(id));
         }
         is_busy |= self.finish_launches(at, daemon);
         let scripts = &mut daemon.scripts;
@@ -406,16 +401,30 @@ impl World {
                 return self.calendar.enter(self.now + INTERRUPT_TIME, Event::Host(at));
             }
             Action::Respond(query, response) => EventInput::HandlerResponse { query, response },
-            Action::Report(update) => {
-                match update {
-                    JobUpdate::Draining(id, _) => self.note(at, || Fact::Draining(id)),
-                    JobUpdate::Ended(id, _) => self.note(at, || Fact::Closed(id)),
-                    _ => {}
+            Action::Report(report) => {
+                if let JobReport::Note(note) = &report {
+                    self.observe_job(at, note);
                 }
-                EventInput::JobUpdate(Box::new(update))
+                EventInput::JobReport(Box::new(report))
             }
         };
         self.with_node(pid, |node, now, out| node.handle_event_input(input, now, out));
+    }
+
+    fn observe_job(&mut self, at: HostId, note: &JobNote) {
+        match *note {
+            JobNote::ScriptAccepted { ref label, .. } => self.note(at, || Fact::Queued(label.id)),
+            JobNote::CheckAccepted(id) => self.note(at, || Fact::AwaitsCheck(id.run_id())),
+            JobNote::ScriptEnded(id, _) => {
+                let host = &mut self.hosts[at];
+                // The agent logs the result unless the job's files show that an earlier agent has done so.
+                if !host.runs.iter().any(|run| run.query == Some(id) && run.is_logged) {
+                    host.logged_jobs.push(id);
+                }
+                self.note(at, || Fact::Closed(id));
+            }
+            JobNote::Recovered(_) | JobNote::CheckEnded(..) | JobNote::Drains(_) => {}
+        }
     }
 
     /// Stores the drains, and announces the tags of checks and elections. Returns whether anything has changed.

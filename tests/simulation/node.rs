@@ -14,8 +14,8 @@ use serf::messaging::keys::KeyChange;
 use serf::messaging::name_vote::NameLost;
 use serf::messaging::{Gossip, Piggyback, QueryParams};
 use serf::model::{
-    ClockReading, ClusterAttachment, Event, EventProgress, JobEvent, MemberEvent, Moment, NodeName, QueryKey,
-    Status, Tags, TagsError,
+    ClockReading, ClusterAttachment, Event, EventProgress, MemberEvent, Moment, NodeName, QueryKey, Status,
+    Tags, TagsError,
 };
 use serf::node::choose_former_members;
 use serf::node::datagram_protocol::DatagramProtocol;
@@ -27,6 +27,7 @@ use serf::node::stream_protocol::{
     DeltaSessionId, JoinError, JoinId, JoinOrigin, StreamFailure, StreamId, StreamPurpose,
 };
 use serf::node::{EventProtocol, GracefulLeave, Rejoin, StreamProtocol, Table};
+use serf::runs::JobQuery;
 use serf::wire::delta::DeltaMessage;
 use serf::wire::message::EventHistory;
 use serf::wire::stream::StreamMessage;
@@ -63,8 +64,8 @@ pub(crate) struct Outbox {
     pub secondhand_members: Vec<(NodeName, Status)>,
     /// Events for event handlers and monitors, after coalescing.
     pub delivered: Vec<Event>,
-    /// Events of `serf run` for the scripts.
-    pub job_events: Vec<JobEvent>,
+    /// Queries of `serf run` for the scripts.
+    pub job_queries: Vec<JobQuery>,
     /// New content of the file with the history for `serf jobs`.
     pub history_file: Option<Vec<u8>>,
     /// Whether the scripts have to read the election results again.

@@ -113,7 +113,7 @@ impl Node {
             outgoing,
             replies,
             events,
-            job_events,
+            job_queries,
             key_changes,
             name_lost,
         } = output;
@@ -129,7 +129,7 @@ impl Node {
         out.client_replies.extend(replies);
         out.delivered.extend(events);
         out.history_file = history_file.or(out.history_file.take());
-        out.job_events.extend(job_events);
+        out.job_queries.extend(job_queries);
         out.key_changes.extend(key_changes);
         out.name_lost = name_lost.or(out.name_lost.take());
         self.process_outboxes(now, out);

@@ -134,13 +134,13 @@ impl World {
     }
 
     fn run_launched(&mut self, at: HostId, launch: Launch, daemon: &mut Daemon) {
+        let now = self.processes[self.hosts[at].pid].clock.local(self.now);
         match launch.id {
             ScriptId::Job(..) if self.hosts[at].refuses(&launch) => {
-                let now = self.processes[self.hosts[at].pid].clock.local(self.now);
                 let end = ExecutionEnd::not_started("the disk is full".into());
                 return daemon.scripts.finish_execution(&launch.id, end, now);
             }
-            ScriptId::Job(id, _) => daemon.scripts.confirm_start(id),
+            ScriptId::Job(id, _) => daemon.scripts.confirm_start(id, now),
             ScriptId::Election(_, ElectionScript::Start) => return daemon.guarded_start = Some(launch),
             _ => {}
         }

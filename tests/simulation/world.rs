@@ -564,7 +564,7 @@ impl World {
         if let Some(content) = out.history_file.filter(|_| !self.hosts[*at].is_disk_full) {
             self.hosts[*at].history_file = Some(content);
         }
-        script_inputs.extend(out.job_events.into_iter().map(ScriptInput::Job));
+        script_inputs.extend(out.job_queries.into_iter().map(Box::new).map(ScriptInput::JobQuery));
         if out.elections_changed || !script_inputs.is_empty() {
             self.calendar.enter(self.now, Event::Host(*at));
         }

@@ -204,7 +204,7 @@ impl RunningScripts {
                 ExecutionProgress::Waiting => {}
             }
             if let Some(job) = entry.unconfirmed_job.take_if(|_| entry.execution.has_script_started()) {
-                scripts.confirm_start(job);
+                scripts.confirm_start(job, now);
             }
             false
         };

@@ -3,7 +3,8 @@
 use super::status::ScriptStatus;
 use crate::channel::{Mailbox, Receiver, bounded_with_byte_limit};
 use crate::messaging::event_filter::any_matches;
-use crate::model::{Event, Footprint, JobEvent, Lock};
+use crate::model::{Event, Footprint, Lock};
+use crate::runs::JobQuery;
 use crate::tasks::{EventSummary, MAX_QUEUED_EVENTS, ScriptConfig, ScriptInput};
 use crate::telemetry::counters;
 use mio::Waker;
@@ -45,16 +46,16 @@ pub(super) struct SharedState {
     /// Summary of the user events and member events that were refused because the channel was full.
     refused_events: Lock<EventSummary>,
     pub(super) has_member_started: AtomicBool,
-    /// Whether jobs are stored in files next to the snapshot. If so, the thread must be told when a job's result has
-    /// been logged, so that it can finalize the files.
-    pub(super) has_job_files: AtomicBool,
     finish_request: Lock<Option<FinishRequest>>,
 }
 
 /// Creates the channel to `serf-handlers`. Sending a message wakes the thread's poll through `waker`.
 pub(super) fn channel(waker: Waker, status: ScriptStatus) -> (ExecutorSender, Receiver<ScriptInput>) {
-    let weigh =
-        |input: &ScriptInput| if let ScriptInput::Event(event) = input { event.memory_size() } else { 0 };
+    let weigh = |input: &ScriptInput| match input {
+        ScriptInput::Event(event) => event.memory_size(),
+        ScriptInput::JobQuery(job_query) => job_query.query.memory_size(),
+        ScriptInput::DrainsWritten(_) | ScriptInput::EndDrain(_) | ScriptInput::Reloaded => 0,
+    };
     let (events, receiver) =
         Mailbox::with_poll_waker(bounded_with_byte_limit(EVENTS_CAPACITY, MAX_EVENT_BYTES, weigh), waker);
     (ExecutorSender { events, shared: Arc::new(SharedState { status, ..SharedState::default() }) }, receiver)
@@ -89,19 +90,17 @@ impl ExecutorSender {
         std::mem::take(&mut self.shared.refused_events.lock())
     }
 
-    /// Sends a control message to `serf-handlers`. Such messages must not be lost, so they are queued even if the
-    /// channel is full. They cannot pile up, because the number of `serf run` jobs is limited.
-    ///
-    /// `WatchCheck` and `DrainNotice` are sent repeatedly, so they can be dropped if the channel is full.
-    pub(crate) fn send_input(&self, input: ScriptInput) {
-        match input {
-            // Without job files, the thread has nothing to do for this event, so do not wake it.
-            ScriptInput::Job(JobEvent::Logged(_)) if !self.shared.has_job_files.load(Ordering::Relaxed) => {}
-            ScriptInput::Job(JobEvent::WatchCheck(_) | JobEvent::DrainNotice(_)) => {
-                drop(self.events.send(input))
-            }
-            input => self.events.force_send(input),
+    /// Queues a query of `serf run`. It is dropped if the channel is full, because its sender repeats it.
+    pub(crate) fn send_job_query(&self, query: JobQuery) {
+        if self.events.send(ScriptInput::JobQuery(Box::new(query))).is_err() {
+            counters::MESSAGES_DROPPED.inc();
         }
+    }
+
+    /// Sends a control message of the main thread. Such messages are rare and must not be lost, so they are queued even
+    /// if the channel is full.
+    pub(crate) fn send_input(&self, input: ScriptInput) {
+        self.events.force_send(input);
     }
 
     pub(crate) fn status(&self) -> &ScriptStatus {

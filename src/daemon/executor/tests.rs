@@ -51,7 +51,7 @@ impl Bench {
             elections: SharedElections::new(Elections::new(Duration::from_secs(1), clock.now())),
             on_candidacies: Box::new(|| ()),
             is_member_address: Box::new(|_| false),
-            on_job_update: Box::new(drop),
+            on_job_report: Box::new(drop),
             boot: None,
             job_files: None,
             event_store: None,

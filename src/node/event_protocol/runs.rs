@@ -3,11 +3,11 @@
 
 use super::{EventContext, EventProtocol, EventReply};
 use crate::membership::{LargeResponse, StreamRequest, Substitute, Target, Transmit};
-use crate::model::{JobId, JobUpdate, NodeName, QueryKey, problem};
+use crate::model::{JobId, NodeName, QueryKey, problem};
 use crate::node::inputs::RequestId;
 use crate::runs::payload::RunMessage;
 use crate::runs::{
-    JobOutput, JobResponse, RUN_QUERY, Rollout, RolloutOutput, RunContext, RunParams, RunProgress,
+    JobQuery, JobReport, JobResponse, RUN_QUERY, Rollout, RolloutOutput, RunContext, RunParams, RunProgress,
 };
 use crate::telemetry::counters;
 use crate::wire::message::{Message, Query, QueryFilter, QueryResponse, ResponseKind};
@@ -58,9 +58,6 @@ impl EventProtocol {
         for request_id in self.runs.rollouts.keys().copied().collect::<Vec<_>>() {
             self.advance_run(request_id, ctx, Rollout::tick);
         }
-        let mut output = JobOutput::default();
-        self.runs.jobs.tick(ctx.now, &mut output);
-        self.apply_job_output(output, ctx);
     }
 
     /// Returns the id of the RPC request whose `serf run` sent this query.
@@ -106,7 +103,7 @@ impl EventProtocol {
 
     fn send_to_target(&mut self, to: &NodeName, query: Query, ctx: &mut EventContext) {
         if to == ctx.members.local_name() {
-            self.handle_job_request(&query, ctx);
+            self.relay_job_query(query, ctx);
         } else if let Some(row) = ctx.members.row(to) {
             ctx.output.outgoing.transmits.push(Transmit::new(row.target(), vec![Message::from(query)]));
         }
@@ -133,17 +130,18 @@ impl EventProtocol {
         self.send_to_target(to, query, ctx);
     }
 
-    /// Handles the query `_serf_run`. The query bypasses the usual checks for outdated and duplicate queries, because
-    /// the run protocol has its own replay protection (a ticket issued by the target), which ensures that a job runs at
-    /// most once.
-    pub(super) fn handle_job_request(&mut self, query: &Query, ctx: &mut EventContext) {
-        if !Self::is_direct_query_of_member(query, ctx) {
+    /// Passes the query `_serf_run` to the scripts. The query bypasses the usual checks for outdated and duplicate
+    /// queries, because the run protocol has its own replay protection (a ticket issued by the target), which ensures
+    /// that a job runs at most once.
+    pub(super) fn relay_job_query(&mut self, query: Query, ctx: &mut EventContext) {
+        if !Self::is_direct_query_of_member(&query, ctx) {
             return;
         }
-        let mut output = JobOutput::default();
-        let is_leaving = ctx.members.is_leaving_for_good();
-        self.runs.jobs.handle_request(query, &self.handlers, is_leaving, ctx.now, ctx.rng, &mut output);
-        self.apply_job_output(output, ctx);
+        if self.runs.has_scripts {
+            ctx.output.job_queries.push(JobQuery { query, received: ctx.now });
+        } else if let Some(response) = JobResponse::without_scripts(&query, ctx.now) {
+            self.send_job_response(response, ctx);
+        }
     }
 
     /// Returns whether a query comes from a member, and is meant for this member alone.
@@ -155,23 +153,19 @@ impl EventProtocol {
         query.filters == [QueryFilter::Nodes(vec![ctx.members.local_name().clone()])]
     }
 
-    pub(super) fn handle_job_update(&mut self, update: JobUpdate, ctx: &mut EventContext) {
-        if let JobUpdate::UnhandledDrains(members) = &update {
-            members.iter().for_each(|member| self.send_drain_notice(member, ctx));
-        }
-        self.runs.history.handle_update(&update);
-        let mut output = JobOutput::default();
-        self.runs.jobs.handle_update(update, ctx.now, &mut output);
-        self.apply_job_output(output, ctx);
-    }
-
-    fn apply_job_output(&mut self, output: JobOutput, ctx: &mut EventContext) {
-        ctx.output.job_events.extend(output.events);
-        for note in output.notes {
-            self.runs.history.record_job(note, ctx.members.local_name(), ctx.date, ctx.now);
-        }
-        for response in output.responses {
-            self.send_job_response(response, ctx);
+    pub(super) fn handle_job_report(&mut self, report: JobReport, ctx: &mut EventContext) {
+        match report {
+            JobReport::Host(host) => {
+                self.runs.has_scripts = true;
+                self.runs.history.set_host(host);
+            }
+            JobReport::Response(response) => self.send_job_response(response, ctx),
+            JobReport::Note(note) => {
+                self.runs.history.record_job(note, ctx.members.local_name(), ctx.date, ctx.now)
+            }
+            JobReport::UnhandledDrains(members) => {
+                members.iter().for_each(|member| self.send_drain_notice(member, ctx))
+            }
         }
     }
 

@@ -32,7 +32,7 @@ fn receive(histories: &[(&str, &History)], request: &HistoryRequest) -> Vec<Rece
 fn started(stored: MemberHistory, boot: u64) -> History {
     let mut history = History::default();
     history.restore(stored, &[]);
-    history.handle_update(&JobUpdate::Host(HostFacts { boot: Some(boot), keeps_jobs: true }));
+    history.set_host(HostFacts { boot: Some(boot), keeps_jobs: true });
     history
 }
 

@@ -58,10 +58,6 @@ impl DrainDelay {
         self.notice.as_ref().filter(|(_, wanted_end)| *wanted_end > self.end).map(|(sender, _)| sender)
     }
 
-    pub(in crate::tasks) fn has_notice(&self) -> bool {
-        self.notice.is_some()
-    }
-
     /// Returns whether [`DrainDelay::extend`] would move the end.
     pub(in crate::tasks) fn is_extensible(&self) -> bool {
         self.busy_member().is_some() && self.end < self.latest_end

@@ -4,7 +4,8 @@
 //! [`NOTICE_INTERVAL`].** Each notice restarts the time of its drain (`tasks/drains/delay.rs`).
 
 use super::queue::Queue;
-use crate::model::{Event, JobUpdate, Moment, NodeName, compact};
+use crate::model::{Event, Moment, NodeName, compact};
+use crate::runs::JobReport;
 use crate::tasks::drains::MAX_EXTRA_DELAY;
 use crate::tasks::execution::Action;
 use std::time::Duration;
@@ -73,7 +74,7 @@ impl DrainNotices {
         compact::sort_by(&mut members, NodeName::cmp);
         members.dedup();
         if !members.is_empty() {
-            actions.push(Action::Report(JobUpdate::UnhandledDrains(members)));
+            actions.push(Action::Report(JobReport::UnhandledDrains(members)));
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Tests of the order of jobs and events, and of drains.
 
 use super::*;
-use crate::model::{Job, JobOptions, JobRecord, Problem, QueryEvent, QueryKey};
+use crate::model::{JobOptions, JobRecord, Problem};
+use crate::runs::payload::{JobKind, JobRequest, JobState, RunMessage};
 
 impl Bench {
     fn with_deploy() -> Bench {
@@ -11,21 +12,16 @@ impl Bench {
 
     /// Passes a job with a timeout of a minute to the scripts, and returns the actions.
     fn request(&mut self, id: u32, options: JobOptions) -> String {
-        let key = QueryKey { ltime: LamportTime(1), id };
-        let query = QueryEvent {
-            key,
-            sender: crate::model::NodeName::new("a").unwrap(),
-            name: "deploy".into(),
-            payload: Vec::new(),
-            deadline: self.now + S(60),
-        };
-        self.input(ScriptInput::Job(JobEvent::Run(Box::new(Job {
-            query,
-            time: S(60),
-            script_limit: crate::model::ScriptLimit::Timeout,
-            caller: "a".into(),
-            options,
-        }))))
+        self.submit(
+            id,
+            JobRequest { options, ..self.build_request(JobKind::Script("deploy".into()), S(60)) },
+        );
+        self.tick()
+    }
+
+    fn withdraw(&mut self, id: u32) -> String {
+        self.submit(id, JobRequest { is_withdrawal: true, ..JobRequest::default() });
+        self.tick()
     }
 
     /// Reports this result for a write of the current drains, and returns the actions.
@@ -82,14 +78,14 @@ fn job_that_cannot_start_fails_at_once() {
 fn job_that_has_waited_gets_its_whole_time_or_does_not_start() {
     let mut bench = Bench::with_deploy();
     assert_eq!([4, 8, 12, 16].map(|id| bench.request(id, JobOptions::default())), ["old", "", "", ""]);
-    assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(8)))), "8 skipped");
+    assert_eq!(bench.withdraw(8), "8 skipped");
     bench.confirm_launch();
-    assert_eq!(bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4)))), "", "the job has started");
+    assert_eq!(bench.withdraw(4), "", "the job has started");
     bench.now += S(59);
     bench.scripts.finish_execution(&bench.running.remove(0), ExecutionEnd::default(), bench.now);
     let actions = bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
     assert!(
-        matches!(&actions[..], [_, Action::Start(launch)] if launch.deadline == bench.now + S(60)),
+        matches!(&actions[..], [.., Action::Start(launch)] if launch.deadline == bench.now + S(60)),
         "{actions:?}"
     );
     assert_eq!(bench.wait(), "16 timeout");
@@ -118,7 +114,7 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
     bench.write_drains(Ok(()));
     assert_eq!(bench.write_drains(Err("no space".into())), "", "an earlier write has stored the drain");
     assert_eq!(bench.tags(), "web=drained");
-    bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(4))));
+    bench.withdraw(4);
     assert_eq!(bench.tags(), "web=passing");
 
     bench.request(6, drain());
@@ -138,7 +134,7 @@ fn drain_counts_from_its_announcement_and_a_withdrawal_undoes_it() {
     assert_eq!(bench.tags(), "web=drained");
 
     bench.request(12, drain());
-    bench.input(ScriptInput::Job(JobEvent::Withdraw(JobId(12))));
+    bench.withdraw(12);
     assert_eq!(bench.tags(), "web=drained", "the drain of the failed job stays");
     assert_eq!(bench.request(16, JobOptions::default()), "old");
     assert_eq!(bench.finish(Passing), "16 ok,check");
@@ -168,24 +164,18 @@ fn notices_restart_the_drain_time_up_to_a_limit() {
         bench.exit(0);
         bench.write_drains(Ok(()));
         let announced = bench.now;
-        let mut named = None;
         let started = (100..).step_by(100).find(|millis| {
             bench.now = announced + MS(*millis);
             if millis % 400 == 0 && *millis <= last_notice {
-                let notice = JobEvent::DrainNotice(crate::membership::tests::name("lb"));
-                bench.scripts.handle_input(ScriptInput::Job(notice), bench.now);
+                bench.relay("lb", 0, &RunMessage::DrainNotice, bench.now);
             }
-            bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1)).into_iter().any(
-                |action| match action {
-                    Action::Report(JobUpdate::BusyMember(_, member)) => {
-                        named = member;
-                        false
-                    }
-                    Action::Report(JobUpdate::Ended(_, outcome)) => panic!("{outcome}"),
-                    action => matches!(action, Action::Start(Launch { id: ScriptId::Job(..), .. })),
-                },
-            )
+            let actions = bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
+            actions.iter().any(|action| matches!(action, Action::Start(Launch { id: ScriptId::Job(..), .. })))
         });
+        let repetition = RunMessage::Job(JobRequest::default());
+        let (Some(JobState::Running { busy_member: named, .. }), _) = bench.exchange(4, &repetition) else {
+            panic!("the job has ended")
+        };
         assert_eq!((started, named), (Some(expected.0), expected.1.map(Text::from)), "{drain} {last_notice}");
     }
 }
@@ -209,15 +199,16 @@ impl Bench {
     }
 
     fn await_check(&mut self, time: Duration) -> String {
-        let deadline = CheckDeadline::Fixed(self.now + time);
-        self.input(ScriptInput::Job(JobEvent::AwaitCheck { id: JobId(5), check: "web".into(), deadline }))
+        self.submit(5, self.build_request(JobKind::Check("web".into()), time));
+        self.tick()
     }
 }
 
 #[test]
 fn drain_stays_if_the_check_has_not_passed_in_time_even_after_a_restart() {
     let mut bench = Bench::after_drained_job();
-    assert_eq!(bench.await_check(S(0)), "5 timeout");
+    assert_eq!(bench.await_check(MS(1)), "");
+    assert_eq!(bench.wait(), "5 timeout");
     assert_eq!(bench.finish(Passing), "");
     assert_eq!(bench.tags(), "web=drained");
 

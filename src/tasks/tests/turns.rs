@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::membership::tests::{TestMember, name};
-use crate::model::{Job, JobOptions, MemberEventKind, MemberEvents, QueryEvent, QueryKey, Tags};
+use crate::model::{MemberEventKind, MemberEvents, QueryEvent, QueryKey, Tags};
+use crate::runs::payload::JobKind;
 
 /// Virtual time at which every scenario ends.
 const END: Duration = Duration::from_secs(200);
@@ -23,6 +24,7 @@ struct Story {
     settled: Vec<String>,
     /// Number of queries that were answered or declined.
     num_responses: usize,
+    num_runs: u32,
 }
 
 pub(super) fn parse_handlers(text: &str) -> Vec<EventScript> {
@@ -67,6 +69,7 @@ impl Story {
             notices: Vec::new(),
             settled: Vec::new(),
             num_responses: 0,
+            num_runs: 0,
         };
         for (time, step) in steps.split(", ").map(|step| step.split_once(' ').unwrap()) {
             story.run_until(Moment::ZERO + Duration::from_secs_f64(time.parse().unwrap()));
@@ -87,15 +90,9 @@ impl Story {
             ("shortage", seconds) => return self.shortage_ends = now + S(seconds.parse().unwrap()),
             ("reload", handlers) => return self.bench.reload(|it| it.handlers = parse_handlers(handlers)),
             ("run", name) => {
-                let options = JobOptions::default();
-                let job = Job {
-                    query: query(name),
-                    time: S(100),
-                    script_limit: crate::model::ScriptLimit::Timeout,
-                    caller: "a".into(),
-                    options,
-                };
-                return self.bench.scripts.handle_input(ScriptInput::Job(JobEvent::Run(Box::new(job))), now);
+                self.num_runs += 1;
+                let request = self.bench.build_request(JobKind::Script(name.into()), S(100));
+                return self.bench.submit(4 * self.num_runs, request);
             }
             ("user", name) => user_event(name, 0),
             ("query", name) => Event::Query(query(name)),
@@ -118,7 +115,7 @@ impl Story {
                 match action {
                     Action::Start(launch) => self.start(launch),
                     Action::Respond(..) => self.num_responses += 1,
-                    Action::Report(JobUpdate::UnhandledDrains(members)) => {
+                    Action::Report(JobReport::UnhandledDrains(members)) => {
                         let time = self.bench.now.since_start().as_secs_f64();
                         self.notices.extend(members.iter().map(|member| format!("{time:.1} {member}")));
                     }
