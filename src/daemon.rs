@@ -16,7 +16,7 @@
 //! | `floating/` | `serf-handlers` | adds, announces and removes the floating addresses of elections |
 //! | `launcher` | `serf-launch` | starts the processes of `executor/` and `floating/` |
 //! | `history` | `serf-history` | the file with the history for `serf jobs` |
-//! | `rpc/`, `requests`, `stats`, `declared_tags` | `serf-rpc` | RPC connections, and the requests that clients can send |
+//! | `rpc/`, `requests`, `stats`, `concerns`, `declared_tags` | `serf-rpc` | RPC connections, and the requests that clients can send |
 //! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
 //! | `http/` | `serf-http` | the HTTP server |
 //! | `dns/` | `serf-dns` | the DNS server |
@@ -27,6 +27,7 @@
 
 mod assistants;
 mod changes;
+mod concerns;
 mod declared_tags;
 mod dns;
 mod dump;

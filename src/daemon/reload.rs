@@ -1,10 +1,10 @@
 //! Reloads the configuration, after SIGHUP or at the request of an RPC client. This runs on the main thread, because
 //! reading files can be slow.
 
+use super::concerns::ReloadOutcome;
 use super::findings::{Entrance, Ports, RunningConfig, examine};
 use super::main_loop::{Daemon, DaemonPhase};
 use super::start::log_warning;
-use super::stats::ReloadOutcome;
 use super::tags::is_tags_file_edited;
 use super::terminal::print_line;
 use crate::agent::KeyringStore;

@@ -29,9 +29,6 @@ pub enum LapseCause {
 }
 
 impl LapseCause {
-    pub(crate) const ALL: [LapseCause; 3] =
-        [LapseCause::Stall, LapseCause::LateVotes, LapseCause::OtherProgram];
-
     /// Returns the machine-readable name of the cause.
     pub(crate) fn as_str(self) -> &'static str {
         match self {

@@ -347,9 +347,13 @@ mod tests {
         for (entries, occasion, expected) in [
             ("", Occasion::Concerns, "m1: Nothing needs attention"),
             ("", Occasion::Leader, "m1: A leader has changed. Nothing needs attention"),
-            ("unwritten.tags=true", Occasion::Concerns, "m1: This agent cannot store the tags"),
             (
-                "unwritten.tags=true serf.contact=isolated",
+                "serf.is_name_contested=true",
+                Occasion::Concerns,
+                "m1: Another agent claims the name of this one",
+            ),
+            (
+                "serf.is_name_contested=true serf.contact=isolated",
                 Occasion::Concerns,
                 "m1: This agent reaches no other member (and 1 more)",
             ),

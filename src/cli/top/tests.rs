@@ -265,9 +265,15 @@ fn failing_checks_and_leaders_come_first_in_a_long_list() {
 #[test]
 fn concerns_get_as_many_rows_as_they_need_up_to_half_of_the_screen() {
     let mut session = Session::new();
-    let failed_stops = |count| (0..count).map(|i| format!("failed_stops.e{i}=true ")).collect::<String>();
-    session.receive_stats(&(failed_stops(5) + "unwritten.tags=true"));
-    for text in ["of e0 has failed", "of e4 has failed", "cannot store the tags", "db-1"] {
+    let describe = |number| {
+        let message =
+            format!("message=The~script~'stop'~of~e{number}~has~failed,~so~this~host~may~act~as~a~leader");
+        let fields = ["kind=failed-stop", "key=k", &message, "advice=repair"];
+        fields.map(|field| format!("concerns.{number}.{field} ")).concat()
+    };
+    let failed_stops = |count| (1..=count).map(describe).collect::<String>();
+    session.receive_stats(&failed_stops(6));
+    for text in ["e1 has failed", "e5 has failed", "e6 has failed", "db-1"] {
         assert!(session.shows(text), "{text}");
     }
     session.receive_stats(&failed_stops(30));

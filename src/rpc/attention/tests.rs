@@ -207,31 +207,43 @@ fn statistics_of_the_agent_add_its_own_concerns() {
         ("serf.has_seeds=true serf.has_joined=false serf.expects_peers=false", ""),
         ("serf.is_name_contested=true", "Another agent claims the name of this one"),
         ("unreached.m1=UDP", "This agent does not reach m1 directly over UDP"),
-        (
-            "serf.has_failed_reload=true",
-            "The last reload of this agent has failed, so it may not start again",
-        ),
-        ("broken_handlers.user:,query:a=x", "The handler for user,query:a could not find or start a program"),
-        ("failed_handlers.member-join:=x", "The last run of the handler for member-join has failed"),
-        ("overdue_handlers.user:a=x", "The handler for user:a has kept events waiting for over a minute"),
-        ("broken_handlers.*:=x", "The handler for * could not find or start a program"),
-        ("broken_handlers.user:,#2=x", "The handler for user (2) could not find or start a program"),
-        (
-            "failed_starts.x=true",
-            "The script 'start' of x has failed, so this host may be unable to take over",
-        ),
-        ("failed_stops.x=true", "The script 'stop' of x has failed, so this host may act as a leader"),
-        ("overdue_runs.x=true", "The script of the run 'x' has been running for over an hour"),
-        ("overdue_scripts.x=start", "The script 'start' of x is overdue, so the service may be down"),
-        ("overdue_scripts.x=stop", "The script 'stop' of x is overdue, so this host may act as a leader"),
-        ("unwritten.tags=true", "This agent cannot store the tags"),
-        ("native.last_drop=9m", "An event handler missed events 9 minutes ago"),
-        ("native.last_drop=10m", ""),
         ("serf.encrypted=false", "Other hosts can join without a key"),
         ("serf.encrypted=true serf.requires_key=false", "Other hosts can join without a key"),
         ("serf.encrypted=true", ""),
     ] {
         assert_eq!(messages("active standby", entries), expected, "{entries}");
+    }
+}
+
+#[test]
+fn concerns_of_the_agent_are_shown_once_even_if_their_kind_is_unknown() {
+    let entries = "unwritten.tags=true \
+                   concerns.1.kind=future concerns.1.key=k concerns.1.message=new concerns.1.advice=wait \
+                   concerns.2.kind=unwritten-file concerns.2.key=k concerns.2.message=full concerns.2.advice=tidy";
+    assert_eq!(messages("a", entries), "full, new");
+    let expected = Concern::new(ConcernKind::UnwrittenFile, "full", "tidy").with_key("k");
+    assert_eq!(concerns(&members("a"), entries)[0], expected);
+}
+
+#[test]
+fn each_problem_of_an_agent_of_release_1_10_0_is_a_concern_of_the_usual_kind() {
+    use ConcernKind::*;
+    for (entries, expected) in [
+        (
+            "serf.has_failed_reload=false serf.has_start_obstacle=false serf.has_ignored_settings=false",
+            &[][..],
+        ),
+        ("serf.has_failed_reload=true", &[FailedReload]),
+        ("serf.has_start_obstacle=true serf.has_ignored_settings=true", &[StartObstacle, IgnoredSettings]),
+        ("failed_starts.x=true failed_stops.x=true", &[FailedStop, FailedStart]),
+        ("blocked_stops.x=why", &[FailedStop]),
+        ("frequent_lapses.x=stall", &[Lapses]),
+        ("broken_handlers.user:=x unwritten.tags=true", &[BrokenHandler, UnwrittenFile]),
+        ("native.last_drop=9m", &[DroppedEvents]),
+        ("native.last_drop=10m", &[]),
+    ] {
+        let kinds: Vec<_> = concerns(&members("a"), entries).into_iter().map(|it| it.kind).collect();
+        assert_eq!(kinds, expected, "{entries}");
     }
 }
 

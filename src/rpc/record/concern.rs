@@ -1,6 +1,10 @@
 //! Defines `Concern`: a problem that needs an operator's attention.
 
 use serde::{Serialize, Serializer};
+use std::time::Duration;
+
+/// Time for which it stays a concern that an event handler has missed an event.
+pub(crate) const DROP_NOTICE_TIME: Duration = Duration::from_secs(600);
 
 /// Declares the kinds of concerns, each with its name in JSON and in the metrics.
 macro_rules! concern_kinds {
@@ -126,5 +130,15 @@ impl Concern {
 
     pub(crate) fn with_keys(self, keys: Vec<ConcernKey>) -> Concern {
         Concern { keys, ..self }
+    }
+}
+
+pub(crate) fn describe_age(seconds: u64) -> String {
+    match seconds {
+        0..2 => "a moment".into(),
+        2..120 => format!("{seconds} seconds"),
+        120..7_200 => format!("{} minutes", seconds / 60),
+        7_200..172_800 => format!("{} hours", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
     }
 }
