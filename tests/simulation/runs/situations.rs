@@ -176,6 +176,32 @@ fn failed_script_is_not_taken_for_a_reboot_if_the_next_agent_is_stalled() {
     assert_eq!(trial.finish(index).results(), [Failed, Skipped, Skipped]);
 }
 
+/// The stall begins at each step of the first two turns: ticket, drain, script, check and status queries.
+#[test]
+fn rollout_outlasts_a_stall_of_the_scripts_on_a_target() {
+    for begins in (0..8_000).step_by(500) {
+        let mut trial = cluster(S(1));
+        let index = trial.start_run(CALLER, with_check(&trial, S(1)));
+        trial.run_for(MS(begins));
+        trial.world.set_shortage(1, Some(Shortage::Stall));
+        trial.run_for(MS(2_900));
+        trial.world.set_shortage(1, None);
+        assert!(trial.finish(index).has_succeeded(), "stall after {begins} ms");
+    }
+}
+
+#[test]
+fn finished_target_whose_scripts_stay_stalled_stops_the_rollout() {
+    let mut trial = cluster(S(1));
+    let index = trial.start_run(CALLER, with_check(&trial, S(1)));
+    while trial.runs[index].truth[1].draining.is_none() {
+        trial.step();
+    }
+    trial.world.set_shortage(0, Some(Shortage::Stall));
+    assert_eq!(error(&mut trial, index), "'m0' does not respond after its turn");
+    assert_eq!(trial.runs[index].results(), [Ok, Ok, Skipped]);
+}
+
 #[test]
 fn maintenance_outlasts_a_successful_rollout() {
     let mut trial = cluster(S(1));
