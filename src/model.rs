@@ -76,7 +76,7 @@ pub use stamp::{
 pub(crate) use tag_selector::TagSelector;
 pub use tags::{MAX_META_LEN, Meta, Tags, TagsError};
 pub(crate) use text::split_pair;
-pub use text::{Text, decode_utf8_lossy, describe_lookalike, is_unsafe_to_print, lookalike_hint};
+pub use text::{Text, describe_lookalike, is_unsafe_to_print, lookalike_hint};
 pub use waiting_event::{
     EventProgress, HandlerIdentity, HandlerKey, StoredEvents, WaitingEvent, find_predecessors,
     pass_to_successors,

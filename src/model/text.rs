@@ -58,11 +58,6 @@ impl Text {
     }
 }
 
-/// Returns bytes as text for display.
-pub fn decode_utf8_lossy(bytes: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(bytes)
-}
-
 /// Splits `key=value` at the first `=`. Returns `None` if there is no `=`.
 pub(crate) fn split_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     let at = pair.iter().position(|byte| *byte == b'=')?;

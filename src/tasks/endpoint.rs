@@ -29,7 +29,7 @@ impl Endpoint {
     pub(crate) fn parse_tcp(text: &str) -> Result<Endpoint, Problem> {
         check_characters(text)?;
         let url = text.split_once("://").filter(|(scheme, _)| scheme.eq_ignore_ascii_case("tcp"));
-        let text = url.map_or(text, |(_, rest)| rest.strip_suffix('/').unwrap_or(rest));
+        let text = url.map_or(text, |(_, rest)| rest.trim_suffix('/'));
         if text.contains('/') {
             return Err("expected host:port, such as localhost:5432; for a web page, use `http`".into());
         }
@@ -58,11 +58,11 @@ impl Endpoint {
                     .into(),
             );
         }
-        let path = encode_path(path.strip_prefix('/').unwrap_or(path));
+        let path = encode_path(path.trim_prefix('/'));
         // Strip the IPv6 zone from the `Host` header. The zone is meaningful only on this host, and servers reject it.
         let host = server.host.split('%').next().unwrap_or_default().into();
         let host = HostPort { host, port: server.port }.to_string();
-        let host = host.strip_suffix(&format!(":{HTTP_PORT}")).unwrap_or(&host);
+        let host = host.trim_suffix(&format!(":{HTTP_PORT}"));
         let request = format!(
             "GET /{path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\nConnection: close\r\n\r\n"
         );

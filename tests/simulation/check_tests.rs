@@ -16,6 +16,7 @@ use serf::model::{
 };
 use serf::wire::decode_datagram;
 use serf::wire::message::{LeaveIntent, Message, SerfMessage};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -156,14 +157,14 @@ fn decreasing_and_unknown_incarnations_are_detected() {
         Ok(())
     );
     let decreased = observe_rows(&[Join], &[], &[observed_row(3, Alive), observed_row(2, Alive)]);
-    assert!(matches!(decreased, Err(MembershipViolation::IncarnationDecreased { .. })));
+    assert_matches!(decreased, Err(MembershipViolation::IncarnationDecreased { .. }));
     // A removed member may start again with a lower incarnation.
     assert_eq!(
         observe_rows(&[Join], &[Failed, Reap, Join], &[observed_row(3, Alive), observed_row(1, Alive)]),
         Ok(())
     );
     let unknown = observe_rows(&[Join], &[], &[observed_row(10, Alive)]);
-    assert!(matches!(unknown, Err(MembershipViolation::UnknownIncarnation { .. })));
+    assert_matches!(unknown, Err(MembershipViolation::UnknownIncarnation { .. }));
 }
 
 #[test]
@@ -206,7 +207,7 @@ fn difference_between_events_and_table_is_detected() {
     }
     // A member is missing from the table, but no event was reported.
     let vanished = observe_events(&[Join]).and_then(|mut o| o.table([].into_iter(), &BTreeMap::new()));
-    assert!(matches!(vanished, Err(MembershipViolation::EventsContradictTable { .. })));
+    assert_matches!(vanished, Err(MembershipViolation::EventsContradictTable { .. }));
 }
 
 fn single_member() -> Members {
@@ -231,21 +232,18 @@ fn local_member_that_is_not_alive_is_detected() {
 #[test]
 fn oversized_datagrams_queues_and_unknown_destinations_are_detected() {
     assert_eq!(check_datagram_size(1400, &single_member()), Ok(()));
-    assert!(matches!(
-        check_datagram_size(1401, &single_member()),
-        Err(MembershipViolation::Oversized { .. })
-    ));
+    assert_matches!(check_datagram_size(1401, &single_member()), Err(MembershipViolation::Oversized { .. }));
     assert_eq!(check_queue_length(3, 3), Ok(()));
-    assert!(matches!(check_queue_length(4, 3), Err(MembershipViolation::QueueTooLong { .. })));
+    assert_matches!(check_queue_length(4, 3), Err(MembershipViolation::QueueTooLong { .. }));
     assert_eq!(check_wakeups(2), Ok(()));
     assert_eq!(check_wakeups(64), Err(MembershipViolation::BusyLoop));
     let members = BTreeSet::from([addr(1)]);
     assert_eq!(check_destination(addr(1), &members, &[]), Ok(()));
     assert_eq!(check_destination(addr(2), &members, &[addr(2)]), Ok(()));
-    assert!(matches!(
+    assert_matches!(
         check_destination(addr(2), &members, &[]),
         Err(MembershipViolation::SentToOutsider { .. })
-    ));
+    );
 }
 
 #[test]

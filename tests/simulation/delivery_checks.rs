@@ -417,6 +417,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     const KEY: QueryKey = QueryKey { ltime: LamportTime(3), id: 7 };
 
@@ -462,17 +463,17 @@ mod tests {
     #[test]
     fn duplicate_and_outdated_events_are_detected() {
         assert!(check_all(&[event(2, "x"), event(2, "y"), event(1, "x"), event(3, "x")]).is_ok());
-        assert!(matches!(
+        assert_matches!(
             check_all(&[event(2, "x"), event(2, "x")]),
             Err(DeliveryViolation::DuplicateEvent(_))
-        ));
+        );
         let mut listener = check_all(&[event(1, "x")]).unwrap();
         listener.set_min_time(LamportTime(5), at(1));
         assert_eq!(listener.check_delivery(&event(5, "x"), at(1)), Ok(()));
-        assert!(matches!(
+        assert_matches!(
             listener.check_delivery(&event(4, "x"), at(1)),
             Err(DeliveryViolation::SentBeforeJoin { .. })
-        ));
+        );
         // A coalesced event may have been received before the minimum time was raised. It can be delivered up to one
         // coalesce period later.
         let held_back = |payload: &str| match event(4, payload) {
@@ -482,58 +483,58 @@ mod tests {
             other => other,
         };
         assert_eq!(listener.check_delivery(&held_back("y"), at(3001)), Ok(()));
-        assert!(matches!(
+        assert_matches!(
             listener.check_delivery(&held_back("z"), at(3002)),
             Err(DeliveryViolation::SentBeforeJoin { .. })
-        ));
+        );
         let mut listener = DeliveryChecker::default();
         listener.resume(Clocks { event: LamportTime(5), ..Clocks::default() });
         assert_eq!(listener.check_delivery(&event(6, "x"), at(1)), Ok(()));
-        assert!(matches!(
+        assert_matches!(
             listener.check_delivery(&event(5, "x"), at(1)),
             Err(DeliveryViolation::DeliveredBeforeRestart { .. })
-        ));
+        );
     }
 
     #[test]
     fn duplicate_query_is_detected() {
         let other = QueryKey { id: 8, ..KEY };
         assert!(check_all(&[DeliveredEvent::Query(KEY), DeliveredEvent::Query(other)]).is_ok());
-        assert!(matches!(
+        assert_matches!(
             check_all(&[DeliveredEvent::Query(KEY), DeliveredEvent::Query(KEY)]),
             Err(DeliveryViolation::DuplicateQuery(KEY))
-        ));
+        );
     }
 
     #[test]
     fn clock_that_goes_back_or_lags_is_detected() {
         let times = |a, b| [LamportTime(a), LamportTime(b)];
         let mut listener = check_all(&[event(4, "x")]).unwrap();
-        assert!(matches!(listener.step(times(4, 1), 0, at(1)), Err(DeliveryViolation::AheadOfClock { .. })));
+        assert_matches!(listener.step(times(4, 1), 0, at(1)), Err(DeliveryViolation::AheadOfClock { .. }));
         assert_eq!(listener.step(times(5, 2), 0, at(1)), Ok(()));
-        assert!(matches!(listener.step(times(5, 1), 0, at(1)), Err(DeliveryViolation::ClockWentBack { .. })));
-        assert!(matches!(listener.step(times(4, 2), 0, at(1)), Err(DeliveryViolation::ClockWentBack { .. })));
+        assert_matches!(listener.step(times(5, 1), 0, at(1)), Err(DeliveryViolation::ClockWentBack { .. }));
+        assert_matches!(listener.step(times(4, 2), 0, at(1)), Err(DeliveryViolation::ClockWentBack { .. }));
     }
 
     #[test]
     fn unexpected_query_responses_are_detected() {
         assert!(check_all(&[asked(true), ack(), response(), done()]).is_ok());
         assert!(check_all(&[asked(false), response(), done()]).is_ok());
-        assert!(matches!(
+        assert_matches!(
             check_all(&[asked(true), ack(), ack()]),
             Err(DeliveryViolation::DuplicateResponse { .. })
-        ));
-        assert!(matches!(
+        );
+        assert_matches!(
             check_all(&[asked(true), response(), response()]),
             Err(DeliveryViolation::DuplicateResponse { .. })
-        ));
-        assert!(matches!(check_all(&[asked(false), ack()]), Err(DeliveryViolation::UnrequestedAck { .. })));
+        );
+        assert_matches!(check_all(&[asked(false), ack()]), Err(DeliveryViolation::UnrequestedAck { .. }));
         for late in [ack(), response(), done()] {
-            assert!(matches!(
+            assert_matches!(
                 check_all(&[asked(true), done(), late.clone()]),
                 Err(DeliveryViolation::QueryNotOpen(..))
-            ));
-            assert!(matches!(check_all(&[late]), Err(DeliveryViolation::QueryNotOpen(..))));
+            );
+            assert_matches!(check_all(&[late]), Err(DeliveryViolation::QueryNotOpen(..)));
         }
     }
 
@@ -542,13 +543,13 @@ mod tests {
         let times = [LamportTime(1); 2];
         let mut listener = check_all(&[asked(true)]).unwrap();
         assert_eq!(listener.step(times, 1, at(10)), Ok(()));
-        assert!(matches!(listener.step(times, 1, at(11)), Err(DeliveryViolation::QueryOverdue { .. })));
-        assert!(matches!(listener.step(times, 0, at(9)), Err(DeliveryViolation::OpenQueriesDiffer { .. })));
+        assert_matches!(listener.step(times, 1, at(11)), Err(DeliveryViolation::QueryOverdue { .. }));
+        assert_matches!(listener.step(times, 0, at(9)), Err(DeliveryViolation::OpenQueriesDiffer { .. }));
         let mut listener = check_all(&[asked(true), done()]).unwrap();
-        assert!(matches!(
+        assert_matches!(
             listener.step(times, 1 + MAX_VOTERS, at(9)),
             Err(DeliveryViolation::OpenQueriesDiffer { .. })
-        ));
+        );
         assert_eq!(listener.step(times, 0, at(11)), Ok(()));
     }
 

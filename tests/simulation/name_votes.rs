@@ -6,6 +6,7 @@ use crate::setup::{cluster, lan};
 use crate::world::World;
 use serf::messaging::name_vote::NameLost;
 use serf::model::{NodeName, Tags};
+use std::assert_matches;
 use std::time::Duration;
 
 const S: fn(u64) -> Duration = Duration::from_secs;
@@ -58,7 +59,7 @@ fn name_lost_without_conflict_is_detected() {
     let name = NodeName::new("a").expect("a short name");
     let lost = NameLost { name, ours: addr(1), theirs: addr(2), matching: 0, responses: 3 };
     assert_eq!(check_name_lost(1, &lost), Ok(()));
-    assert!(matches!(check_name_lost(0, &lost), Err(MembershipViolation::NameLostWithoutConflict { .. })));
+    assert_matches!(check_name_lost(0, &lost), Err(MembershipViolation::NameLostWithoutConflict { .. }));
     let lost = NameLost { theirs: addr(1), ..lost };
     assert!(
         matches!(check_name_lost(1, &lost), Err(MembershipViolation::NameLostWithoutConflict { .. })),

@@ -17,9 +17,9 @@ use crate::runs::payload::JobState;
 use crate::system::shell::{OWN_PROGRAM, own_program};
 use crate::system::{atomic_file, links, with_context};
 use crate::tasks::{DrainMap, EndedJob, IfUnstored, Launch, ScriptId};
-use rustix::fs::{FlockOperation, OFlags, flock, lstat};
+use rustix::fs::{OFlags, lstat};
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -233,19 +233,22 @@ fn list_job_files(folder: &Path) -> Vec<PathBuf> {
 
 /// Reads a job file without blocking, even if its keeper process still holds the lock.
 fn read_job_file(path: &Path) -> io::Result<JobFile> {
-    lock_and_read(path, FlockOperation::NonBlockingLockShared)
+    let file = links::open(path, OFlags::RDONLY)?;
+    let is_running = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    read_content(file, is_running)
 }
 
 /// Blocks until the keeper process has released its lock on the job file. Returns the rest of the file after the
 /// record, which is a copy of the keeper's output.
 pub(super) fn wait_for_keeper(path: &Path) -> io::Result<Vec<u8>> {
-    Ok(lock_and_read(path, FlockOperation::LockShared)?.rest)
+    let file = links::open(path, OFlags::RDONLY)?;
+    // A file system without locks cannot show the keeper, but still has the output so far.
+    let _ = file.lock_shared();
+    Ok(read_content(file, false)?.rest)
 }
 
-fn lock_and_read(path: &Path, lock: FlockOperation) -> io::Result<JobFile> {
-    let file = links::open(path, OFlags::RDONLY)?;
+fn read_content(file: File, is_running: bool) -> io::Result<JobFile> {
     let mut bytes = Vec::new();
-    let is_running = flock(&file, lock) == Err(rustix::io::Errno::WOULDBLOCK);
     file.take(MAX_FILE_SIZE).read_to_end(&mut bytes)?;
     let rest = bytes.split_off(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len()));
     Ok(JobFile { record: serde_json::from_slice(&bytes).ok(), rest, is_running })
@@ -266,8 +269,8 @@ pub(super) fn create_job_file(path: &Path, record: &[u8]) -> io::Result<File> {
         }
     }
     let mut file = atomic_file::create_private_file(path)?;
-    let written = flock(&file, FlockOperation::LockExclusive)
-        .map_err(io::Error::from)
+    let written = file
+        .lock()
         .and_then(|()| file.write_all(&[record, JobFiles::STARTED].concat()))
         .and_then(|()| file.sync_data());
     if let Err(why) = written {

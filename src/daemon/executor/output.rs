@@ -1,7 +1,5 @@
 //! Captures the output of a script. Only the tail of the output and its total size are kept.
 
-use crate::model::decode_utf8_lossy;
-
 /// Number of bytes kept from the end of a script's output (`maxBufSize` in HashiCorp's Serf). More are kept if the size
 /// limit for query responses is higher. The end matters most, because scripts usually print errors last.
 pub(crate) const MAX_OUTPUT: usize = 8 * 1024;
@@ -14,7 +12,7 @@ const MAX_SUMMARY: usize = 256;
 /// For a Nagios plugin, only the summary is kept: the part of the first line before the `|` that starts the performance
 /// data. Other scripts usually print errors last, so long output is shortened to its first line and its end.
 pub(super) fn summarize_output(output: &[u8]) -> String {
-    let text = decode_utf8_lossy(output);
+    let text = String::from_utf8_lossy(output);
     let text = text.trim();
     let first = text.lines().next().unwrap_or_default();
     let chars = |text: &str| text.trim().replace(char::is_control, " ").chars().collect::<Vec<_>>();

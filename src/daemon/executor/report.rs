@@ -45,7 +45,7 @@ pub(super) fn log_end(
         );
     }
     // Strip the trailing newline, because the logger adds its own.
-    let text_output = outcome.output.strip_suffix(b"\n").unwrap_or(&outcome.output);
+    let text_output = outcome.output.trim_suffix(b"\n");
     let has_failed = outcome.result != JobResult::Ok && stop_reason != Some(StopReason::Interrupt);
     let level = if has_failed && !text_output.is_empty() { Level::Error } else { Level::Debug };
     // Log only the tail of long output, because scripts usually print the reason for a failure last.
