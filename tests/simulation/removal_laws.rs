@@ -260,8 +260,7 @@ fn host_learns_of_a_failure_at_the_end_of_a_long_cut() {
 }
 
 /// Host 2 is alone when it reaps the sleeping host 0, so it keeps no record, and does not report the return of
-/// host 0. Host 1 is off meanwhile, and keeps its own record. A rotation there would overlook host 0
-/// (`serf help known limitations`).
+/// host 0. Host 1 is off meanwhile, and keeps its own record. It therefore does not list host 0.
 #[test]
 fn host_keeps_a_reap_if_only_a_lone_host_has_seen_the_member_again() {
     for was_alone in [false, true] {
@@ -287,8 +286,8 @@ fn host_keeps_a_reap_if_only_a_lone_host_has_seen_the_member_again() {
     }
 }
 
-/// Host 1 has reaped host 0, and sleeps while host 0 returns and leaves. A rotation on host 1 would overlook host 0
-/// until another host compares its list with that of host 1 (`serf help known limitations`).
+/// Host 1 has reaped host 0, and sleeps while host 0 returns and leaves. It does not list host 0 until another
+/// host compares its list with that of host 1.
 #[test]
 fn host_that_has_slept_through_a_return_learns_of_it_from_a_later_sync() {
     let is_outdated_after_sleep = |seed| {
@@ -311,7 +310,7 @@ fn host_that_has_slept_through_a_return_learns_of_it_from_a_later_sync() {
 
 /// Host 1 has lost its list to a full disk, and never meets host 0. After a timeout, it trusts its new list, although
 /// host 0 fell asleep less than a timeout ago. Host 2 was off for too long to help. A rotation would overlook host 0
-/// (`serf help known limitations`), but without one, the hosts find each other again.
+/// (`serf help rotate the encryption key`), but without one, the hosts find each other again.
 #[test]
 fn host_that_was_alone_for_a_timeout_finds_a_host_that_it_has_never_met() {
     let mut fleet = Fleet::new(0, Files::New);

@@ -314,7 +314,7 @@ fn lapse_is_recorded_with_its_cause_unless_another_host_has_led() {
 }
 
 /// An agent whose scripts stall at its start enters the election only afterwards. It sends no vote requests to the
-/// voters that have failed by then, until it has reconnected to them (`serf help takeover time`).
+/// voters that have failed by then, until it has reconnected to them.
 #[test]
 fn voter_that_enters_the_election_during_a_cut_leads_after_it_has_reconnected() {
     let mut longest = Duration::ZERO;
