@@ -392,6 +392,7 @@ impl Scripts {
         };
         self.jobs.tick(&self.handlers, &is_handing_over, now, &mut actions);
         self.jobs.poll_checks(&mut self.checks, now, &mut actions);
+        self.jobs.note_drains(&mut actions);
         self.elections.retain(|name, election| {
             let election_result =
                 election_results.iter().find(|election_result| election_result.name == *name);

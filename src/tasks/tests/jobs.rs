@@ -3,6 +3,7 @@
 use super::*;
 use crate::model::{JobOptions, JobRecord, Problem};
 use crate::runs::payload::{JobKind, JobRequest, JobState, RunMessage};
+use std::assert_matches;
 
 impl Bench {
     fn with_deploy() -> Bench {
@@ -243,4 +244,12 @@ fn rollback_ends_the_drain_although_the_earlier_run_still_waits_for_the_check() 
     assert_eq!(bench.finish(Passing), "8 ok");
     assert_eq!(bench.finish(Passing), "");
     assert_eq!(bench.tags(), "web=passing");
+}
+
+#[test]
+fn history_learns_of_a_changed_drain_before_it_is_written() {
+    let mut bench = Bench::after_drained_job();
+    bench.scripts.handle_input(ScriptInput::EndDrain("web".into()), bench.now);
+    let actions = bench.scripts.tick(&[], bench.now, &mut Rng::with_seed(1));
+    assert_matches!(&actions[..], [Action::Report(JobReport::Note(JobNote::Drains(jobs))), ..] if jobs.is_empty());
 }
