@@ -245,6 +245,8 @@ fn each_problem_of_an_agent_of_release_1_10_0_is_a_concern_of_the_usual_kind() {
         let kinds: Vec<_> = concerns(&members("a"), entries).into_iter().map(|it| it.kind).collect();
         assert_eq!(kinds, expected, "{entries}");
     }
+    let found = concerns(&members("a"), "failed_stops.db=true failed_stops.vip=true");
+    assert!(found[0].message.ends_with("reports failed_stops 'db', 'vip'"), "{}", found[0].message);
 }
 
 #[test]
