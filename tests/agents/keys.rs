@@ -444,28 +444,40 @@ fn changes_name_a_reaped_host_until_it_is_pruned() {
         let snapshot = format!("-snapshot={}/{name}", scratch.path().display());
         spec.flag(format!("-keyring-file={ring}")).flag(snapshot).flag(format!("-config-file={settings}"))
     };
-    let [n1, n2, mut n3] = net.cluster_with(["n1", "n2", "n3"], configure);
-    let all_alive = ["n1", "n2", "n3"].map(|name| (name, "alive"));
+    let [n1, n2, mut n3, mut n4] = net.cluster_with(["n1", "n2", "n3", "n4"], configure);
+    let all_alive = ["n1", "n2", "n3", "n4"].map(|name| (name, "alive"));
     wait_until(soon(), "all agents agree", || check_exact_members(&[&n1, &n2, &n3], &all_alive));
     n3.stop(Signal::Interrupt);
-    wait_until(soon(), "n3 is reaped", || check_exact_members(&[&n1], &[("n1", "alive"), ("n2", "alive")]));
-    // A new host has no record of the reap.
-    let n4 = configure(net.agent("n4", 4)).join(net.gossip(1)).start();
-    let alive = ["n1", "n2", "n4"].map(|name| (name, "alive"));
-    wait_until(soon(), "n4 has joined", || check_exact_members(&[&n1, &n4], &alive));
-    for agent in [&n1, &n4] {
+    n4.stop(Signal::Interrupt);
+    wait_until(soon(), "both are reaped", || check_exact_members(&[&n1, &n2], &all_alive[..2]));
+    // A new host has no record of the reaps.
+    let new = configure(net.agent("new", 5)).join(net.gossip(1)).start();
+    let alive = ["n1", "n2", "new"].map(|name| (name, "alive"));
+    wait_until(soon(), "the new host has joined", || check_exact_members(&[&n1, &n2, &new], &alive));
+    for (agent, hosts) in [(&n1, &["n3", "n4"][..]), (&new, &["n3"])] {
         for flag in ["-rotate".into(), format!("-use={OLD}"), format!("-remove={NEW}")] {
-            wait_until(soon(), "the command names n3", || {
-                let refusal = agent.ctl(&["keys", &flag]).expect_failure();
-                let names_host =
-                    refusal.contains("locked out, such as n3") && refusal.contains("add -expect=3");
-                if names_host { Ok(()) } else { Err(refusal) }
-            });
+            let refusal = agent.ctl(&["keys", &flag]).expect_failure();
+            assert!(
+                refusal.contains("locked out, such as") && refusal.contains("add -expect=3"),
+                "{refusal}"
+            );
+            assert!(hosts.iter().all(|host| refusal.contains(host)), "{refusal}");
         }
     }
     let pruned = n1.ctl(&["force-leave", "-prune", "n3"]);
     assert_eq!((pruned.code(), pruned.stderr.as_str()), (Some(0), ""));
     assert!(n1.info("reaped", "n3").is_err());
+}
+
+#[test]
+fn change_fails_if_a_host_has_just_fallen_silent() {
+    let net = Network::claim();
+    let scratch = Scratch::new("silent");
+    let mut agents = start_with_keyrings(&net, &scratch, 3);
+    wait_for_all(&agents);
+    agents[2].signal(Signal::Stop);
+    agents[0].ctl(&["keys", &format!("-use={OLD}")]).expect_failure();
+    agents[2].signal(Signal::Continue);
 }
 
 fn read_keyring(scratch: &Scratch, host: u8) -> Vec<String> {

@@ -45,7 +45,12 @@ pub(super) fn fetch_reaped_hosts(
     if expected.is_some() || info.has_lost_list.is_none() || info.is_encrypted != Some(true) {
         return Ok(Vec::new());
     }
-    Ok(client.call(&RotateKeyCall::survey())?.reaped)
+    // Each member names only one host, and the agent's own list has more.
+    let mut reaped: Vec<Text> = info.reaped_members().cloned().collect();
+    let mut others = client.call(&RotateKeyCall::survey())?.reaped;
+    others.retain(|name| !reaped.contains(name));
+    reaped.extend(others);
+    Ok(reaped)
 }
 
 /// Returns why `-use` or `-remove` must not begin. With `expected`, the operator accepts that hosts are absent. Without
