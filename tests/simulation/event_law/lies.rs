@@ -58,8 +58,8 @@ fn attack(fleet: &mut Fleet, rng: &mut Rng) -> Vec<Stamp> {
     stamps
 }
 
-/// Assumption: a forged event that pushes a clock in use to its limit is a lie that does not end, because each restarted
-/// agent receives that event again (`serf help malicious member`).
+/// Assumption: a forged event that pushes a clock in use to its limit is a lie that does not end, because each
+/// restarted agent receives that event again (`serf help malicious member`).
 fn is_lasting_lie(fleet: &Fleet, forged: &Stamp) -> bool {
     let runs = fleet.world.user_event_runs.iter().flatten();
     let mut real_stamps =
