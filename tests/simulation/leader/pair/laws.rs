@@ -1,6 +1,6 @@
 //! Pairs under random faults that overlap, also at a distance.
 //!
-//! * Safety: a host does not take the address while the other one answers ARP requests for it.
+//! * Safety: a host does not take the address if the other one has been answering ARP requests for it.
 //! * Recovery: after the faults, exactly one host has the address, has announced it last, and keeps it.
 //!
 //! `leader/cells` has the promises about takeover times. `SERF_SIM_RUNS=2000` runs 2,000 seeds.
@@ -37,7 +37,7 @@ const LONG: Duration = Duration::from_secs(1000);
 struct Run {
     pair: Pair,
     rng: Rng,
-    /// Last time at which the injected faults have suspended the law of safety.
+    /// Last time at which no ARP reply could have protected the address.
     unprotected_at: Moment,
 }
 
@@ -154,10 +154,10 @@ impl Run {
     /// Advances the time, and checks the law of safety.
     fn run_for(&mut self, length: Duration) {
         for _ in 0..length.as_millis() / STEP.as_millis() {
-            if !self.is_protected_by_arp() {
+            let before = self.pair.holders();
+            if before.is_empty() || !self.is_protected_by_arp() {
                 self.unprotected_at = self.pair.contest.world.now;
             }
-            let before = self.pair.holders();
             self.pair.run_for(STEP);
             let contest = &mut self.pair.contest;
             let now = contest.world.now;
