@@ -161,7 +161,7 @@ fn our_event_and_query_commands_print_the_same_as_hashicorps() {
     let net = Network::claim();
     let agent = |name: &str, host| {
         let script = "query:load=echo up $SERF_SELF_NAME";
-        let raw = "query:raw=printf 'a\\377\\010\\001\\342\\202<&>'";
+        let raw = "query:raw=printf 'a\\377\\010\\001\\342<&>'";
         let spec = net.agent(name, host).program(&hashicorp).tag("role", name);
         spec.flag(format!("-event-handler={script}")).flag(format!("-event-handler={raw}"))
     };

@@ -3,8 +3,8 @@
 /// First byte of a datagram with a checksum. Four bytes of CRC-32 and the message follow.
 const HAS_CRC: u8 = 12;
 
-/// First bytes of native streams. The length (4 bytes) and a CRC-32 of type and body (4 bytes) follow.
-const NATIVE_STREAM: std::ops::RangeInclusive<u8> = 0xa0..=0xa3;
+/// First bytes of native streams, with or without stamps. The length and a CRC-32 of type and body follow.
+const NATIVE_STREAM: std::ops::RangeInclusive<u8> = 0xa0..=0xbf;
 const STREAM_HEADER: usize = 9;
 
 /// Maximum length of random packets in bytes: the size up to which agents fill their datagrams.
