@@ -6,11 +6,12 @@ use super::insider::KEY;
 use super::{LONG, attack_time};
 use crate::harness::notes::note;
 use crate::harness::rpc::{Listener, client};
-use crate::harness::{Agent, check_statuses, check_throughout, run, serf, wait_until, within};
+use crate::harness::{Agent, check_statuses, check_throughout, run, run_command, serf, wait_until, within};
 use serde_json::Value;
 use serf::rpc::QueryAnswer;
 use serf::rpc::record::QueryCall;
 use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -143,9 +144,12 @@ fn check_key_rotation(cluster: &Cluster) {
     for (step, key) in [("install", new.as_str()), ("use", &new), ("remove", KEY)] {
         wait_until(within(TIMEOUT), &format!("all agents {step} a key"), || {
             // The command exits with an error if invented members are listed.
-            let mut words = vec!["keys".into(), format!("-{step}={key}"), "-format=json".into()];
-            words.extend((step != "install").then(|| format!("-expect={}", cluster.agents.len())));
-            let result = cluster.agents[0].ctl(&words);
+            let mut command = Command::new(serf());
+            command.args(["keys", &format!("-rpc-addr={}", cluster.agents[0].rpc())]);
+            command.args([&format!("-{step}={key}"), "-format=json"]);
+            command.args((step != "install").then(|| format!("-expect={}", cluster.agents.len())));
+            // Among 50,000 members, each of the command's two queries waits for 16 s.
+            let result = run_command(command, Duration::from_secs(60));
             let report: Value =
                 serde_json::from_str(&result.stdout).map_err(|why| format!("{why}: {result}"))?;
             let is_done = report["answered"] == cluster.agents.len() && report["failed"] == 0;
