@@ -45,7 +45,7 @@ pub(super) fn fetch_reaped_hosts(
     if expected.is_some() || info.has_lost_list.is_none() || info.is_encrypted != Some(true) {
         return Ok(Vec::new());
     }
-    // Each member names only one host, and the agent's own list has more.
+    // A response names only one host, so begin with the longer list of the local agent.
     let mut reaped: Vec<Text> = info.reaped_members().cloned().collect();
     let mut others = client.call(&RotateKeyCall::survey())?.reaped;
     others.retain(|name| !reaped.contains(name));
