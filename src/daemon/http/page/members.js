@@ -1,16 +1,16 @@
-// The members with their filters, and the recent events.
+// The members with their filters.
 
 const ORDER = { failed: 0, leaving: 1, alive: 2, left: 3 }
 // The agent recognises checks and elections by the values of their tags (highlights.rs).
 const URGENCY = { critical: 0, warning: 1, leader: 2, none: 3 }
-// The lists begin short, so that the parts below them are within reach. More rows at once would stall a phone.
-const FIRST_ROWS = 25, MORE_ROWS = 1000, FIRST_EVENTS = 8
+// The list begins short, so that the parts below it are within reach. More rows at once would stall a phone.
+const FIRST_ROWS = 25, MORE_ROWS = 1000
 const collator = new Intl.Collator('en', { numeric: true })
 
 let members = [], byName = new Map(), me = null, chosen = null
 // Filters: a status, the words in the search field, and the subject of a row above the members.
 let status = '', words = [], subject = null
-let sort = { by: 'status', up: true }, maxRows = FIRST_ROWS, maxEvents = FIRST_EVENTS
+let sort = { by: 'status', up: true }, maxRows = FIRST_ROWS
 
 const urgency = kind => URGENCY[kind || 'none']
 const failingCheck = member => ['critical', 'warning'][member.urgency] || ''
@@ -152,24 +152,9 @@ function describeChosen() {
   if ($('chosen').textContent !== text) $('chosen').replaceChildren(name(text))
 }
 
-function showEvents({ events, is_restricted }) {
-  const verbs = { 'member-join': 'joined', 'member-leave': 'left', 'member-failed': 'failed', 'member-update': 'changed', 'member-reap': 'removed from the list' }
-  $('log-title').textContent = is_restricted ? 'Recent changes of members' : 'Recent events'
-  $('older').hidden = events.length <= maxEvents
-  fillSection('log', 'events', events.slice(0, maxEvents).map(({ kind, names, more: others, tags = [], at }) => {
-    const more = others + 1 - names.length
-    const changes = tags.flatMap((change, i) => [i ? ', ' : ' ', name(change)])
-    const text = verbs[kind]
-      ? [...listed(names, more), ' ', make('span', kind === 'member-failed' ? 'bad' : 'soft', verbs[kind]), ...changes]
-      : [make('span', 'soft', kind === 'user' ? 'event ' : 'query '), ...listed(names, more)]
-    return make('li', '', make('span', 'soft', clock(new Date(at * 1000))), make('span', '', ...text))
-  }))
-}
-
 $('filter').addEventListener('input', () => narrow(status, $('filter').value))
 $('subject').addEventListener('click', () => selectSubject(null))
 $('more').addEventListener('click', () => { maxRows += MORE_ROWS; showMembers() })
-$('older').addEventListener('click', () => { maxEvents = Infinity; showEvents(latest) })
 document.addEventListener('keydown', event => {
   if (event.key === '/' && event.target.tagName !== 'INPUT') { event.preventDefault(); $('filter').focus() }
   if (event.key !== 'Escape' || !latest) return

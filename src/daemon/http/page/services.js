@@ -97,13 +97,6 @@ function electionRow(election, group, data) {
     firstCell(row, state, tag, ...addresses.map(address => make('div', 'address', address))),
     cell('Leader', leader),
     cell('Standbys', ...(standbys.length ? someNames(standbys) : ['none']), ...linesByValue(group, ROLES)),
-    cell('', ...latestChange(election, data.events)))
+    cell('', ...latestChange(election, data)))
   return row
-}
-
-// Only a voter knows why the leader has changed. Other agents have seen the new tag of the leader.
-function latestChange({ name: tag, change }, events) {
-  if (change) return [make('span', 'soft', `${duration(change.age)} ago: `), name(change.message)]
-  const event = events.find(event => event.tags?.includes(`${tag}=active`))
-  return event ? [make('span', 'soft', `${clock(new Date(event.at * 1000))}: `), name(event.name), ' became the leader'] : []
 }
