@@ -15,7 +15,7 @@
 //! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
 //! | `floating/` | `serf-handlers` | adds, announces and removes the floating addresses of elections |
 //! | `launcher` | `serf-launch` | starts the processes of `executor/` and `floating/` |
-//! | `history` | `serf-history` | the file with the history for `serf jobs` |
+//! | `history`, `journal` | `serf-journal` | the history for `serf jobs`; files that grow by appended lines |
 //! | `rpc/`, `requests`, `stats`, `concerns`, `declared_tags` | `serf-rpc` | RPC connections, and the requests that clients can send |
 //! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
 //! | `http/` | `serf-http` | the HTTP server |
@@ -38,6 +38,7 @@ mod floating;
 mod gauges;
 mod history;
 mod http;
+mod journal;
 mod launcher;
 mod leader;
 mod limits;

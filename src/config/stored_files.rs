@@ -38,6 +38,12 @@ impl BesideSnapshot {
     pub(crate) fn path(self, snapshot: &Path) -> PathBuf {
         append_to_file_name(snapshot, self.suffix)
     }
+
+    /// Returns the path for an agent with this configuration, or `None` if it stores no snapshot.
+    pub(crate) fn locate(self, config: &AgentConfig) -> Option<PathBuf> {
+        let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
+        Some(self.path(snapshot))
+    }
 }
 
 /// Paths of the state files that an agent rewrites while it runs.

@@ -27,8 +27,7 @@ pub(super) struct FailedStopsFile {
 impl FailedStopsFile {
     /// Reads the file, and removes it if it is from an earlier boot.
     pub(super) fn open(config: &AgentConfig, boot: Option<u64>) -> FailedStopsFile {
-        let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"));
-        let path = snapshot.map(|snapshot| BesideSnapshot::FAILED_STOPS.path(snapshot));
+        let path = BesideSnapshot::FAILED_STOPS.locate(config);
         let mut elections = Vec::new();
         if let Some(path) = path.as_ref().filter(|path| path.exists()) {
             match links::read(path).and_then(|text| Ok(serde_json::from_slice::<Content>(&text)?)) {

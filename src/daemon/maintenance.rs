@@ -12,8 +12,7 @@ use std::path::{Path, PathBuf};
 /// Returns the path of the file, or `None` if the agent lacks a snapshot or a tags file.
 fn find_path(config: &AgentConfig) -> Option<PathBuf> {
     config.tags_file.as_ref()?;
-    let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
-    Some(BesideSnapshot::MAINTENANCE.path(snapshot))
+    BesideSnapshot::MAINTENANCE.locate(config)
 }
 
 /// Returns the names in the file. Returns no names if the file is missing or unreadable.

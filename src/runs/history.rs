@@ -10,11 +10,13 @@
 //! | `survey` | asks the members, a limited number at a time |
 //! | `outline` | which runs are listed |
 //! | `summary` | combines the entries of a run, and decides whose result counts |
-//! | `payload` | the encoding of the query, of its response and of the stored file |
+//! | `payload` | the encoding of the query and of its response |
+//! | `file` | the format of the stored file |
 //!
 //! Architecture invariant: decisions about jobs never depend on the history, so a lost or damaged history cannot affect
 //! a run.
 
+pub mod file;
 pub(super) mod outline;
 pub mod payload;
 pub(super) mod summary;
@@ -29,8 +31,9 @@ use crate::model::{
     RunLabel, RunPart, RunSelection, TargetPart, TargetStep, Text, judge_reboot,
 };
 use crate::wire::message::Query;
+use file::encode_file;
 use outline::outline_entries;
-use payload::{decode_request, encode_entry, encode_file, encode_response_with};
+use payload::{decode_request, encode_entry, encode_response_with};
 use std::borrow::Cow;
 use std::time::Duration;
 use survey::response_time;
@@ -47,7 +50,7 @@ const MAX_PAYLOAD_BYTES: usize = 1024;
 /// Maximum number of output bytes in an entry. A longer output keeps only its end.
 const MAX_OUTPUT_BYTES: usize = 2048;
 /// Maximum delay before the progress of a run is written to the history file. Writes are batched, because each write
-/// replaces the whole file and wears out flash memory. A short run therefore causes only one write, when it ends.
+/// wears out flash memory. A short run therefore causes only one write, when it ends.
 const STORE_DELAY: Duration = Duration::from_secs(1);
 /// Time during which repetitions of a request are ignored, once its response has been sent over TCP. The TCP transfer
 /// has its own retries, so a second response is not needed.
@@ -80,6 +83,8 @@ impl History {
     /// keys, starting with the primary key.
     pub fn restore(&mut self, stored: MemberHistory, keys: &[u32]) {
         self.own = stored;
+        // The file still contains the entries that were evicted since its last rewrite.
+        self.apply_limits();
         // Discard the history if it was written under an encryption key that the agent no longer has. The host has
         // probably moved to another cluster, which must not see the old payloads. The file is not overwritten until the
         // next run, so moving the host back restores the history.
@@ -267,12 +272,16 @@ impl History {
         if let Some(beginning) = label.payload.as_bytes().get(..MAX_PAYLOAD_BYTES) {
             label.payload = beginning.into();
         }
-        while self.own.entries.len() >= MAX_HISTORY_ENTRIES {
-            self.own.entries.remove(self.next_to_evict());
-        }
+        self.evict_down_to(MAX_HISTORY_ENTRIES - 1);
         let id = label.id;
         self.own.entries.push(HistoryEntry { label, is_running: true, part });
         self.schedule_write_of_run(id, now);
+    }
+
+    fn evict_down_to(&mut self, max_entries: usize) {
+        while self.own.entries.len() > max_entries {
+            self.own.entries.remove(self.next_to_evict());
+        }
     }
 
     /// Returns the index of the oldest entry that is not running, or of the oldest entry if all are running.
@@ -301,10 +310,17 @@ impl History {
         self.store_at.unwrap_or(Moment::NEVER)
     }
 
-    /// Evicts entries until the size limits are met. Returns the new content of the history file, or `None` if nothing
-    /// has changed or the agent has no such file.
+    /// Applies the size limits. Returns the complete content for the history file, or `None` if nothing has changed or
+    /// the agent has no such file.
     pub fn flush(&mut self) -> Option<Vec<u8>> {
         self.store_at.take()?;
+        let encoded = self.apply_limits();
+        (self.own.storage != HistoryStorage::Memory).then(|| encode_file(&encoded, self.own.key))
+    }
+
+    /// Evicts entries until the size limits are met. Returns the remaining entries in their encoded form.
+    fn apply_limits(&mut self) -> Vec<Vec<u8>> {
+        self.evict_down_to(MAX_HISTORY_ENTRIES);
         let mut encoded = Vec::new();
         self.own.entries.retain(|entry| {
             let bytes = encode_entry(entry);
@@ -319,7 +335,7 @@ impl History {
             self.own.entries.remove(at);
             encoded.remove(at);
         }
-        (self.own.storage != HistoryStorage::Memory).then(|| encode_file(&encoded, self.own.key))
+        encoded
     }
 
     // ---- responses ----

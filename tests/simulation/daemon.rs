@@ -12,7 +12,7 @@ use serf::model::{
     HistoryStorage, HostFacts, JobResult, MemberHistory, Moment, RecoveredJob, Role, Tags, Text,
 };
 use serf::node::inputs::EventInput;
-use serf::runs::history::payload::decode_file;
+use serf::runs::history::file::decode_file;
 use serf::runs::{JobNote, JobReport};
 use serf::tasks::{
     Action, DrainFile, DrainWrite, EventScript, ExecutionEnd, Launch, Launches, OwnTags, ScriptConfig,

@@ -1,5 +1,4 @@
-//! Compatibility test for the file `SNAPSHOT.history`, and for the query `_serf_jobs`. The response to the query has
-//! the same form as the file.
+//! Compatibility test for the file `SNAPSHOT.history`, and for the query `_serf_jobs`.
 
 use super::promise_file_path;
 use crate::consistency_tests::UPDATE;
@@ -8,9 +7,9 @@ use crate::model::{
     JobResult, MemberHistory, OutlineGroup, ResultGroup, RunFlags, RunLabel, RunPart, RunRole, RunSelection,
     TargetPart, TargetStep,
 };
+use crate::runs::history::file::{WrittenLines, decode_file, encode_file};
 use crate::runs::history::payload::{
-    decode_file, decode_release, decode_request, decode_response, encode_entry, encode_file, encode_request,
-    encode_response,
+    decode_release, decode_request, decode_response, encode_entry, encode_request, encode_response,
 };
 use std::time::Duration;
 
@@ -72,17 +71,30 @@ fn history_with_the_flags_of_runs_is_read_completely() {
     check_sample("samples/snapshot-with-flags.history", entries.into());
 }
 
-fn check_sample(name: &str, entries: Vec<HistoryEntry>) {
+#[test]
+fn history_in_lines_is_read_completely() {
+    let mut entries = sample_entries();
+    entries.iter_mut().zip(1..).for_each(|(entry, number)| entry.label.id = JobId(4 * number));
+    let path = promise_file_path("samples/snapshot-in-lines.history");
     let written = encode_file(&entries.iter().map(encode_entry).collect::<Vec<_>>(), Some(7));
-    let path = promise_file_path(name);
     if std::env::var_os(UPDATE).is_some() && !path.exists() {
         std::fs::write(&path, &written).unwrap();
     }
-    let released = std::fs::read(&path).unwrap();
-    let expected =
-        MemberHistory { entries, key: Some(7), storage: HistoryStorage::File, ..MemberHistory::default() };
-    assert_eq!(decode_file(&released), Ok(expected));
-    assert_eq!(written, released);
+    let stored = std::fs::read(&path).unwrap();
+    assert_eq!(decode_file(&stored), Ok(sample_history(entries)));
+    assert_eq!(written, stored);
+}
+
+fn sample_history(entries: Vec<HistoryEntry>) -> MemberHistory {
+    MemberHistory { entries, key: Some(7), storage: HistoryStorage::File, ..MemberHistory::default() }
+}
+
+/// Checks a file that consists of one record. Lines must never be appended to such a file.
+fn check_sample(name: &str, entries: Vec<HistoryEntry>) {
+    let released = std::fs::read(promise_file_path(name)).unwrap();
+    let expected = sample_history(entries);
+    assert_eq!(decode_file(&released).as_ref(), Ok(&expected));
+    assert_eq!(WrittenLines::from_file(&released, &expected).update(&encode_file(&[], Some(7))), None);
 }
 
 #[test]

@@ -74,10 +74,10 @@ impl JobFiles {
 
     /// Returns the jobs folder next to the agent's snapshot, or `None` if the agent has no snapshot.
     pub(crate) fn beside_snapshot(config: &AgentConfig) -> Option<JobFiles> {
-        let snapshot = config.snapshot_path.as_ref().filter(|path| !path.starts_with("/dev/null"))?;
+        let folder = BesideSnapshot::JOBS.locate(config)?;
         // If the agent is process 1 of a container, all other processes end with it, so no job can outlive the agent.
         let can_keep_jobs = std::process::id() != 1 && Path::new(OWN_PROGRAM).is_symlink();
-        Some(JobFiles { folder: BesideSnapshot::JOBS.path(snapshot), can_keep_jobs })
+        Some(JobFiles { folder, can_keep_jobs })
     }
 
     pub(super) fn can_keep_jobs(&self) -> bool {

@@ -11,7 +11,7 @@ use crate::model::{HistoryStorage, MemberHistory};
 use crate::model::{MemberEvent, MemberEventKind};
 use crate::node::datagram_protocol::{DatagramContext, DatagramProtocol};
 use crate::runs::RunParams;
-use crate::runs::history::payload::decode_file;
+use crate::runs::history::file::decode_file;
 use crate::wire::message::SerfMessage;
 use crate::wire::message::{Query, QueryFilter, QueryResponse, ResponseKind, Source};
 use crate::wire::seal::{Key, Keyring};

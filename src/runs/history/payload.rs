@@ -1,12 +1,9 @@
-//! Payloads of the query `_serf_jobs` and of its response, and the file in which an agent stores its history.
-//!
-//! The file has the same format as a response, but omits the agent's version and ends with a checksum. Without the
-//! checksum, a corrupted record could be mistaken for a valid record of another run.
+//! Payloads of the query `_serf_jobs` and of its response. The stored file uses the same encoding of entries.
 
 use crate::model::{
-    Audience, CallerPart, DatedRun, FNV_START, HistoryEntry, HistoryRequest, HistoryStorage, JobId,
-    JobOutcome, MemberHistory, OutlineGroup, Problem, ResultGroup, RunFlags, RunLabel, RunPart, RunRole,
-    RunSelection, TargetPart, TargetStep, Text, fnv1a,
+    Audience, CallerPart, DatedRun, HistoryEntry, HistoryRequest, HistoryStorage, JobId, JobOutcome,
+    MemberHistory, OutlineGroup, Problem, ResultGroup, RunFlags, RunLabel, RunPart, RunRole, RunSelection,
+    TargetPart, TargetStep, Text,
 };
 use crate::runs::payload::{
     JobState, UNKNOWN_VALUE, Value, duration, encode, number, optional_name, read_duration, read_name,
@@ -163,7 +160,7 @@ pub(super) fn encode_response_with(entries: &[Vec<u8>], rest: &MemberHistory) ->
 
 /// Encodes `history`, with `entries` instead of its own entries. Each of `entries` is a result of [`encode_entry`].
 /// An empty `release` is left out.
-fn encode_history(entries: &[Vec<u8>], history: &MemberHistory, release: &str) -> Vec<u8> {
+pub(super) fn encode_history(entries: &[Vec<u8>], history: &MemberHistory, release: &str) -> Vec<u8> {
     let outline: Vec<Vec<u8>> = history.outline.iter().map(encode_outline_group).collect();
     encode(
         HISTORY,
@@ -198,23 +195,6 @@ pub fn decode_response(bytes: &[u8]) -> Result<MemberHistory, Problem> {
 /// Returns the release of the member that has sent a response, or `None` for releases before 1.6.0.
 pub fn decode_release(response: &[u8]) -> Result<Option<Text>, Problem> {
     read_payload(HISTORY, response, |r| read_name(r, "Release"))
-}
-
-/// Returns the content of the history file. Each of `entries` is a result of [`encode_entry`].
-pub fn encode_file(entries: &[Vec<u8>], key: Option<u32>) -> Vec<u8> {
-    let rest = MemberHistory { key, storage: HistoryStorage::File, ..MemberHistory::default() };
-    let mut bytes = encode_history(entries, &rest, "");
-    bytes.extend(fnv1a(FNV_START, &bytes).to_be_bytes());
-    bytes
-}
-
-pub fn decode_file(bytes: &[u8]) -> Result<MemberHistory, Problem> {
-    match bytes.split_last_chunk() {
-        Some((content, sum)) if fnv1a(FNV_START, content) == u64::from_be_bytes(*sum) => {
-            decode_response(content)
-        }
-        _ => Err("its checksum is wrong".into()),
-    }
 }
 
 fn read_list<'a>(record: &Record<'a>, field: &str) -> Result<Vec<&'a [u8]>, DecodeError> {
@@ -252,7 +232,7 @@ fn read_outcome(record: &Record) -> Result<JobOutcome, DecodeError> {
     }
 }
 
-fn read_entry(bytes: &[u8]) -> Result<HistoryEntry, DecodeError> {
+pub(super) fn read_entry(bytes: &[u8]) -> Result<HistoryEntry, DecodeError> {
     let mut reader = Reader::new(bytes);
     let kind = reader.read_raw_byte()?;
     let r = &reader.read_record()?;

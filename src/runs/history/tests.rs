@@ -3,7 +3,8 @@
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, name};
 use crate::model::{JobOptions, LamportTime, MAX_LISTED_RUNS};
-use crate::runs::history::payload::{decode_file, decode_response};
+use crate::runs::history::file::{WrittenLines, decode_file};
+use crate::runs::history::payload::decode_response;
 use crate::runs::{
     ReceivedHistory, RunState, Survey, SurveyParams, TargetState, choose_runs, summarize_runs,
 };
@@ -318,7 +319,7 @@ fn limits_evict_the_oldest_entries_that_are_not_running() {
         begin(&mut history, JobId(2000), (0..30_000).map(|number| name(format!("host-{number}"))).collect());
         let file = history.flush().unwrap();
         let kept = ids(&history, &all_runs());
-        assert!(file.len() < MAX_HISTORY_BYTES + 1024, "{}", file.len());
+        assert!(file.len() < MAX_HISTORY_BYTES * 3 / 2, "{}", file.len());
         assert!((100..=MAX_HISTORY_ENTRIES).contains(&kept.len()), "{}", kept.len());
         assert_eq!(kept.first(), Some(&0));
         assert!(kept.ends_with(&[1196, 1200]));
@@ -328,14 +329,64 @@ fn limits_evict_the_oldest_entries_that_are_not_running() {
 }
 
 #[test]
-fn any_damage_to_the_file_is_noticed() {
+fn damage_to_the_file_is_noticed_and_loses_only_the_damaged_entry() {
     let mut history = empty();
     accept(&mut history, RUN, JobOptions::default());
+    let first = history.flush().unwrap();
+    accept(&mut history, JobId(8), JobOptions::default());
     let file = history.flush().unwrap();
+    let intact = decode_file(&first).unwrap();
     for at in 0..file.len() {
         let mut damaged = file.clone();
         damaged[at] ^= 1;
-        assert!(decode_file(&damaged).is_err() && decode_file(&file[..at]).is_err(), "{at}");
+        assert!(!decode_file(&damaged).is_ok_and(|it| it.storage == HistoryStorage::File), "{at}");
+        if at <= first.len() {
+            continue;
+        }
+        // After a power failure, the end of a file can be missing or filled with zeros.
+        let zeroed = [&file[..at], &vec![0; file.len() - at]].concat();
+        for content in [&damaged, &file[..at], &zeroed] {
+            let read = decode_file(content).unwrap();
+            assert_eq!(read, MemberHistory { storage: HistoryStorage::OutdatedFile, ..intact.clone() });
+            assert_eq!(WrittenLines::from_file(content, &read).update(&first), None, "{at}");
+        }
+    }
+}
+
+#[test]
+fn appended_lines_restore_the_same_history_as_a_rewritten_file() {
+    for max_output in [1, 5000] {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut history = empty();
+        let mut written = WrittenLines::default();
+        let mut file = Vec::new();
+        for id in (1..=300).map(|number| JobId(4 * number)) {
+            for has_ended in [false, true] {
+                if has_ended {
+                    let output = vec![b'a'; rng.usize(..max_output)];
+                    end(&mut history, id, JobOutcome { output, ..JobOutcome::default() });
+                } else {
+                    accept(&mut history, id, JobOptions::default());
+                }
+                let content = history.flush().unwrap();
+                match written.update(&content) {
+                    Some(lines) => {
+                        assert_eq!(lines.iter().filter(|byte| **byte == b'\n').count(), 1);
+                        file.extend(lines);
+                    }
+                    None => assert!(std::mem::replace(&mut file, content).is_empty()),
+                }
+            }
+            if id.0 % 400 == 0 {
+                let stored = decode_file(&file).unwrap();
+                written = WrittenLines::from_file(&file, &stored);
+                let restarted = started(stored, 1);
+                assert_eq!(restarted.own, history.own);
+                history = restarted;
+            }
+        }
+        history.set_primary_key(Some(2));
+        assert_eq!(written.update(&history.flush().unwrap()), None);
     }
 }
 
