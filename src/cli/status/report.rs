@@ -56,6 +56,7 @@ struct Overview {
     /// Number of members that have not left.
     members: usize,
     alive: usize,
+    failed: Vec<FailedMember>,
     /// Names of the members that have left, the latest first.
     left: Vec<Text>,
     encrypted: bool,
@@ -75,6 +76,13 @@ struct Overview {
     /// Changed settings that take effect only after a restart of the agent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     needs_restart: Vec<Text>,
+}
+
+#[derive(Serialize)]
+struct FailedMember {
+    name: Text,
+    /// Time of the failure, if the agent reports it.
+    since: Option<Date>,
 }
 
 #[derive(Serialize)]
@@ -220,10 +228,16 @@ impl Overview {
         };
         let mut left: Vec<_> = members.iter().filter(|it| it.status == Status::Left.as_str()).collect();
         compact::sort_by_key(&mut left, |member| member.status_age);
+        let failed =
+            members.iter().filter(|it| it.status == Status::Failed.as_str()).map(|it| FailedMember {
+                name: it.name.clone(),
+                since: it.status_age.map(|seconds| Date::from_age(Duration::from_secs(seconds))),
+            });
         let leaders = cluster.leaders(agent).into_iter();
         Overview {
             members: cluster.num_running + cluster.num_failed,
             alive: cluster.num_running,
+            failed: failed.collect(),
             left: left.into_iter().map(|member| member.name.clone()).collect(),
             encrypted: agent.is_encrypted == Some(true),
             keys: agent.keyring_size,

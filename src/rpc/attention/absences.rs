@@ -46,7 +46,7 @@ impl Concerns {
                 "Check that its agent runs, and that the two hosts reach each other. See: serf help missing"
                     .into()
             } else {
-                advise_prune(name)
+                format!("Check the host and its agent. {}", advise_prune(name))
             }
         });
         self.add_absences(shut_down, &SHUTDOWN, cluster, advise_prune);
