@@ -5,7 +5,7 @@
 //! | `agent`, `init` | start an agent, and set up its host |
 //! | `as_root` | runs a program as root for a script of the agent |
 //! | `completion` | scripts that complete commands in a shell |
-//! | `event`, `force_leave`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `maintenance`, `members`, `monitor`, `query`, `reachability`, `ready`, `reload`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
+//! | `event`, `force_leave`, `history`, `info`, `jobs`, `join`, `keygen`, `keys`, `leader`, `leave`, `maintenance`, `members`, `monitor`, `query`, `reachability`, `ready`, `reload`, `rtt`, `run`, `status`, `tags`, `top`, `version` | the command with this name |
 //! | `help`, `man` | `help WORDS` prints a command's help, or a topic or section of the manual; `help -man PAGE` prints a manual page |
 //! | `usage` | formats the help of a command |
 //! | `pager` | shows long pages of `help` in the user's pager |
@@ -42,6 +42,7 @@ mod event;
 mod force_leave;
 mod format;
 mod help;
+mod history;
 mod info;
 mod init;
 mod interrupt;
@@ -135,6 +136,7 @@ const CLIENT_COMMANDS: &[CliCommand] = &[
     CliCommand { spec: &completion::COMMAND, action: Action::Describe(completion::run) },
     client_command(&event::COMMAND, event::run),
     client_command(&force_leave::COMMAND, force_leave::run),
+    client_command(&history::COMMAND, history::run),
     client_command(&info::COMMAND, info::run),
     client_command(&jobs::COMMAND, jobs::run),
     client_command(&join::COMMAND, join::run),

@@ -15,14 +15,14 @@
 //! | `executor/` | `serf-handlers` | runs event handlers, jobs, checks and the scripts of elections; reaps orphans |
 //! | `floating/` | `serf-handlers` | adds, announces and removes the floating addresses of elections |
 //! | `launcher` | `serf-launch` | starts the processes of `executor/` and `floating/` |
-//! | `history`, `journal` | `serf-journal` | the history for `serf jobs`; files that grow by appended lines |
+//! | `timeline/`, `history`, `journal` | `serf-journal` | the entries for `serf history`, the records for `serf jobs`, and their files |
 //! | `rpc/`, `requests`, `stats`, `concerns`, `declared_tags` | `serf-rpc` | RPC connections, and the requests that clients can send |
 //! | `metrics/`, `gauges` | `serf-metrics` | statsd and statsite |
 //! | `http/` | `serf-http` | the HTTP server |
 //! | `dns/` | `serf-dns` | the DNS server |
 //!
 //! `serf-log` writes the log, and `serf-archive` finalizes the files of finished jobs. The threads for metrics, HTTP,
-//! DNS, process launches, the history and the archive exist only if their feature is used.
+//! DNS, process launches, the journals and the archive exist only if their feature is used.
 #![allow(clippy::disallowed_methods, reason = "this layer does I/O")]
 
 mod assistants;
@@ -60,6 +60,7 @@ mod tags;
 mod terminal;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod withdrawal_limits;
 
 pub(crate) use assistants::run_assistant;

@@ -40,7 +40,8 @@ pub use coordinate::MAX_EXTENT;
 pub use coordinate::{Coordinate, DIMENSIONS, MAX_ERROR, MIN_HEIGHT, Point};
 pub use duration::{format_duration, parse_duration};
 pub use event::{
-    Event, EventKey, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, StampTag, UserEvent,
+    Event, EventKey, FormerState, MemberEvent, MemberEventKind, MemberEvents, QueryEvent, QueryKey, StampTag,
+    UserEvent,
 };
 pub use fnv::{FNV_START, fnv1a};
 pub use footprint::{ALLOC_OVERHEAD, Footprint};

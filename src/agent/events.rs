@@ -4,7 +4,7 @@
 //! for this consumer are dropped.
 
 use super::channels::{EVENT_FETCH_INTERVAL, ToEvents, ToLifecycle, ToSync};
-use super::hooks::{EndReason, OnEnd, OnEvent, OnHistory, OnJobQuery, Requester};
+use super::hooks::{EndReason, OnEnd, OnEvent, OnHistory, OnJobQuery, OnMemberChanges, Requester};
 use super::shared_state::SharedState;
 use crate::channel::ParkedReceiver;
 use crate::model::{Event, Moment};
@@ -29,6 +29,7 @@ pub(crate) struct EventActor {
     /// Inputs from other threads.
     pub messages: ParkedReceiver<ToEvents>,
     pub on_event: OnEvent,
+    pub on_member_changes: OnMemberChanges,
     pub on_job_query: OnJobQuery,
     pub on_history: OnHistory,
     pub on_end: OnEnd,
@@ -132,10 +133,11 @@ impl EventActor {
             }
         }
         let mut table = self.shared.table.write();
-        let events = std::mem::take(&mut table.events);
+        let events = Vec::from(std::mem::take(&mut table.events));
         let relisted = std::mem::take(&mut table.relisted);
         let claimant = table.claimant.take();
         drop(table);
+        (self.on_member_changes)(&events);
         self.schedule_event_fetch();
         let has_snapshot = self.shared.snapshot.get().is_some();
         self.run_protocol(|protocol, ctx| {

@@ -2,13 +2,14 @@
 //! member while the table is not locked, and must not block.
 
 use crate::messaging::name_vote::NameLost;
-use crate::model::{Event, Moment};
+use crate::model::{Event, MemberEvent, Moment};
 use crate::node::output::EventReply;
 use crate::runs::JobQuery;
 use crate::system::thread::OnPanic;
 use std::sync::Arc;
 
 pub(super) type OnEvent = Box<dyn FnMut(&Arc<Event>) + Send>;
+pub(super) type OnMemberChanges = Box<dyn Fn(&[MemberEvent]) + Send>;
 pub(super) type OnJobQuery = Box<dyn Fn(JobQuery) + Send>;
 pub(super) type OnHistory = Box<dyn Fn(Vec<u8>) + Send>;
 pub(super) type OnEnd = Arc<dyn Fn(EndReason) + Send + Sync>;
@@ -18,6 +19,9 @@ pub(crate) type Watchdog = Box<dyn FnMut(Moment) -> Moment + Send>;
 pub(crate) struct Hooks {
     /// Receives all events, in order.
     pub(crate) on_event: OnEvent,
+    /// Receives each change of a member at once. In contrast, `on_event` gets coalesced events, which can be late and
+    /// omit short changes.
+    pub(crate) on_member_changes: OnMemberChanges,
     /// Receives the queries of `serf run`, once the owner of the member has begun to call `Handle::report_jobs`.
     pub(crate) on_job_query: OnJobQuery,
     /// Receives the new content of the `serf jobs` history file whenever the history changes. Used only after
@@ -38,6 +42,7 @@ impl Hooks {
     ) -> Hooks {
         Hooks {
             on_event: Box::new(on_event),
+            on_member_changes: Box::new(|_| ()),
             on_job_query: Box::new(drop),
             on_history: Box::new(drop),
             on_end: Arc::new(on_end),

@@ -186,6 +186,7 @@ impl<'a> PreparedMember<'a> {
         let udp = Arc::new(udp);
         let envelope = build_envelope(config, keys.as_ref());
         let required_dialect = config.native_only.then_some(Dialect::Native);
+        let compress = config.enable_compression;
         shared.sender.replace_socket(Some(Arc::clone(&udp)));
 
         let snapshot = start_snapshot(self.snapshot, &shared, on_end)?;
@@ -194,6 +195,7 @@ impl<'a> PreparedMember<'a> {
             shared: Arc::clone(&shared),
             messages: ends.events,
             on_event: hooks.on_event,
+            on_member_changes: hooks.on_member_changes,
             on_job_query: hooks.on_job_query,
             on_history: hooks.on_history,
             on_end: Arc::clone(on_end),
@@ -218,11 +220,7 @@ impl<'a> PreparedMember<'a> {
             listener: tcp,
             shared: Arc::clone(&shared),
             messages: ends.sync,
-            options: StreamOptions {
-                envelope: envelope.clone(),
-                required_dialect,
-                compress: config.enable_compression,
-            },
+            options: StreamOptions { envelope: envelope.clone(), required_dialect, compress },
             rng: rng.fork(),
         });
         let sync = spawn_actor(&channels.sync, on_end, actor)?;

@@ -14,6 +14,10 @@ impl Date {
         Date(format_rfc3339(time))
     }
 
+    pub(super) fn from_unix_millis(millis: u64) -> Date {
+        Date::new(UNIX_EPOCH.checked_add(Duration::from_millis(millis)).unwrap_or(UNIX_EPOCH))
+    }
+
     /// Returns the time of an event that happened `age` ago. Unlike a stored timestamp, the result is correct even if
     /// the system clock has been adjusted since the event.
     pub(super) fn from_age(age: Duration) -> Date {

@@ -384,7 +384,7 @@ fn errors_are_json_with_format_json() {
             assert_eq!(error_message(&refused), "flag -rpc-addr needs a value", "{}", command.name);
         }
     }
-    assert_eq!(client_commands.count(), 20);
+    assert_eq!(client_commands.count(), 21);
     let no_agent = error_message(&serf(&["members", UNREACHABLE_AGENT, "--format", "json"]));
     assert!(no_agent.starts_with("Error connecting to Serf agent: "), "{no_agent}");
     assert_eq!(

@@ -21,6 +21,8 @@ impl BesideSnapshot {
     pub(crate) const HISTORY: BesideSnapshot = BesideSnapshot { suffix: ".history" };
     /// Empty marker file. It exists while the history file is out of date because a write failed.
     pub(crate) const HISTORY_MARK: BesideSnapshot = BesideSnapshot { suffix: ".history-outdated" };
+    /// File with the changes of members that `serf history` shows.
+    pub(crate) const TIMELINE: BesideSnapshot = BesideSnapshot { suffix: ".timeline" };
     /// File that lists the elections whose `stop` script has failed since the host booted.
     pub(crate) const FAILED_STOPS: BesideSnapshot = BesideSnapshot { suffix: ".failed-stops" };
     /// File that lists all checks and elections while the whole host is in maintenance.
@@ -31,6 +33,7 @@ impl BesideSnapshot {
         BesideSnapshot::JOBS,
         BesideSnapshot::HISTORY,
         BesideSnapshot::HISTORY_MARK,
+        BesideSnapshot::TIMELINE,
         BesideSnapshot::FAILED_STOPS,
         BesideSnapshot::MAINTENANCE,
     ];

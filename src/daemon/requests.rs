@@ -5,6 +5,7 @@ use super::readiness::ReadinessCheck;
 use super::rpc::{RequestExecutor, RpcMessage, RpcSender};
 use super::signals::Signal;
 use super::stats::{ReportedSettings, StatsSource};
+use super::timeline::Timeline;
 use crate::agent::{Handle, Requester, SubmitError};
 use crate::channel::Mailbox;
 use crate::messaging::event_filter::EventFilter;
@@ -32,6 +33,7 @@ pub(super) struct AgentExecutor {
     pub(super) stats_source: StatsSource,
     pub(super) readiness: ReadinessCheck,
     pub(super) lists: ListBudget,
+    pub(super) timeline: Timeline,
 }
 
 impl AgentExecutor {
@@ -43,6 +45,15 @@ impl AgentExecutor {
                 RpcReply::from_body::<LeaderHistoryCall>(&LeaderHistoryReply::new(&history, now))
             }
             None => RpcReply::from_error("this agent takes no part in the election"),
+        }
+    }
+
+    fn check_readiness(&self) -> ReadyReply {
+        match self.readiness.check() {
+            Ok(warning) => {
+                ReadyReply { is_ready: true, reason: warning.map(|it| it.to_string()).unwrap_or_default() }
+            }
+            Err(why) => ReadyReply { is_ready: false, reason: why.to_string() },
         }
     }
 
@@ -129,16 +140,10 @@ impl RequestExecutor for AgentExecutor {
                 Some(self.stats_source.collect_stats(&self.handle, may_command).into())
             }
             AgentRequest::LeaderHistory(election) => Some(self.leader_history(&election)),
-            AgentRequest::Ready => {
-                let reply = match self.readiness.check() {
-                    Ok(warning) => ReadyReply {
-                        is_ready: true,
-                        reason: warning.map(|it| it.to_string()).unwrap_or_default(),
-                    },
-                    Err(why) => ReadyReply { is_ready: false, reason: why.to_string() },
-                };
-                Some(RpcReply::from_body::<ReadyCall>(&reply))
+            AgentRequest::Timeline(call) => {
+                Some(RpcReply::from_body::<TimelineCall>(&self.timeline.list(&call)))
             }
+            AgentRequest::Ready => Some(RpcReply::from_body::<ReadyCall>(&self.check_readiness())),
             AgentRequest::Coordinate(node) => {
                 let coordinate = self.handle.members().coordinate(&node).copied();
                 Some(RpcReply::from_body::<CoordinateCall>(&coordinate.as_ref().into()))

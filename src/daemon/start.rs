@@ -77,6 +77,7 @@ pub(super) fn start(
             handle.elections().clone(),
             mailbox.clone(),
         )),
+        on_member_changes: Box::new(services.timeline_recorder()),
         on_job_query: Box::new(move |query| for_jobs.send_job_query(query)),
         on_history: Box::new(services.history_writer()),
         watchdog: notify::watchdog_from_environment(),

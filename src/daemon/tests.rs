@@ -2,12 +2,12 @@
 //! `manual/limits.md`. The membership table is not included. The definition of each limit explains what happens when it
 //! is reached.
 
-use super::{executor, http, rpc};
+use super::{executor, http, rpc, timeline};
 use crate::rpc::server::member_list;
 use crate::{agent, messaging, model, node, telemetry, wire};
 
 /// Maximum sum of all limits, in bytes.
-const TOTAL: usize = 74 << 20;
+const TOTAL: usize = 76 << 20;
 
 /// Purpose and size of each limit, in bytes.
 const BUDGETS: &[(&str, usize)] = &[
@@ -33,6 +33,7 @@ const BUDGETS: &[(&str, usize)] = &[
     ("requests and unread output of RPC clients", rpc::actor::MAX_BUFFERED_BYTES),
     ("lists of members that RPC and HTTP clients read", member_list::MAX_LIST_BYTES),
     ("requests and responses of HTTP clients", http::MAX_BUFFERED_BYTES),
+    ("entries for `serf history`", timeline::MAX_MEMORY_BYTES),
     ("records and log lines that wait", RECORDS_AND_LINES),
 ];
 

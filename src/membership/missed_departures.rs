@@ -9,7 +9,7 @@
 //! seen. It is emitted before any join event that reuses the name or the address. In the opposite order, a handler
 //! would add an entry for the join and then delete it again for the leave.
 
-use crate::model::{LamportTime, Member, MemberEvent, MemberEventKind, NodeName, Status};
+use crate::model::{FormerState, LamportTime, Member, MemberEvent, MemberEventKind, NodeName, Status};
 use crate::wire::departures::LastKnown;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -59,8 +59,20 @@ impl UnreportedMembers {
     /// Records that an event is about to be emitted, and returns the leave events that must precede it. If a known
     /// member joins at a new address, it first leaves at its old one. If a member joins at the address of another
     /// member, that other member leaves first.
-    pub(super) fn settle(&mut self, MemberEvent { kind, member, .. }: &MemberEvent) -> Vec<MemberEvent> {
-        let is_at_old_addr = self.members.get(&member.name).is_some_and(|it| it.member.addr == member.addr);
+    ///
+    /// If the member is in this set, the event gets its former state from the snapshot. The table lacks the member, or
+    /// lists a failure that no event has reported.
+    pub(super) fn settle(&mut self, event: &mut MemberEvent) -> Vec<MemberEvent> {
+        let MemberEvent { kind, member, former, .. } = event;
+        let known = self.members.get(&member.name).map(|active| &active.member);
+        let is_at_old_addr = known.is_some_and(|known| known.addr == member.addr);
+        if let Some(LastKnown { meta, .. }) = known {
+            *former = if is_at_old_addr {
+                FormerState::ActiveBeforeRestart
+            } else {
+                FormerState::Departed(meta.clone())
+            };
+        }
         if *kind != MemberEventKind::Join || is_at_old_addr {
             self.remove(&member.name);
             return Vec::new();

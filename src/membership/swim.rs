@@ -586,12 +586,13 @@ impl Members {
     /// again: an alive message with a new incarnation would make other members consider the agent active.
     pub fn set_meta(&mut self, meta: Meta, now: Moment, effects: &mut Effects) {
         let has_changed = self.local_row().meta != meta;
+        let former = self.local_row().to_former_state();
         self.change_local_row(|row| row.meta = meta);
         if has_changed && self.local_status != LocalStatus::Left {
             self.change_local_row(|row| row.alive_cause = AliveCause::Change);
             self.raise_incarnation(Incarnation::default(), now, effects);
-            let member = self.local_row().to_member();
-            self.emit_event(MemberEvent::new(MemberEventKind::Update, member), effects);
+            let update = MemberEvent::new(MemberEventKind::Update, self.local_row().to_member());
+            self.emit_event(MemberEvent { former, ..update }, effects);
         }
     }
 

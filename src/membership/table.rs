@@ -188,8 +188,10 @@ impl Members {
         effects: &mut Effects,
         f: impl FnOnce(&mut Row) -> Option<MemberEventKind>,
     ) -> Option<MemberEventKind> {
-        let event =
-            self.change_row(name, |row| f(row).map(|kind| MemberEvent::new(kind, row.to_member())))??;
+        let event = self.change_row(name, |row| {
+            let former = row.to_former_state();
+            f(row).map(|kind| MemberEvent { former, ..MemberEvent::new(kind, row.to_member()) })
+        })??;
         let kind = event.kind;
         self.emit_event(event, effects);
         Some(kind)
@@ -197,8 +199,10 @@ impl Members {
 
     /// Adds an active member to the table, and emits its join event. Replaces any secondhand row for the member.
     pub(super) fn insert(&mut self, row: Row, effects: &mut Effects) {
-        let event = MemberEvent::new(MemberEventKind::Join, row.to_member());
-        self.remove_silently(&row.name);
+        let mut event = MemberEvent::new(MemberEventKind::Join, row.to_member());
+        if let Some(secondhand) = self.remove_silently(&row.name) {
+            event.former = secondhand.to_former_state();
+        }
         self.has_joined |= row.name != self.me;
         self.insert_silently(row);
         self.emit_event(event, effects);
@@ -253,8 +257,8 @@ impl Members {
 
     /// Emits an event as it is. If it implies that a member left while this agent was stopped, the leave event is
     /// emitted first.
-    pub(super) fn emit_event_unchanged(&mut self, event: MemberEvent, effects: &mut Effects) {
-        for leave in self.restoration.unreported.settle(&event) {
+    pub(super) fn emit_event_unchanged(&mut self, mut event: MemberEvent, effects: &mut Effects) {
+        for leave in self.restoration.unreported.settle(&mut event) {
             Members::queue_event(leave, effects);
         }
         Members::queue_event(event, effects);

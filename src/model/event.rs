@@ -6,6 +6,7 @@ use super::moment::Moment;
 use super::name::NodeName;
 use super::result_tag::ResultTag;
 use super::stamp::Stamp;
+use super::tags::Meta;
 use super::text::Text;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher24;
@@ -78,11 +79,26 @@ pub struct MemberEvent {
     /// For a join, a failure or a leave: another member that is active at the same address. It is not set if a leave
     /// intent has changed a failed member to left.
     pub address_sharer: Option<NodeName>,
+    /// State of the member before a join or an update. Departures do not change the tags, and can omit it.
+    pub former: FormerState,
+}
+
+/// What the earlier events have reported about a member, including the events before a restart of this agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FormerState {
+    Unknown,
+    /// The member was active when the previous process of this agent ended. The tags that it had then are unknown,
+    /// because the snapshot stores changes of tags with a delay.
+    ActiveBeforeRestart,
+    /// The member was active, and had these tags.
+    Active(Meta),
+    /// The member had failed or left, and had these tags.
+    Departed(Meta),
 }
 
 impl MemberEvent {
     pub fn new(kind: MemberEventKind, member: Member) -> MemberEvent {
-        MemberEvent { kind, member, address_sharer: None }
+        MemberEvent { kind, member, address_sharer: None, former: FormerState::Unknown }
     }
 
     /// Returns whether the event reports that a rollout has taken the member out of service (drained it). Such an event

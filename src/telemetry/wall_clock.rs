@@ -12,6 +12,11 @@ pub(crate) fn unix_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Realtime)).unwrap_or_default()
 }
 
+#[cfg(feature = "programs")]
+pub(crate) fn unix_millis() -> u64 {
+    u64::try_from(unix_time().as_millis()).unwrap_or(u64::MAX)
+}
+
 pub(crate) fn now() -> SystemTime {
     UNIX_EPOCH + unix_time()
 }

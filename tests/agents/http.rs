@@ -311,7 +311,7 @@ fn status_page_shows_a_client_without_the_auth_key_only_what_other_users_can_rea
         wait_until(soon(), &format!("{settings} shows {expected:?}"), || {
             let response = send(addr, "GET /status HTTP/1.0\r\nAuthorization: Bearer key\r\n\r\n");
             let shown: Vec<&str> = secrets.into_iter().filter(|secret| response.contains(secret)).collect();
-            if shown == expected && response.contains("member-join") { Ok(()) } else { Err(response) }
+            if shown == expected && response.contains("agent started") { Ok(()) } else { Err(response) }
         });
     }
     assert_eq!(json(addr, "/status")["checks"]["db"], "(hidden; see rpc_users)");

@@ -15,6 +15,7 @@ mod coordinates;
 mod crashes;
 mod detection_time;
 mod discovery;
+mod history;
 mod name_conflicts;
 mod recovery;
 mod seeds_by_dns;

@@ -92,6 +92,7 @@ fn other_users_may_send_only_the_commands_that_read() {
             "auth",
             "get-coordinate",
             "handshake",
+            "history",
             "jobs",
             "leader-history",
             "members-filtered",

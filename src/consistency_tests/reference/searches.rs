@@ -63,6 +63,7 @@ fn everyday_searches_print_their_section() {
         ("provider", "In a cloud: call the API of the provider"),
         ("rolling restart", "A rolling restart, deploy or rollback, host by host"),
         ("rollback", "A rolling restart, deploy or rollback, host by host"),
+        ("history", "What happened last night? The history of members"),
         ("split brain", "The guarantee against a split brain"),
         ("debug handler", "Debug a handler that does not work"),
         ("environment variables", "What a script receives: input and environment variables"),
@@ -101,13 +102,6 @@ fn search_prints_neither_a_whole_topic_nor_a_section_about_another_command() {
 #[test]
 fn searches_with_two_answers_list_them_first() {
     for (words, expected) in [
-        (
-            "history",
-            [
-                "addresses \"Why did the address move? The history of leaders\"",
-                "rollouts The history of runs",
-            ],
-        ),
         ("haproxy", ["dns haproxy", "recipes haproxy"]),
         ("reboot", ["hosts Nightly reboots", "hosts Patch and reboot: upgrade the packages of all hosts"]),
         (

@@ -24,7 +24,9 @@ pub(super) fn check_service_access(config: &AgentConfig, sources: &ConfigSources
     let Some(user) = ServiceUser::find(config, &accounts) else { return Ok(()) };
     let mut stored = StoredFiles::from_config(config).configured_paths();
     let snapshot = config.snapshot_path.as_ref().map(|path| Path::new(WORKING_FOLDER).join(path));
-    stored.extend(snapshot.as_deref().map(|path| BesideSnapshot::HISTORY.path(path)));
+    if let Some(snapshot) = &snapshot {
+        stored.extend([BesideSnapshot::HISTORY, BesideSnapshot::TIMELINE].map(|file| file.path(snapshot)));
+    }
     // Reject symbolic links that the agent's user could have planted. The error message below tells the administrator
     // to run `chown` on these files. `chown` follows links, so that user could gain ownership of any file.
     stored.iter().try_for_each(|path| links::resolve(path).map(drop)).map_err(Problem::new)?;

@@ -109,7 +109,9 @@ impl RequestExecutor for FakeAgent {
                 let name = [("name".into(), "a".into())];
                 return Some(RpcReply::from_body::<StatsCall>(&[("agent".to_string(), name.into())].into()));
             }
-            AgentRequest::LeaderHistory(_) => return Some(RpcReply::from_error("no elections")),
+            AgentRequest::LeaderHistory(_) | AgentRequest::Timeline(_) => {
+                return Some(RpcReply::from_error("no history"));
+            }
             AgentRequest::Ready => return Some(RpcReply::from_error("no readiness")),
             AgentRequest::Coordinate(node) => {
                 let known = (node == "a").then(Coordinate::origin);

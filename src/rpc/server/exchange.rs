@@ -35,6 +35,7 @@ pub enum AgentRequest {
     Ready,
     /// Return the history of the election with this name.
     LeaderHistory(Text),
+    Timeline(TimelineCall),
     /// Return the coordinate of the member with this name.
     Coordinate(Text),
     ForceLeave(ForceLeaveCall),

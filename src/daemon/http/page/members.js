@@ -112,7 +112,7 @@ function memberRow(member) {
     member.shape = shape
   }
   const [, , times, trips] = member.row.children
-  times.textContent = duration(since)
+  times.textContent = since == null ? '' : duration(since)
   trips.textContent = member === me ? 'this agent' : state === 'alive' ? trip(rtt) : ''
   member.row.classList.toggle('chosen', member === chosen)
   return member.row

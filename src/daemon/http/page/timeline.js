@@ -1,27 +1,27 @@
-// The recent events.
+// The history of the members, as in `serf history`, together with the recent user events and queries.
 
 const FIRST_EVENTS = 8
 let maxEvents = FIRST_EVENTS
 
-function showEvents({ events, is_restricted }) {
-  const verbs = { 'member-join': 'joined', 'member-leave': 'left', 'member-failed': 'failed', 'member-update': 'changed', 'member-reap': 'removed from the list' }
-  $('log-title').textContent = is_restricted ? 'Recent changes of members' : 'Recent events'
-  $('older').hidden = events.length <= maxEvents
-  fillSection('log', 'events', events.slice(0, maxEvents).map(({ kind, names, more: others, tags = [], at }) => {
-    const more = others + 1 - names.length
-    const changes = tags.flatMap((change, i) => [i ? ', ' : ' ', name(change)])
-    const text = verbs[kind]
-      ? [...listed(names, more), ' ', make('span', kind === 'member-failed' ? 'bad' : 'soft', verbs[kind]), ...changes]
-      : [make('span', 'soft', kind === 'user' ? 'event ' : 'query '), ...listed(names, more)]
-    return make('li', '', make('span', 'soft', clock(new Date(at * 1000))), make('span', '', ...text))
-  }))
+function showEvents({ timeline, events, has_older_entries }) {
+  const all = [...timeline, ...events].sort((a, b) => b.time - a.time)
+  $('older').hidden = all.length <= maxEvents
+  $('oldest').hidden = !has_older_entries || all.length > maxEvents
+  fillSection('log', 'events', all.slice(0, maxEvents).map(entry =>
+    make('li', '', make('span', 'soft', clock(new Date(entry.time))), make('span', '', ...describeEntry(entry)))))
+}
+
+function describeEntry({ kind, node, text, earlier, name: event }) {
+  if (!node) return [make('span', 'soft', kind === 'user' ? 'event ' : 'query '), name(event)]
+  const dropped = earlier ? ` (and ${plural(earlier, 'earlier change')})` : ''
+  return [name(node), ' ', make('span', kind === 'failed' ? 'bad' : 'soft', name(text), dropped)]
 }
 
 // Only a voter knows why the leader has changed. Other agents have seen the new tag of the leader.
-function latestChange({ name: tag, change }, { events }) {
+function latestChange({ name: tag, change }, { timeline }) {
   if (change) return [make('span', 'soft', `${duration(change.age)} ago: `), name(change.message)]
-  const event = events.find(event => event.tags?.includes(`${tag}=active`))
-  return event ? [make('span', 'soft', `${clock(new Date(event.at * 1000))}: `), name(event.name), ' became the leader'] : []
+  const entry = timeline.find(entry => entry.tag === `${tag}=active`)
+  return entry ? [make('span', 'soft', `${clock(new Date(entry.time))}: `), name(entry.node), ' became the leader'] : []
 }
 
 $('older').addEventListener('click', () => { maxEvents = Infinity; showEvents(latest) })
