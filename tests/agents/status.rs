@@ -410,6 +410,7 @@ fn watch_prints_one_line_for_each_change_and_outlasts_the_agent() {
                 let report: serde_json::Value = serde_json::from_str(line).unwrap();
                 assert_eq!(report["name"], "n1");
                 assert!(report["time"].as_str().is_some_and(|time| time.ends_with('Z')), "{line}");
+                assert!(report["headline"].as_str().is_some_and(|it| it.starts_with("n1: ")), "{line}");
                 report["attention"][0]["kind"].as_str().unwrap_or("-").to_string()
             };
             let kinds = watch.timed_lines().iter().map(kind).collect::<Vec<_>>().join(" ");
@@ -443,6 +444,36 @@ fn watch_runs_its_command_only_for_changes_and_repeats_it_after_a_failure() {
     wait_until(soon(), "the second attempt has the report", || has_printed(alarm));
     agent.ctl(&["tags", "-set=web=passing"]).expect_success();
     wait_until(soon(), "the all-clear follows", || has_printed(&format!("{alarm}{ALL_CLEAR}.\n")));
+}
+
+#[test]
+fn first_line_of_an_alert_names_what_has_changed_since_the_last_delivery() {
+    let net = Network::claim();
+    let scratch = Scratch::new("status-headline");
+    let agent = net.agent("n1", 1).tag("a", "critical").start();
+    let run =
+        format!("-run=cd {}; test -e down && cat > lost && exit 1; head -n 1", scratch.path().display());
+    let watch = RunningCommand::watch(
+        &serf(),
+        &["status", "-watch", "-for=0s", &run, &format!("-rpc-addr={}", agent.rpc())],
+    );
+    let wait_for_alert = |line: &str| wait_until(soon(), line, || watch.shows(&format!("n1: {line}\n")));
+    wait_for_alert("a is critical on n1");
+    agent.ctl(&["tags", "-set=b=warning"]).expect_success();
+    wait_for_alert("b has a warning on n1 (and 1 older)");
+
+    let down = scratch.file("down", "");
+    for check in ["c", "d"] {
+        agent.ctl(&["tags", &format!("-set={check}=critical")]).expect_success();
+        wait_until(soon(), "the alert is lost", || {
+            let lost = fs::read_to_string(scratch.path().join("lost")).unwrap_or_default();
+            if lost.contains(&format!("{check} is critical")) { Ok(()) } else { Err(lost) }
+        });
+    }
+    fs::remove_file(down).unwrap();
+    wait_for_alert("c is critical on n1 (and 1 more, and 2 older)");
+    agent.ctl(&["tags", "-set=c=passing"]).expect_success();
+    wait_for_alert("No longer c=critical: n1. Still: a is critical on n1 (and 2 more)");
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl ChangeFilter {
             }
             recurrence.away_since.is_none_or(|since| now.since(since) < self.min_duration)
         });
-        for key in current.iter().filter(|key| matches!(key, ConcernKey::OneHost(_))) {
+        for key in current.iter().filter(|key| !matches!(key, ConcernKey::Shared(_))) {
             let first = Recurrence { beginnings: 1, away_since: None, is_reported: false };
             let recurrence = self.recurrences.entry(key.clone()).or_insert(first);
             if recurrence.away_since.take().is_some() {
@@ -104,7 +104,7 @@ impl ChangeFilter {
     }
 }
 
-fn collect_keys(concerns: &[Concern]) -> BTreeSet<ConcernKey> {
+pub(super) fn collect_keys(concerns: &[Concern]) -> BTreeSet<ConcernKey> {
     let mut keys = BTreeSet::new();
     concerns.iter().for_each(|concern| keys.extend(concern.keys.iter().cloned()));
     keys

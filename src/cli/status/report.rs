@@ -1,5 +1,6 @@
 //! The report of `serf status`, as text and as JSON.
 
+use super::member_keys::complete_keys;
 use crate::cli::connection::is_on_this_host;
 use crate::cli::console::{Console, Failure};
 use crate::cli::date::Date;
@@ -29,18 +30,12 @@ pub(super) enum Purpose {
     Alert,
 }
 
-/// Kind of change that triggered a report in `-watch` mode.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Occasion {
-    Concerns,
-    Leader,
-}
-
 #[derive(Serialize)]
 pub(super) struct Report {
     pub(super) name: Text,
-    #[serde(skip)]
-    pub(super) occasion: Occasion,
+    /// First line of the text, which names what has changed. Set only with `-watch`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) headline: Option<String>,
     /// Time at which the report was created. Set only with `-watch`, where a host that is cut off may deliver the
     /// report much later.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,14 +132,18 @@ impl Report {
         Ok(report)
     }
 
-    fn new(members: &[MemberInfo], agent: &AgentInfo, expectation: &Expectation) -> Report {
+    pub(super) fn new(members: &[MemberInfo], agent: &AgentInfo, expectation: &Expectation) -> Report {
         let cluster = ClusterSummary::with_expectation(&members, agent, expectation);
+        let mut attention = find_concerns(&cluster, agent);
+        for concern in &mut attention {
+            complete_keys(concern, members, expectation);
+        }
         Report {
             name: agent.name.clone().unwrap_or_default(),
-            occasion: Occasion::Concerns,
+            headline: None,
             time: None,
             overview: Some(Overview::new(members, &cluster, agent)),
-            attention: find_concerns(&cluster, agent),
+            attention,
         }
     }
 
@@ -158,7 +157,7 @@ impl Report {
         let concern = Concern::new(ConcernKind::NoAgent, format!("{summary}: {why}"), advice);
         Report {
             name,
-            occasion: Occasion::Concerns,
+            headline: None,
             time: None,
             overview: None,
             attention: vec![concern.with_key(summary)],
@@ -168,6 +167,11 @@ impl Report {
     /// Returns the length of the agent's list of members.
     pub(super) fn num_listed(&self) -> usize {
         self.overview.as_ref().map_or(0, |overview| overview.members + overview.left.len())
+    }
+
+    /// Returns the number of alive members, or `None` if the agent does not respond.
+    pub(super) fn num_alive(&self) -> Option<usize> {
+        self.overview.as_ref().map(|overview| overview.alive)
     }
 
     /// Returns the elections that have exactly one leader, each with that leader.
@@ -193,19 +197,8 @@ impl Report {
         self.lines().iter().map(|line| reader.escape(line)).collect::<Vec<_>>().join(&b'\n')
     }
 
-    /// Returns a one-line summary to put at the top of an alert. A phone's notification preview shows only this line.
-    fn headline(&self) -> String {
-        let news = if self.occasion == Occasion::Leader { "A leader has changed. " } else { "" };
-        let state = match &self.attention[..] {
-            [] => "Nothing needs attention".into(),
-            [only] => only.message.clone(),
-            [first, others @ ..] => format!("{} (and {} more)", first.message, others.len()),
-        };
-        format!("{}: {news}{state}", self.name)
-    }
-
     fn lines(&self) -> Vec<String> {
-        let mut lines = Vec::from_iter(self.time.is_some().then(|| self.headline()));
+        let mut lines = Vec::from_iter(self.headline.clone());
         match &self.overview {
             Some(overview) => lines.extend(overview.lines(&self.name)),
             None => lines.push(format!("{} has no information about the cluster.", self.name)),
@@ -354,31 +347,6 @@ mod tests {
             ('a'..='k').map(|name| format!("leader.{name}=any leader_names.{name}=m ")).collect();
         let lines = Report::new(&[], &AgentInfo::from_entries(&entries), &Expectation::default()).lines();
         assert!(lines[1].ends_with("j is led by m, and 1 more"), "{lines:?}");
-    }
-
-    #[test]
-    fn alert_begins_with_the_host_and_its_first_concern() {
-        for (entries, occasion, expected) in [
-            ("", Occasion::Concerns, "m1: Nothing needs attention"),
-            ("", Occasion::Leader, "m1: A leader has changed. Nothing needs attention"),
-            (
-                "serf.is_name_contested=true",
-                Occasion::Concerns,
-                "m1: Another agent claims the name of this one",
-            ),
-            (
-                "serf.is_name_contested=true serf.contact=isolated",
-                Occasion::Concerns,
-                "m1: This agent reaches no other member (and 1 more)",
-            ),
-        ] {
-            let agent = AgentInfo::from_entries(&format!("agent.name=m1 {entries}"));
-            let mut report = Report::new(&[], &agent, &Expectation::default());
-            let usual_first_line = report.lines().remove(0);
-            report.time = Some("now".into());
-            report.occasion = occasion;
-            assert_eq!(report.lines()[..2], [expected, &usual_first_line]);
-        }
     }
 
     #[test]

@@ -4,8 +4,9 @@
 
 use super::changes::ChangeFilter;
 use super::flags::{DEFAULT_FOR, FOR, LEADERS, RUN};
+use super::headline::Headlines;
 use super::leaders::LeaderFilter;
-use super::report::{Occasion, Purpose, Report};
+use super::report::{Purpose, Report};
 use crate::cli::connection::client_config;
 use crate::cli::console::{Console, Failure, LastWarning};
 use crate::cli::format::{OutputReader, to_json_line};
@@ -47,8 +48,11 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
     add_time(&mut report);
     let min_duration = flags.duration_value(&FOR).unwrap_or(DEFAULT_FOR);
     let mut filter = ChangeFilter::new(min_duration, if command.is_some() { &[] } else { &report.attention });
+    let mut headlines = Headlines::default();
     if command.is_none() {
+        report.headline = Some(headlines.write(&report));
         report.print(console)?;
+        headlines.record_delivery();
     }
     let mut leaders = flags.is_enabled(&LEADERS).then(|| LeaderFilter::new(min_duration));
     let clock = Clock::start();
@@ -60,8 +64,11 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
         }
         if leaders.as_mut().is_some_and(|leaders| leaders.update(report.leaders(), clock.now())) {
             filter.record_report(&report.attention);
-            report.occasion = Occasion::Leader;
+            headlines.record_leader_change();
             is_new = true;
+        }
+        if is_new {
+            report.headline = Some(headlines.write(&report));
         }
         if let Some(command) = &mut command {
             if is_new {
@@ -71,6 +78,9 @@ pub(super) fn run(flags: &Flags, expectation: Expectation, console: &mut Console
         } else if is_new {
             console.print_line("")?;
             report.print(console)?;
+        }
+        if command.as_ref().is_none_or(|command| command.time_until_next_attempt().is_none()) {
+            headlines.record_delivery();
         }
         sleep(
             POLL_INTERVAL.saturating_mul(u32::try_from(1 + report.num_listed() / 1000).unwrap_or(u32::MAX)),

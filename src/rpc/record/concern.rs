@@ -1,5 +1,6 @@
 //! Defines `Concern`: a problem that needs an operator's attention.
 
+use crate::model::Text;
 use serde::{Serialize, Serializer};
 use std::time::Duration;
 
@@ -90,11 +91,27 @@ impl ConcernKind {
 /// because it can contain a changing time such as "5 minutes ago".
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConcernKey {
-    /// Key of a concern about a single host: one member, or the local agent.
-    OneHost(String),
+    /// Key of a problem of the local agent.
+    Agent(String),
+    /// Key of a problem of one member. The cause is a state such as `failed` or `web=critical`.
+    Member { cause: String, name: Text },
+    /// Placeholder for the keys of the members that have this cause too, but do not fit into the message.
+    MoreMembers(String),
     /// Key of a problem that is not tied to one host. Such a problem is never reported as flapping, because it is
     /// normal for it to appear and disappear repeatedly while the hosts are restarted one by one.
     Shared(String),
+}
+
+impl ConcernKey {
+    pub(crate) fn cause(&self) -> &str {
+        use ConcernKey::*;
+        let (Agent(cause) | Member { cause, .. } | MoreMembers(cause) | Shared(cause)) = self;
+        cause
+    }
+
+    pub(crate) fn member(&self) -> Option<&Text> {
+        if let ConcernKey::Member { name, .. } = self { Some(name) } else { None }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -124,7 +141,7 @@ impl Concern {
 
     /// Replaces the concern's keys with a single key made from `text`.
     pub(crate) fn with_key(self, text: impl Into<String>) -> Concern {
-        let key = if self.kind.is_about_agent() { ConcernKey::OneHost } else { ConcernKey::Shared };
+        let key = if self.kind.is_about_agent() { ConcernKey::Agent } else { ConcernKey::Shared };
         self.with_keys(vec![key(text.into())])
     }
 
