@@ -19,8 +19,17 @@ pub(super) struct Request {
     pub(super) parameters: Vec<(Text, Text)>,
     /// Host name that the client used, without the port.
     pub(super) host: Option<String>,
-    /// Bearer token in the `Authorization` header.
-    pub(super) bearer_token: Option<Vec<u8>>,
+    pub(super) credentials: Credentials,
+}
+
+/// Content of the `Authorization` header.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) enum Credentials {
+    #[default]
+    Missing,
+    BearerToken(Vec<u8>),
+    /// User name and password, which are meant for a proxy.
+    Password,
 }
 
 /// Reason why the head of a request is refused.
@@ -76,7 +85,7 @@ impl Request {
             path: if path.is_empty() { "/".into() } else { path.to_string() },
             parameters: query.split('&').filter(|pair| !pair.is_empty()).map(parse_parameter).collect(),
             host: host.map(|host| strip_port(&String::from_utf8_lossy(host)).to_string()),
-            bearer_token: headers("Authorization").next().and_then(parse_bearer_token),
+            credentials: parse_credentials(headers("Authorization").next().unwrap_or_default()),
         }))
     }
 }
@@ -118,10 +127,15 @@ fn strip_port(host: &str) -> &str {
     }
 }
 
-/// Returns the token of an `Authorization: Bearer` header. The word `Bearer` is case-insensitive.
-fn parse_bearer_token(value: &[u8]) -> Option<Vec<u8>> {
-    let (scheme, bearer_token) = value.split_at_checked(b"Bearer ".len())?;
-    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| bearer_token.trim_ascii().to_vec())
+/// Parses the value of an `Authorization` header. The name of the scheme is case-insensitive.
+fn parse_credentials(value: &[u8]) -> Credentials {
+    match value.split_at(value.iter().position(|byte| *byte == b' ').unwrap_or(0)) {
+        (scheme, token) if scheme.eq_ignore_ascii_case(b"Bearer") => {
+            Credentials::BearerToken(token.trim_ascii().to_vec())
+        }
+        (scheme, _) if scheme.eq_ignore_ascii_case(b"Basic") => Credentials::Password,
+        _ => Credentials::Missing,
+    }
 }
 
 #[cfg(test)]
@@ -139,11 +153,11 @@ mod tests {
             path: "/members".into(),
             parameters: vec![pair("tag.role", "web &+x"), pair("name", ""), pair("", "1")],
             host: Some("n1".into()),
-            bearer_token: Some(b"s3 cret".to_vec()),
+            credentials: Credentials::BearerToken(b"s3 cret".to_vec()),
         };
         assert_eq!(request, expected);
         assert_eq!(strip_port("[::1]:80"), "::1");
-        assert_eq!(parse_bearer_token(b"Basic eDp5"), None);
+        assert_eq!(parse_credentials(b"Basic eDp5"), Credentials::Password);
     }
 
     #[test]

@@ -5,10 +5,12 @@ const ORDER = { failed: 0, leaving: 1, alive: 2, left: 3 }
 const URGENCY = { critical: 0, warning: 1, leader: 2, none: 3 }
 // The list begins short, so that the parts below it are within reach. More rows at once would stall a phone.
 const FIRST_ROWS = 25, MORE_ROWS = 1000
+// A longer name or address may be broken into lines, so that it leaves room for the tags.
+const MAX_UNBROKEN_LENGTH = 24
 const collator = new Intl.Collator('en', { numeric: true })
 
 let members = [], byName = new Map(), me = null, chosen = null
-// Filters: a status, the words in the search field, and the subject of a row above the members.
+// Filters: a status, the words in the search field, and the subject of a tag or of a row above the members.
 let status = '', words = [], subject = null
 let sort = { by: 'status', up: true }, maxRows = FIRST_ROWS
 
@@ -17,10 +19,11 @@ const failingCheck = member => ['critical', 'warning'][member.urgency] || ''
 const countWithStatus = state => members.filter(member => member.status === state).length
 // An outdated tag would show a failed member as healthy, or as a leader.
 const currentTags = member => [...member.tags].filter(([key]) => !member.outdated.includes(key))
+const hasTag = (member, tag) => currentTags(member).some(pair => pair.join('=') === tag)
 const fits = member => (!status || member.status === status) && (!subject || subject.test(member))
   && words.every(word => member.words.includes(word))
 
-// Takes over the members of a response. Known members keep their rows and their places on the map.
+// Takes over the members of a response. Known members keep their places on the map.
 function readMembers(data) {
   const known = byName
   byName = new Map()
@@ -76,46 +79,37 @@ function compare(a, b) {
 function showMembers() {
   for (const { state, text, button, item } of counters) {
     const count = countWithStatus(state)
-    text.textContent = `${number(count)} ${state}`
+    update(text, [`${number(count)} ${state}`])
     button.setAttribute('aria-pressed', status === state)
     item.hidden = !count && status !== state
   }
   const found = members.filter(fits).sort(compare)
-  $('shown').textContent = found.length < members.length ? `${number(found.length)} of ${number(members.length)}` : ''
+  update($('shown'), found.length < members.length ? [`${number(found.length)} of ${number(members.length)}`] : [])
   $('nobody').hidden = found.length > 0
   $('more').hidden = found.length <= maxRows
-  $('more').textContent = `Show ${number(Math.min(MORE_ROWS, found.length - maxRows))} more`
-  const shown = found.slice(0, maxRows), rows = shown.map(memberRow)
-  $('rows').parentNode.classList.toggle('long', shown.some(member => member.name.length > 24))
-  // Rows that have not moved keep the focus.
-  const old = $('rows').children
-  rows.forEach((node, i) => { if (old[i] !== node) $('rows').insertBefore(node, old[i] || null) })
-  while (old.length > rows.length) old[rows.length].remove()
+  update($('more'), [`Show ${number(Math.min(MORE_ROWS, found.length - maxRows))} more`])
+  update($('rows'), found.slice(0, maxRows).map(memberRow))
 }
 
 function memberRow(member) {
-  const { addr, rtt, since, status: state, highlights } = member, tags = currentTags(member)
-  const shape = JSON.stringify([addr, state, tags, [...highlights]])
-  if (member.shape !== shape) {
-    const button = make('button', '', name(member.name))
-    button.addEventListener('click', () => choose(member))
-    tags.sort(([a], [b]) => urgency(highlights.get(a)) - urgency(highlights.get(b)))
-    const tagButtons = tags.map(([key, value]) => {
-      const tag = make('button', `tag ${highlights.get(key) || ''}`.trim(), name(key), '=', make('b', '', name(value)))
-      tag.addEventListener('click', () => narrow(status, `${key}=${value}`))
-      return tag
-    })
-    const fresh = make('tr', '', make('td', 'name marked', mark(failingCheck(member) || state), button), make('td', `state ${state}`, state),
-      make('td', 'number since'), make('td', 'number rtt'), make('td', 'address', addr), make('td', 'tags', ...tagButtons.flatMap(tag => [tag, ' '])))
-    member.row?.replaceWith(fresh)
-    member.row = fresh
-    member.shape = shape
-  }
-  const [, , times, trips] = member.row.children
-  times.textContent = since == null ? '' : duration(since)
-  trips.textContent = member === me ? 'this agent' : state === 'alive' ? trip(rtt) : ''
-  member.row.classList.toggle('chosen', member === chosen)
-  return member.row
+  const { addr, rtt, since, status: state, highlights } = member
+  const button = make('button', '', name(member.name))
+  button.onclick = () => choose(byName.get(member.name))
+  const tags = currentTags(member).sort(([a], [b]) => urgency(highlights.get(a)) - urgency(highlights.get(b)))
+  const lengthClass = text => text.length > MAX_UNBROKEN_LENGTH ? 'long' : 'short'
+  return keyed(member.name, make('tr', member === chosen ? 'chosen' : '',
+    make('td', `name marked ${lengthClass(member.name)}`, mark(failingCheck(member) || state), button),
+    make('td', `state ${state}`, state),
+    make('td', 'number since', since == null ? '' : duration(since)),
+    make('td', 'number rtt', member === me ? 'this agent' : state === 'alive' ? trip(rtt) : ''),
+    make('td', `address ${lengthClass(addr)}`, addr),
+    make('td', 'tags', ...tags.flatMap(([key, value]) => [tagButton(key, value, highlights.get(key)), ' ']))))
+}
+
+function tagButton(key, value, highlight = '') {
+  const label = `${key}=${value}`, button = make('button', `tag ${highlight}`, name(key), '=', make('b', '', name(value)))
+  button.onclick = () => selectSubject({ label, test: member => hasTag(member, label) })
+  return keyed(key, button)
 }
 
 function narrow(state, text) {
@@ -127,7 +121,7 @@ function narrow(state, text) {
   draw()
 }
 
-// Shows only the members of a concern, a check or an election. With `null`, shows all members again.
+// Shows only the members of a concern, a check, an election or a tag. With `null`, shows all members again.
 function selectSubject(selected) {
   subject = selected
   $('subject').hidden = !subject
@@ -145,11 +139,10 @@ function choose(member) {
 }
 
 function describeChosen() {
-  if (!chosen) return $('chosen').replaceChildren('Distances are estimated round-trip times.')
+  if (!chosen) return update($('chosen'), ['Distances are estimated round-trip times.'])
   const distance = chosen === me ? ['this agent'] : chosen.rtt == null ? [] : [trip(chosen.rtt)]
   const text = [chosen.name, chosen.status, ...distance, chosen.addr, ...currentTags(chosen).map(tag => tag.join('='))].join(', ')
-  // Screen readers announce each update.
-  if ($('chosen').textContent !== text) $('chosen').replaceChildren(name(text))
+  update($('chosen'), [name(text)])
 }
 
 $('filter').addEventListener('input', () => narrow(status, $('filter').value))

@@ -38,7 +38,7 @@ const someNames = names => listed(names.slice(0, MAX_NAMES), Math.max(0, names.l
 // Returns a line for each value that has a label and any members. A tag with another value is an ordinary tag.
 const linesByValue = (group, labels) => Object.entries({ ...labels, [DOWN]: DOWN })
   .filter(([value]) => group.has(value))
-  .map(([value, label]) => make('div', '', make('span', 'soft', `${label}: `), ...someNames(group.get(value))))
+  .map(([value, label]) => keyed(value, make('div', '', make('span', 'soft', `${label}: `), ...someNames(group.get(value)))))
 
 function cell(label, ...inside) {
   const node = make('td', '', ...inside)
@@ -51,17 +51,18 @@ function selector(row, text, label, test) {
   const button = make('button', '', name(text))
   button.setAttribute('aria-pressed', subject?.label === label)
   row.classList.add('selects')
-  row.addEventListener('click', () => {
+  row.onclick = () => {
     // The operator may be selecting a command to copy it.
     if (getSelection().isCollapsed) selectSubject(subject?.label === label ? null : { label, test })
-  })
+  }
   return button
 }
 
 function concernRow({ kind, message, advice, tag }, isUrgent) {
-  const row = make('li', 'marked', mark(isUrgent ? 'critical' : 'warning'))
-  const hasTag = member => member.status !== 'left' && [...member.tags].some(pair => pair.join('=') === tag)
-  const title = tag ? selector(row, message, tag, hasTag)
+  // The advice tells the rows of absent members apart. A selected command must not become that for another member.
+  const key = [kind, tag, kind.endsWith('-member') && advice].join()
+  const row = keyed(key, make('li', 'marked', mark(isUrgent ? 'critical' : 'warning')))
+  const title = tag ? selector(row, message, tag, member => hasTag(member, tag))
     : kind === 'failed-member' ? selector(row, message, 'failed members', member => member.status === 'failed')
     : make('b', '', name(message))
   row.append(title, make('div', 'soft', name(advice)))
@@ -77,7 +78,7 @@ function checkRow(check, group, data) {
   const passing = count('passing'), all = ['passing', DOWN, ...Object.keys(RESULTS)].reduce((sum, value) => sum + count(value), 0)
   const state = count('critical') || count(DOWN) || !passing ? 'critical' : passing < all ? 'warning' : 'passing'
   const lines = linesByValue(group, RESULTS)
-  const row = make('tr', '')
+  const row = keyed(check, make('tr', ''))
   const output = !data.is_restricted && Object.hasOwn(data.checks, check) && !data.checks[check].startsWith('passing')
     ? [make('div', 'soft small', 'This host reports ', name(data.checks[check]))] : []
   row.append(firstCell(row, state, check), cell('Passes on', `${number(passing)} of ${plural(all, 'member')}`), cell('', ...lines, ...output))
@@ -92,7 +93,7 @@ function electionRow(election, group, data) {
   const names = listed(leaders, num_leaders - leaders.length)
   const leader = num_leaders === 1 ? make('span', 'leader', ...names)
     : make('span', 'bad', ...(num_leaders ? [`${num_leaders} leaders: `, ...names] : ['nobody']))
-  const row = make('tr', '')
+  const row = keyed(tag, make('tr', ''))
   row.append(
     firstCell(row, state, tag, ...addresses.map(address => make('div', 'address', address))),
     cell('Leader', leader),

@@ -30,13 +30,3 @@ function listed(names, more) {
   const first = (last.length && !more ? names.slice(0, -1) : names).flatMap((text, i) => i ? [', ', name(text)] : [name(text)])
   return last.length ? [...first, ' and ', ...last] : first
 }
-
-// Replaces only the children that have changed, so that the others keep the focus and any selected text.
-function update(parent, children) {
-  children.forEach((child, i) => {
-    const old = parent.children[i]
-    if (!old) parent.append(child)
-    else if (!old.isEqualNode(child)) old.replaceWith(child)
-  })
-  while (parent.children.length > children.length) parent.lastElementChild.remove()
-}
