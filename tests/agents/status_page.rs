@@ -27,7 +27,7 @@ const IS_NOTICE_IN_SIGHT: &str = "
 /// Returns the data of a cluster with these members and no concerns.
 fn cluster(members: impl IntoIterator<Item = Value>) -> Value {
     json!({
-        "me": "n1", "version": "1", "events": [], "members": Vec::from_iter(members), "attention": [],
+        "me": "n1", "version": "1", "events": [], "timeline": [], "members": Vec::from_iter(members), "attention": [],
         "check_names": ["web"], "checks": {}, "leadership": [],
     })
 }
@@ -63,10 +63,7 @@ fn page_answers_the_questions_in_order_and_its_rows_filter_the_members() {
         ("map", ""),
     ]);
 
-    n1.ctl(&["tags", "-set=web=passing", "-set=job=active", "-set=state=active", "-set=y=1", "-set=z=2"])
-        .expect_success();
-    // If this update were combined with one of n2, the page would show only the names of the tags.
-    n1.wait_logged(1, "Received event: member-update");
+    n1.ctl(&["tags", "-set=web=passing", "-set=job=active", "-set=state=active"]).expect_success();
     let n2 = net.agent("n2", 2).flag("-check=web=exit 2").tag("job", "standby").tag("state", "active");
     let _n2 = n2.join(net.gossip(1)).start();
     // This voter declares the tag `job` as an election.
@@ -87,7 +84,8 @@ fn page_answers_the_questions_in_order_and_its_rows_filter_the_members() {
         ("checks", "web 1 of 3 members Critical: n2 Host has failed: n3"),
         ("elections", "job n1 n2 In maintenance: n4"),
         ("elections", "n1 became the leader"),
-        ("events", "n1 changed job=active, state=active, web=passing, y=1, …"),
+        ("events", "n1 job (none) -> active"),
+        ("events", "n3 failed"),
     ]);
     assert_eq!(report["rows"].to_string().matches("web=passing").count(), 1, "the tag of n3 is outdated");
     assert!(!report["elections"].to_string().contains("state"), "an ordinary tag is no election");
@@ -102,6 +100,30 @@ fn page_answers_the_questions_in_order_and_its_rows_filter_the_members() {
         browser.click(row);
         assert_eq!(listed_names(&mut browser), expected, "{row}");
     }
+}
+
+#[test]
+fn restarted_agent_shows_its_history_and_only_the_times_that_it_knows() {
+    let net = Network::claim();
+    let scratch = Scratch::new("page-restart");
+    let Some(mut browser) = Browser::start() else { return };
+    let addr = SocketAddr::new(net.gossip(1).ip(), 7374);
+    let spec = net.agent("n1", 1).flag(format!("-http-addr={addr}"));
+    let mut n1 = spec.flag(format!("-snapshot={}/snapshot", scratch.path().display())).start();
+    let _n2 = net.agent("n2", 2).join(net.gossip(1)).start();
+    net.agent("n3", 3).join(net.gossip(1)).start().kill();
+    n1.wait_logged(1, "Member n3 at ");
+    n1.stop(Signal::Terminate);
+    let _n1 = n1.spec().start();
+    browser.open(&format!("http://{addr}/"));
+    browser.expect(&[
+        ("byline", "1 of 3 members has failed"),
+        ("events", "n3 failed"),
+        ("events", "n1 agent stopped"),
+    ]);
+    let with_time = "return all('#rows tr').filter(row => row.querySelector('.since').innerText)
+        .map(row => row.querySelector('.name').innerText).join()";
+    assert_eq!(browser.run(with_time), "n3,n1");
 }
 
 #[test]

@@ -7,8 +7,8 @@ function showEvents({ timeline, events, has_older_entries }) {
   const all = [...timeline, ...events].sort((a, b) => b.time - a.time)
   $('older').hidden = all.length <= maxEvents
   $('oldest').hidden = !has_older_entries || all.length > maxEvents
-  fillSection('log', 'events', all.slice(0, maxEvents).map(entry =>
-    make('li', '', make('span', 'soft', clock(new Date(entry.time))), make('span', '', ...describeEntry(entry)))))
+  fillSection('log', 'events', all.slice(0, maxEvents).map(entry => keyed(entry.time,
+    make('li', '', make('span', 'soft', clock(new Date(entry.time))), make('span', '', ...describeEntry(entry))))))
 }
 
 function describeEntry({ kind, node, text, earlier, name: event }) {
