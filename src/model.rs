@@ -12,6 +12,7 @@ pub mod expression;
 mod fnv;
 mod footprint;
 mod history;
+mod instances;
 mod job;
 mod join_token;
 mod label;
@@ -49,6 +50,9 @@ pub use history::{
     Audience, CallerPart, DatedRun, HistoryEntry, HistoryRequest, HistoryStorage, MAX_LISTED_RUNS,
     MemberHistory, OutlineGroup, ResultGroup, RunFlags, RunLabel, RunPart, RunRole, RunSelection, TargetPart,
     TargetStep,
+};
+pub(crate) use instances::{
+    Availability, DEFAULT_PORT_TAG, Instance, Instances, MAX_INSTANCES, parse_port, port_tag_name,
 };
 pub use job::{
     CheckFacts, HostFacts, JobId, JobOptions, JobOutcome, JobRecord, JobResult, MAX_JOB_OUTPUT,

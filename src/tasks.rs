@@ -12,7 +12,7 @@
 //! | `jobs` | a job of `serf run` runs the handlers with its name, or waits for a check; the responses to its caller |
 //! | `drains` | a job can take its host out of the tag of a check, and waits for the handlers of other members |
 //! | `storage` | a drain is stored before it takes effect, and a write that has failed is repeated |
-//! | `checks` | a [`Check`] runs at an interval; the result is a tag |
+//! | `checks` | a [`Check`] runs at an interval, once for each instance; the results are tags |
 //! | `endpoint` | instead of running a script, a check can test an [`Endpoint`] by HTTP or TCP |
 //! | `elections` | an [`ElectionConfig`] runs `start` while this member has the lease, and `stop` afterwards; the role is a tag |
 //! | `floating` | the leader holds the floating addresses of an election, and the candidates test them with ARP |
@@ -21,7 +21,7 @@
 //! The code that drives this state machine (the *owner*) executes the [`Action`]s of [`Scripts::tick`], and then passes
 //! [`Scripts::take_progress`] to the snapshot. The owner calls [`Scripts::confirm_launch`] or [`Scripts::fail_start`]
 //! when it has tried to create a process, and [`Scripts::finish_execution`] when a script has ended. Each handler,
-//! check and election runs at most one script at a time, even if a reload changes its configuration.
+//! instance of a check, and election runs at most one script at a time, even if a reload changes its configuration.
 
 mod checks;
 mod drains;
@@ -45,17 +45,17 @@ use crate::election::{Candidacy, ElectionResult};
 use crate::model::compact::CollectMap;
 use crate::model::{
     CheckState, Event, EventProgress, HostFacts, JobId, Moment, NodeName, Protection, RecoveredJob,
-    ResultTag, StoredEvents, Text,
+    ResultTag, StoredEvents, Tags, Text, port_tag_name,
 };
 use crate::runs::{JobQuery, JobReport};
 use checks::CheckSchedule;
-pub use checks::{Check, CheckMethod};
+pub use checks::{Check, CheckInstance, CheckMethod};
 pub use drains::DrainMap;
 use drop_log::DropReason;
 pub use elections::{ElectionConfig, IfCheckFails};
 use elections::{ElectionSchedule, HostState, RequiredCheck, ServiceState};
 pub use endpoint::Endpoint;
-pub(crate) use endpoint::Protocol;
+pub(crate) use endpoint::{PORT_FIELD, PORT_VARIABLE, Protocol};
 pub use event_names::EventSummary;
 pub use event_script::EventScript;
 pub use execution::{
@@ -101,9 +101,7 @@ impl ScriptConfig {
     /// Returns whether the agent may have to spawn processes with this configuration. Every election is assumed to need
     /// processes, whether or not it has scripts.
     pub fn needs_processes(&self) -> bool {
-        !self.handlers.is_empty()
-            || self.checks.iter().any(|check| matches!(check.method, CheckMethod::Script(_)))
-            || !self.elections.is_empty()
+        !self.handlers.is_empty() || self.checks.iter().any(Check::runs_script) || !self.elections.is_empty()
     }
 }
 
@@ -181,14 +179,14 @@ impl Scripts {
         self.maintenance = config.maintenance.clone();
         self.is_stopping = config.is_stopping;
         let elections = if config.is_stopping { &[] } else { config.elections.as_slice() };
+        for new in &config.checks {
+            self.checks.entry(new.name.clone()).or_default();
+        }
         for (name, check) in &mut self.checks {
             check.configure(config.checks.iter().find(|new| new.name == *name));
         }
         for (name, election) in &mut self.elections {
             election.configure(elections.iter().find(|new| new.name == *name), now);
-        }
-        for new in &config.checks {
-            self.checks.entry(new.name.clone()).or_insert_with(|| CheckSchedule::new(new.clone()));
         }
         for new in elections {
             let election =
@@ -295,7 +293,7 @@ impl Scripts {
                 }
             }
             ScriptId::Job(job, _) => self.jobs.confirm_launch(*job, extension),
-            ScriptId::Check(_) => {}
+            ScriptId::Check(..) => {}
         }
     }
 
@@ -320,7 +318,7 @@ impl Scripts {
                 }
                 self.finish_execution(id, ExecutionEnd::not_started(error.message), now)
             }
-            ScriptId::Check(_) => self.finish_execution(id, ExecutionEnd::not_started(error.message), now),
+            ScriptId::Check(..) => self.finish_execution(id, ExecutionEnd::not_started(error.message), now),
         }
     }
 
@@ -343,9 +341,9 @@ impl Scripts {
                 }
                 self.jobs.finish_execution(*job, *part, end, now, &mut self.actions)
             }
-            ScriptId::Check(name) => {
+            ScriptId::Check(name, port) => {
                 if let Some(check) = self.checks.get_mut(name) {
-                    check.finish_execution(end, now);
+                    check.finish_execution(*port, end, now);
                 }
             }
             ScriptId::Election(name, script) => {
@@ -431,7 +429,7 @@ impl Scripts {
         actions
             .extend(next_arp_tasks(&mut questions, &mut self.arp_budget, now).into_iter().map(Action::Arp));
         self.checks.retain(|_, check| {
-            actions.extend(check.tick(now, rng));
+            check.tick(now, rng, &mut actions);
             !check.has_ended()
         });
         self.handlers.tick(|script| self.jobs.first_position(script), now, &mut actions);
@@ -463,6 +461,14 @@ impl Scripts {
         let drains = drains.map(|name| (name, ResultTag::Drained));
         let roles = self.elections.iter().map(|(name, election)| (name, election.published_role().into()));
         checks.chain(drains).chain(roles).map(|(name, value)| (name.clone(), value)).collect_map()
+    }
+
+    /// Returns the tags `NAME_port` of the checks with `ports`. Announce them together with [`Scripts::tags`].
+    pub fn port_tags(&self) -> Tags {
+        let tag = |(name, check): (&Text, &CheckSchedule)| {
+            Some((port_tag_name(name), check.published_instances()?.to_string().into()))
+        };
+        Tags(self.checks.iter().filter_map(tag).collect_map())
     }
 
     /// Returns the checks that `serf run -drain` has taken out of service, which must survive a restart. When

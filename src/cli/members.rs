@@ -5,6 +5,7 @@ mod line;
 mod list_format;
 mod output;
 mod plain;
+mod selection;
 mod watch;
 
 use super::connection::connect;
@@ -14,12 +15,12 @@ use crate::config::{Flags, sanitize_message};
 use crate::model::{Problem, Status, Tags, problem};
 use crate::rpc::record::{MemberInfo, MembersFilteredCall};
 pub(super) use flags::COMMAND;
-use flags::{DELAY, HEAD, LINE, ONLY, OUTPUT, RUN, RUN_TIMEOUT, SEPARATOR, TAIL, WATCH};
+use flags::{DELAY, HEAD, LINE, ONLY, OUTPUT, RUN, RUN_TIMEOUT, SEPARATOR, SERVICE, TAIL, WATCH};
 use line::LineTemplate;
 use list_format::{FormattedList, ListFormat};
 use output::{HOSTS_FILE, Output, check_output_file};
+use selection::{Rows, Selection};
 use std::collections::BTreeMap;
-use watch::fetch_members;
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut filters = flags.text_values(&flags::TAG);
@@ -50,10 +51,15 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         }
     }
     let list_format = list_format(flags, console.format, !filter.name.is_empty()).map_err(usage_error)?;
+    let service = flags.text_value(&SERVICE).cloned();
+    if service.as_ref().is_some_and(|name| name.is_empty()) {
+        return Err(usage_error("-service needs the name of a check, as in -service=web".into()));
+    }
+    let selection = Selection { filter, service };
     match (list_format, flags.text_value(&OUTPUT)) {
         (Some(list_format), Some(path)) => {
             check_output_file(path, flags, HOSTS_FILE).map_err(usage_error)?;
-            Output::new(path, list_format, flags, &filter).update_file(console)
+            Output::new(path, list_format, flags, &selection).update_file(console)
         }
         (None, Some(_)) => {
             Err(usage_error("-output needs -line, or -format=json, names, addresses or hosts".into()))
@@ -61,14 +67,9 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
         (Some(_), None) if flags.is_enabled(&WATCH) => Err(usage_error(
             "-watch cannot print this form; add -output, or use -format=text or -format=json".into(),
         )),
-        (None, None) if flags.is_enabled(&WATCH) => watch::run(flags, &filter, console),
-        (Some(list_format), None) => print_member_list(list_format, &filter, flags, console),
-        (None, None) => {
-            let members = fetch_members(&mut connect(flags)?, &filter)?;
-            console.print_json(&json_output(&members))?;
-            let detailed = flags.is_enabled(&flags::DETAILED);
-            console.print_line(format_members(&members, detailed, console.reader, console.has_colour))
-        }
+        (None, None) if flags.is_enabled(&WATCH) => watch::run(flags, &selection, console),
+        (Some(list_format), None) => print_member_list(list_format, &selection, flags, console),
+        (None, None) => print_table(&selection, flags, console),
     }
 }
 
@@ -110,23 +111,33 @@ fn list_format(flags: &Flags, format: OutputFormat, is_named: bool) -> Result<Op
         }
         (Some(_), _) => Err("-line and -format exclude each other".into()),
         (None, OutputFormat::Names) => Ok(Some(ListFormat::Names)),
-        (None, OutputFormat::Addresses) => {
-            Ok(Some(ListFormat::Line(LineTemplate::parse(&"{addr}".into(), None)?)))
-        }
+        (None, OutputFormat::Addresses) => Ok(Some(ListFormat::Addresses)),
         (None, OutputFormat::Hosts) => Ok(Some(ListFormat::Hosts { dots: is_named })),
         (None, OutputFormat::Json) if flags.is_given(&OUTPUT.spec) => Ok(Some(ListFormat::Json)),
         (None, OutputFormat::Text | OutputFormat::Json | OutputFormat::JsonLines) => Ok(None),
     }
 }
 
+/// Prints the rows as a table, or as JSON.
+fn print_table(selection: &Selection, flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
+    let Rows { members, warning } = selection.fetch_rows(&mut connect(flags)?, console.error_reader)?;
+    console.print_json(&json_output(&members))?;
+    let detailed = flags.is_enabled(&flags::DETAILED);
+    console.print_line(format_members(&members, detailed, console.reader, console.has_colour))?;
+    if !warning.is_empty() {
+        console.warn(&warning);
+    }
+    Ok(())
+}
+
 fn print_member_list(
     mut list_format: ListFormat,
-    filter: &MembersFilteredCall,
+    selection: &Selection,
     flags: &Flags,
     console: &mut Console<'_>,
 ) -> Result<(), Failure> {
     let FormattedList { lines, warning, .. } =
-        list_format.fetch_and_format_members(&mut connect(flags)?, filter, console.error_reader)?;
+        list_format.fetch_and_format_members(&mut connect(flags)?, selection, console.error_reader)?;
     if !lines.is_empty() {
         let shown: Vec<_> = lines.into_iter().map(|line| console.reader.escape_lines(line)).collect();
         console.print_line(shown.join(&b'\n'))?;

@@ -461,6 +461,7 @@ impl ExecutorActor {
         let overdue_scripts = self.scripts.overdue_scripts();
         let results = ScriptResults {
             tags,
+            port_tags: self.scripts.port_tags(),
             drains,
             stuck_elections,
             has_elections: self.has_elections,

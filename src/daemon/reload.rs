@@ -69,7 +69,8 @@ impl Daemon {
         findings.check_is_accepted()?;
         warnings.extend(findings.warnings());
         // The findings already include the warnings about tags that are in the tags file.
-        let tags = self.tags.with_config(new.tags.clone(), new.check_and_election_tags(), |text| {
+        let names = new.check_and_election_tags();
+        let tags = self.tags.with_config(new.tags.clone(), names, new.longest_port_tags(), |text| {
             if !warnings.iter().any(|known| known.ends_with(&text)) {
                 warnings.push(text);
             }

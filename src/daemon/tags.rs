@@ -22,7 +22,7 @@ pub(super) fn restore_tags(
     let mut tags = OwnTags::new(config.tags.clone(), stored);
     tags.restore_host_maintenance(read_host_maintenance(config, &mut warn));
     let tags = tags
-        .with_config(config.tags.clone(), config.check_and_election_tags(), warn)
+        .with_config(config.tags.clone(), config.check_and_election_tags(), config.longest_port_tags(), warn)
         .map_err(|why| io::Error::other(format!("{why}{}", place.unwrap_or_default())))?;
     Ok((tags, num_stored))
 }

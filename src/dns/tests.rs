@@ -119,6 +119,28 @@ fn tags_with_one_passing_check_have_the_port_of_its_service() {
 }
 
 #[test]
+fn service_has_a_record_for_each_instance_in_service_and_addresses_only_where_all_pass() {
+    let mut agent = Agent::with(&[
+        "a 10.0.0.1 web=passing web_port=81,82",
+        "b fd00::2 web=warning web_port=!81,82,83 port=22",
+        "c 10.0.0.3 web=warning web_port=81",
+        "d 10.0.0.4 web=drained web_port=81,!82",
+    ]);
+    agent.check(&[
+        ("web.service.serf", SRV, "a.node.serf:81 a.node.serf:82 b.node.serf:82 b.node.serf:83"),
+        ("passing.web.tag.serf", SRV, "a.node.serf:81 a.node.serf:82"),
+        ("web.service.serf", A, "10.0.0.1"),
+        ("web.service.serf", AAAA, EMPTY),
+    ]);
+    let reply = agent.udp(&query("web.service.serf", SRV));
+    let addresses: Vec<_> = Packet::parse(&reply).unwrap().additional_records.iter().map(data).collect();
+    assert_eq!(addresses, ["10.0.0.1", "fd00::2"]);
+    agent.announce("a 10.0.0.1 web=warning web_port=81,!82");
+    agent.fail("b");
+    agent.check(&[("_web._tcp.service.serf", SRV, "a.node.serf:81"), ("web.service.serf", A, EMPTY)]);
+}
+
+#[test]
 fn names_that_exist_get_an_empty_reply_and_only_others_nxdomain() {
     let mut agent = cluster();
     for record_type in [AAAA, HTTPS, PTR, NS, SOA] {

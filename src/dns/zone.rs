@@ -10,7 +10,9 @@
 
 use super::name::{self, Domain, MAX_NAME_LEN, split_first_label, strip_parent, suffixes};
 use crate::membership::MemberChange;
-use crate::model::{Member, NodeName, ResultTag, Role, Status, Tags, Text};
+use crate::model::{
+    Availability, DEFAULT_PORT_TAG, Instances, Member, NodeName, ResultTag, Role, Status, Text, parse_port,
+};
 use crate::telemetry::counters;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -105,7 +107,11 @@ struct OwnedName {
     name: Vec<u8>,
     /// `None` if queries for this name never return the member. Otherwise the value for [`ListedHost::is_current`].
     listing: Option<bool>,
-    port: u16,
+    /// Whether A and AAAA queries return the member. An address stands for all instances of a service, so it is not
+    /// returned while one of them fails.
+    has_address: bool,
+    /// Ports for SRV records.
+    ports: Vec<u16>,
 }
 
 /// Result of a successful lookup of a name.
@@ -146,6 +152,11 @@ impl<'a> Selection<'a> {
         let both = self.candidates(ListKind::Ipv4).iter().chain(self.candidates(ListKind::Ipv6));
         both.filter(|listed| self.contains(&listed.host))
     }
+
+    /// Returns the selected instances. Their members are missing from [`Selection::hosts`] if other instances fail.
+    pub(super) fn instances(&self) -> impl Iterator<Item = &'a ListedHost> {
+        self.candidates(ListKind::Srv).iter().filter(|listed| self.contains(&listed.host))
+    }
 }
 
 #[derive(Debug)]
@@ -156,7 +167,8 @@ pub(super) struct Zone {
     names: [HashMap<Box<[u8]>, NameEntry>; 4],
     /// Members that have a DNS name and have not left, by address.
     addresses: BTreeMap<IpAddr, Vec<ListedHost>>,
-    /// Sum of `references` over all name entries, which is used to estimate the memory of the zone.
+    /// Sum of `references` over all name entries, plus the SRV records of further instances. It is used to estimate the
+    /// memory of the zone.
     references: usize,
     num_kept_services: usize,
     /// Maximum memory of the zone, in bytes. When it is reached, new and changed members are left out.
@@ -220,7 +232,9 @@ impl Zone {
         let ip = host.member.addr.ip();
         let step = if is_added { 1 } else { -1 };
         let listed = |port, is_current| ListedHost { host: Rc::clone(host), ip, port, is_current };
-        for OwnedName { kind, name, listing, port } in owned {
+        for OwnedName { kind, name, listing, has_address, ports } in owned {
+            let further_instances = ports.len().saturating_sub(1) as isize;
+            self.references = self.references.wrapping_add_signed(step as isize * further_instances);
             let names = &mut self.names[*kind as usize];
             for suffix in suffixes(name) {
                 let entry = names.entry(suffix.into()).or_default();
@@ -229,9 +243,15 @@ impl Zone {
                 entry.references = entry.references.wrapping_add_signed(step);
                 entry.owners = entry.owners.wrapping_add_signed(if is_owned { step } else { 0 });
                 if let Some(is_current) = listing.filter(|_| is_owned) {
-                    let family = if ip.is_ipv4() { ListKind::Ipv4 } else { ListKind::Ipv6 };
-                    add_or_remove_host(&mut entry.lists[family as usize], listed(0, is_current), is_added);
-                    if *port != 0 && host.target.is_some() {
+                    if *has_address {
+                        let family = if ip.is_ipv4() { ListKind::Ipv4 } else { ListKind::Ipv6 };
+                        add_or_remove_host(
+                            &mut entry.lists[family as usize],
+                            listed(0, is_current),
+                            is_added,
+                        );
+                    }
+                    for port in ports.iter().filter(|_| host.target.is_some()) {
                         let list = &mut entry.lists[ListKind::Srv as usize];
                         add_or_remove_host(list, listed(*port, is_current), is_added);
                     }
@@ -355,36 +375,43 @@ fn owned_names(member: &Member, is_unconfirmed: bool) -> Vec<OwnedName> {
     let tags = member.meta.tags();
     let is_alive = member.status == Status::Alive;
     let listing = (is_alive || is_unconfirmed).then_some(is_alive);
-    let default_port = port_from_tag(&tags, b"port").unwrap_or_default();
+    // A member that may still be running keeps the instances that it had while it was alive.
+    let assumed_status = if is_unconfirmed { Status::Alive } else { member.status };
+    let default_ports =
+        Vec::from_iter(tags.value(DEFAULT_PORT_TAG).and_then(|it| parse_port(&it.to_lossy())));
+    let with_address =
+        |kind, name, listing, ports| OwnedName { kind, name, listing, has_address: true, ports };
     let mut owned = Vec::new();
-    let mut add = |kind, name, listing, port| owned.push(OwnedName { kind, name, listing, port });
     if let Some(name) = name::encode(member.name.as_bytes()).filter(|_| member.status != Status::Left) {
-        add(NameKind::Node, name, Some(is_alive), default_port);
+        owned.push(with_address(NameKind::Node, name, Some(is_alive), default_ports.clone()));
     }
     for (key, value) in &tags.0 {
         let Some(name) = name::encode(key.as_bytes()) else { continue };
-        let port = port_from_tag(&tags, &[key.as_bytes(), b"_port"].concat()).unwrap_or(default_port);
         if let Some(value) = name::encode(value.as_bytes()) {
-            add(NameKind::Tag, [value, name.clone()].concat(), listing, default_port);
+            owned.push(with_address(
+                NameKind::Tag,
+                [value, name.clone()].concat(),
+                listing,
+                default_ports.clone(),
+            ));
         }
-        add(NameKind::Service, name.clone(), listing.filter(|_| *value == ResultTag::PASSING.as_str()), port);
+        let ports = match Availability::of_service(assumed_status, &tags.0, key) {
+            Availability::AtPorts(ports) => ports,
+            Availability::WithoutPort | Availability::OutOfService => Vec::new(),
+        };
+        let has_address = *value == ResultTag::PASSING.as_str();
+        owned.push(OwnedName { kind: NameKind::Service, name: name.clone(), listing, has_address, ports });
         // Register every participant of the election under the leader name, not only the current leader. This agent may
         // learn the result of a vote before gossip delivers the winner's `active` tag or alive message. The name must
         // already resolve to the winner then.
-        add(
+        let role = ResultTag::parse_role(value);
+        let ports = role.map(|_| Instances::from_tags(&tags.0, key).unmarked_ports()).unwrap_or_default();
+        owned.push(with_address(
             NameKind::Leader,
             name,
-            ResultTag::parse_role(value).map(|role| is_alive && role == Role::Active),
-            port,
-        );
+            role.map(|role| is_alive && role == Role::Active),
+            ports,
+        ));
     }
     owned
-}
-
-/// Returns the port number from the tag `key`, or `None` if the member lacks the tag.
-///
-/// An invalid value yields `Some(0)`, which means "no port". Returning `None` would make the caller fall back to the
-/// member's default port, where a different service may be listening.
-fn port_from_tag(tags: &Tags, key: &[u8]) -> Option<u16> {
-    tags.value(key).map(|value| value.to_lossy().parse().unwrap_or_default())
 }

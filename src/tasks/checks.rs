@@ -1,232 +1,162 @@
-//! Health checks: their schedule, and the state that results from their runs.
+//! Health checks. Each instance of a check has a schedule of its own, and their states together give the state of the
+//! check. Jobs, drains and elections see only that state.
 
-use super::endpoint::Endpoint;
-use super::execution::{Action, ExecutionEnd, ExecutionState, Launch, NetworkAttempt, ScriptId};
-use crate::model::{CheckState, Moment, Text};
+mod config;
+mod instance;
+
+use super::execution::{Action, ExecutionEnd};
+use crate::model::{CheckState, Instance, Instances, Moment};
+pub use config::{Check, CheckInstance, CheckMethod};
 use fastrand::Rng;
-use std::collections::VecDeque;
+use instance::InstanceSchedule;
+pub(super) use instance::RecentResult;
 use std::time::Duration;
-
-/// Minimum pause between a check that has timed out and its next execution. The killed processes need some time to
-/// exit. Without the pause, the next execution would find them and report them as hanging.
-const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Maximum interval between two runs of a health check while `serf run -check` waits for the check or monitors it.
-const MAX_INTERVAL_DURING_JOB: Duration = Duration::from_secs(1);
-
-/// Time for which a health check keeps running at the shorter interval after a rollout has asked to monitor it.
-const WATCH_TIME: Duration = Duration::from_secs(3);
-
-/// Method by which a health check tests its service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CheckMethod {
-    /// Command that is passed to the shell.
-    Script(Text),
-    Network(Endpoint),
-}
-
-/// Test that runs at an interval, and publishes its result as a tag.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Check {
-    /// Key of the tag with the result.
-    pub name: Text,
-    pub method: CheckMethod,
-    pub interval: Duration,
-    /// Maximum time for one attempt.
-    pub timeout: Duration,
-    /// Number of consecutive failed runs after which the tag changes to `warning` or `critical`.
-    pub failures: u32,
-    /// Number of consecutive successful runs after which the tag changes to `passing`.
-    pub successes: u32,
-}
-
-/// Result of a check, counting only the executions that began after a given time.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum RecentResult {
-    /// No execution that began after the given time has produced a result yet.
-    Pending,
-    /// The check has passed as many times in a row as the setting `successes` requires.
-    Passing,
-    /// The last execution has passed, but the check has not yet passed often enough in a row.
-    Unconfirmed {
-        passed: usize,
-        needed: u32,
-    },
-    NotPassing {
-        output: String,
-    },
-}
 
 #[derive(Debug, Default)]
 pub(super) struct CheckSchedule {
-    /// Configuration, or `None` if the check was removed and its last execution has not ended yet.
-    config: Option<Check>,
-    execution: ExecutionState,
-    /// Time of the next execution, or `None` if the check has not run with its current configuration.
-    due: Option<Moment>,
-    /// Time at which the last execution reaches its timeout.
-    timeout_at: Moment,
-    /// Start of the current or last execution.
-    started: Moment,
-    /// Start and end time of the last execution that produced a result. Interrupted executions are ignored.
-    last_result: Option<(Moment, Moment)>,
-    /// State that is announced to the cluster. `None` until enough results in a row agree.
+    /// Configured instances, and removed ones whose last execution has not ended yet.
+    instances: Vec<InstanceSchedule>,
+    /// State that is announced to the cluster. See [`CheckSchedule::update_state`].
     state: Option<CheckState>,
     /// Number of times that `state` has changed from passing to failing.
     lapses: u32,
-    /// Output of the last execution.
-    output: String,
-    /// Whether the last result was `passing`.
-    is_good: bool,
-    /// Number of consecutive good results or consecutive bad results, including the last result.
-    streak: u32,
-    /// Start times of the latest consecutive executions that have passed. At most `successes` times are kept.
-    good_starts: VecDeque<Moment>,
-    /// Time until which the check runs at a shorter interval, because a rollout is monitoring it.
-    watched_until: Moment,
 }
 
 impl CheckSchedule {
-    pub(super) fn new(config: Check) -> CheckSchedule {
-        CheckSchedule { config: Some(config), ..CheckSchedule::default() }
-    }
-
-    /// Applies a new configuration. A changed check runs at once, and keeps its state until enough new results agree.
+    /// Applies a new configuration, or removes the check. Instances keep their states if their ports stay the same.
     pub(super) fn configure(&mut self, config: Option<&Check>) {
-        // Discard the old output when the check's method changes. Read-only clients may see the output of an HTTP or
-        // TCP check, but not that of a script. If a script check became an HTTP check, they could read the script's
-        // last output.
-        if self.config.as_ref().map(|it| &it.method) != config.map(|it| &it.method) {
-            self.output.clear();
-        }
-        if self.config.as_ref() != config {
-            self.state = self.state.filter(|_| config.is_some());
-            self.config = config.cloned();
-            self.due = None;
-            self.streak = 0;
-            self.good_starts.clear();
-        }
-    }
-
-    /// Starts an execution if it is due. The first execution starts immediately, and the second after a random part of
-    /// the interval. This distributes the checks of all hosts over the interval.
-    pub(super) fn tick(&mut self, now: Moment, rng: &mut Rng) -> Option<Action> {
-        if self.execution != ExecutionState::None {
-            return if self.due.is_none() { self.execution.interrupt() } else { None };
-        }
-        let check = self.config.as_ref().filter(|_| self.due <= Some(now))?;
-        let part = if self.due.is_none() { rng.f64() } else { 1.0 };
-        self.due = Some(now + check.interval.mul_f64(part));
-        self.timeout_at = now + check.timeout;
-        self.started = now;
-        if now < self.watched_until {
-            self.due = self.due.min(Some(now + MAX_INTERVAL_DURING_JOB));
-        }
-        let id = ScriptId::Check(check.name.clone());
-        self.execution = ExecutionState::Running(id.clone());
-        Some(match check.method.clone() {
-            CheckMethod::Script(script) => Action::Start(Launch::new(id, script, self.timeout_at)),
-            CheckMethod::Network(endpoint) => {
-                Action::Connect(NetworkAttempt { id, endpoint, timeout: check.timeout })
+        let wanted = config.map_or(&[][..], |check| &check.instances);
+        for CheckInstance { port, .. } in wanted {
+            if self.find_instance(*port).is_none() {
+                self.instances.push(InstanceSchedule::new(*port));
             }
-        })
+        }
+        self.instances.iter_mut().for_each(|instance| instance.configure(config));
+        // A changed check keeps its state until enough new results agree, even if all its ports are new. Otherwise a
+        // leader would lose its role when its check gets `ports`.
+        let state = self.state;
+        if state.is_some()
+            && self.configured_instances().all(|instance| instance.state.is_none())
+            && let Some(first) = wanted.first().and_then(|first| self.find_instance(first.port))
+        {
+            first.state = state;
+        }
+        self.update_state();
     }
 
-    pub(super) fn finish_execution(&mut self, end: ExecutionEnd, now: Moment) {
-        if !self.execution.finish() {
+    /// Derives the state of the check from those of its instances.
+    ///
+    /// The check has no state until all instances have one. A port that a reload adds later is ignored until it has a
+    /// state, so that the other instances stay in service.
+    fn update_state(&mut self) {
+        if self.state.is_none() && self.configured_instances().any(|instance| instance.state.is_none()) {
             return;
         }
-        let Some(check) = &self.config else { return };
-        let Some(due) = &mut self.due else { return };
-        let Some(state) = end.check_state() else { return };
-        if now >= self.timeout_at {
-            *due = (now + PAUSE_AFTER_TIMEOUT).max(*due);
-        }
-        let is_good = state == CheckState::Passing;
-        self.streak = if is_good == self.is_good { self.streak.saturating_add(1) } else { 1 };
-        self.is_good = is_good;
-        if is_good {
-            self.good_starts.push_back(self.started);
-            if self.good_starts.len() > check.successes as usize {
-                self.good_starts.pop_front();
-            }
+        let instances = self.instances_with_state();
+        let state = if instances.is_empty() {
+            // A check without `ports` has the state of its only instance, and a removed check has none.
+            self.configured_instances().find_map(|instance| instance.state)
+        } else if instances.failing_ports().is_empty() {
+            Some(CheckState::Passing)
+        } else if instances.unmarked_ports().is_empty() {
+            Some(CheckState::Critical)
         } else {
-            self.good_starts.clear();
+            Some(CheckState::Warning)
+        };
+        if self.state == Some(CheckState::Passing) && state.is_some_and(|state| state != CheckState::Passing)
+        {
+            self.lapses = self.lapses.saturating_add(1);
         }
-        self.output = end.summary;
-        self.last_result = Some((self.started, now));
-        let needed = if is_good { check.successes } else { check.failures };
-        if self.streak >= needed && self.state != Some(state) {
-            if self.state.replace(state) == Some(CheckState::Passing) {
-                self.lapses = self.lapses.saturating_add(1);
-            }
-            let level = if is_good { log::Level::Info } else { log::Level::Warn };
-            log::log!(target: "agent", level, "Check '{}' is {}: {}", check.name, state.as_str(), self.output);
+        self.state = state;
+    }
+
+    fn find_instance(&mut self, port: Option<u16>) -> Option<&mut InstanceSchedule> {
+        self.instances.iter_mut().find(|instance| instance.port == port)
+    }
+
+    fn configured_instances(&self) -> impl Iterator<Item = &InstanceSchedule> {
+        self.instances.iter().filter(|instance| instance.is_configured())
+    }
+
+    /// Returns the instances that have a port and a state.
+    fn instances_with_state(&self) -> Instances {
+        let convert = |schedule: &InstanceSchedule| {
+            Some(Instance { port: schedule.port?, is_failing: schedule.state? != CheckState::Passing })
+        };
+        self.configured_instances().filter_map(convert).collect()
+    }
+
+    /// Starts the executions that are due, and interrupts those that are outdated.
+    pub(super) fn tick(&mut self, now: Moment, rng: &mut Rng, actions: &mut Vec<Action>) {
+        self.instances.retain_mut(|instance| {
+            actions.extend(instance.tick(now, rng));
+            !instance.has_ended()
+        });
+    }
+
+    pub(super) fn finish_execution(&mut self, port: Option<u16>, end: ExecutionEnd, now: Moment) {
+        if let Some(instance) = self.find_instance(port) {
+            instance.finish_execution(end, now);
+            self.update_state();
         }
     }
 
-    /// Returns the result of the executions that began at or after `since`. If the check has not passed yet, also moves
-    /// its next execution forward, so that the result is available sooner.
+    /// Returns the worst result among the instances, counting the executions that began at or after `since`. Each
+    /// instance that has not passed yet runs again soon.
     pub(super) fn poll_result_since(&mut self, since: Moment) -> RecentResult {
-        let ended = self.last_result.filter(|(started, _)| *started >= since).map(|(_, ended)| ended);
-        let passed = self.good_starts.len() - self.good_starts.partition_point(|started| *started < since);
-        let needed = self.config.as_ref().map_or(1, |check| check.successes);
-        if passed >= needed as usize {
-            return RecentResult::Passing;
+        let mut worst: Option<RecentResult> = None;
+        for instance in self.instances.iter_mut().filter(|instance| instance.is_configured()) {
+            let result = instance.poll_result_since(since);
+            if worst.as_ref().is_none_or(|worst| result.severity() > worst.severity()) {
+                worst = Some(result);
+            }
         }
-        if self.execution == ExecutionState::None {
-            self.due = self.due.min(Some(ended.map_or(since, |ended| ended + MAX_INTERVAL_DURING_JOB)));
-        }
-        if passed > 0 {
-            RecentResult::Unconfirmed { passed, needed }
-        } else if ended.is_some() && !self.is_good {
-            RecentResult::NotPassing { output: self.output.clone() }
-        } else {
-            RecentResult::Pending
-        }
+        worst.unwrap_or(RecentResult::Pending)
     }
 
-    /// Returns the maximum time that the check needs after its first pass to reach the number of `successes`.
+    /// Returns the maximum time that an instance needs after its first pass to reach the number of `successes`.
     pub(super) fn time_for_successes(&self) -> Duration {
-        let Some(check) = &self.config else { return Duration::ZERO };
-        check
-            .timeout
-            .saturating_add(MAX_INTERVAL_DURING_JOB)
-            .saturating_mul(check.successes.saturating_sub(1))
+        self.instances.iter().map(InstanceSchedule::time_for_successes).max().unwrap_or_default()
     }
 
     /// Shortens the check's interval for a few seconds, so that a rollout notices quickly if the check starts to fail.
     pub(super) fn run_more_often(&mut self, now: Moment) {
-        if now >= self.watched_until {
-            self.due = self.due.min(Some(self.started + MAX_INTERVAL_DURING_JOB));
-        }
-        self.watched_until = now + WATCH_TIME;
+        self.instances.iter_mut().for_each(|instance| instance.run_more_often(now));
     }
 
     pub(super) fn is_configured(&self) -> bool {
-        self.config.is_some()
+        self.configured_instances().next().is_some()
     }
 
     pub(super) fn next_deadline(&self) -> Moment {
-        self.due.filter(|_| self.execution == ExecutionState::None).unwrap_or(Moment::NEVER)
+        self.instances.iter().map(InstanceSchedule::next_deadline).fold(Moment::NEVER, Moment::min)
     }
 
     pub(super) fn state(&self) -> Option<CheckState> {
         self.state
     }
 
+    /// Returns the instances for the tag `NAME_port`, or `None` if the check has no state or no `ports`.
+    pub(super) fn published_instances(&self) -> Option<Instances> {
+        self.state.map(|_| self.instances_with_state()).filter(|instances| !instances.is_empty())
+    }
+
     pub(super) fn lapses(&self) -> u32 {
         self.lapses
     }
 
-    /// Returns whether the check was removed from the configuration and its script is no longer running.
+    /// Returns whether the check was removed from the configuration and its scripts are no longer running.
     pub(super) fn has_ended(&self) -> bool {
-        self.config.is_none() && self.execution == ExecutionState::None
+        self.instances.iter().all(InstanceSchedule::has_ended)
     }
 
-    /// Returns the state and the last output, or `None` if the check was removed.
+    /// Returns the state and the last outputs, or `None` if the check was removed. While some instances are not
+    /// healthy, only their outputs are included, because `serf status` quotes the beginning of the text as the reason.
     pub(super) fn describe(&self) -> Option<String> {
-        self.config.as_ref()?;
-        Some(format!("{}: {}", self.state.map_or("no result counts yet", CheckState::as_str), self.output))
+        let are_all_healthy = self.configured_instances().all(InstanceSchedule::is_healthy);
+        let shown = self.configured_instances().filter(|instance| are_all_healthy || !instance.is_healthy());
+        let outputs: Vec<String> = shown.map(InstanceSchedule::describe_last_run).collect();
+        let state = self.state.map_or("no result counts yet", CheckState::as_str);
+        self.is_configured().then(|| format!("{state}: {}", outputs.join("; ")))
     }
 }

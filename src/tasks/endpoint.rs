@@ -3,6 +3,11 @@
 use crate::model::{HostPort, Problem, problem};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+/// Field in a URL or an address that stands for the port of an instance.
+pub(crate) const PORT_FIELD: &str = "{port}";
+/// Environment variable with the port of an instance. Scripts have no field, because `${port}` is shell syntax.
+pub(crate) const PORT_VARIABLE: &str = "SERF_CHECK_PORT";
+
 const HTTP_PORT: u16 = 80;
 const USER_AGENT: &str = concat!("serf/", env!("CARGO_PKG_VERSION"));
 
@@ -25,9 +30,10 @@ pub(crate) enum Protocol {
 }
 
 impl Endpoint {
-    /// Parses `host:port` or `tcp://host:port`.
-    pub(crate) fn parse_tcp(text: &str) -> Result<Endpoint, Problem> {
-        check_characters(text)?;
+    /// Parses `host:port` or `tcp://host:port`. `port` is the port of the instance, if the check has `ports`.
+    pub(crate) fn parse_tcp(template: &str, port: Option<u16>) -> Result<Endpoint, Problem> {
+        check_characters(template)?;
+        let text = &*fill_in_port(template, port)?;
         let url = text.split_once("://").filter(|(scheme, _)| scheme.eq_ignore_ascii_case("tcp"));
         let text = url.map_or(text, |(_, rest)| rest.trim_suffix('/'));
         if text.contains('/') {
@@ -36,12 +42,14 @@ impl Endpoint {
         Ok(Endpoint { server: parse_server(text, 0)?, protocol: Protocol::Tcp })
     }
 
-    /// Parses `http://host:port/path`. The port and the path are optional.
-    pub(crate) fn parse_http(url: &str) -> Result<Endpoint, Problem> {
-        check_characters(url)?;
+    /// Parses `http://host:port/path`. The port and the path are optional. `port` is the port of the instance, if the
+    /// check has `ports`.
+    pub(crate) fn parse_http(template: &str, port: Option<u16>) -> Result<Endpoint, Problem> {
+        check_characters(template)?;
+        let url = fill_in_port(template, port)?;
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
         if scheme.eq_ignore_ascii_case("https") {
-            return Err(advise_curl("https://", url));
+            return Err(advise_curl("https://", template));
         }
         if !scheme.eq_ignore_ascii_case("http") {
             return Err("expected a URL such as http://localhost:8080/health".into());
@@ -49,7 +57,7 @@ impl Endpoint {
         let rest = rest.split('#').next().unwrap_or_default();
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         if authority.contains('@') {
-            return Err(advise_curl("a user in the URL", url));
+            return Err(advise_curl("a user in the URL", template));
         }
         let server = parse_server(authority, HTTP_PORT)?;
         if server.host.contains(':') != authority.starts_with('[') {
@@ -87,6 +95,16 @@ fn check_characters(text: &str) -> Result<(), Problem> {
     }
 }
 
+/// Replaces [`PORT_FIELD`] with the port of an instance. Fails if only one of the two is present.
+fn fill_in_port(template: &str, port: Option<u16>) -> Result<String, Problem> {
+    match (port, template.contains(PORT_FIELD)) {
+        (Some(port), true) => Ok(template.replace(PORT_FIELD, &port.to_string())),
+        (None, false) => Ok(template.into()),
+        (Some(_), false) => Err(problem!("`ports` needs {PORT_FIELD} here, as in localhost:{PORT_FIELD}")),
+        (None, true) => Err(problem!("{PORT_FIELD} needs a list of ports, such as \"ports\": [8080]")),
+    }
+}
+
 fn parse_server(text: &str, default_port: u16) -> Result<HostPort, Problem> {
     let mut server = HostPort::parse_destination(text, default_port)?;
     // In a URL, the `%` before an IPv6 zone is written as `%25` (RFC 6874), as in `fe80::1%25eth0`. If only digits
@@ -114,8 +132,12 @@ fn encode_path(path: &str) -> String {
 /// Returns an error that suggests a `curl` script for an unsupported URL. A URL with special characters could contain a
 /// password or need shell quoting, so the message shows a placeholder instead of such a URL.
 fn advise_curl(feature: &str, url: &str) -> Problem {
-    let is_plain = url.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":/._-".contains(&byte));
-    let url = if is_plain { url } else { "'URL'" };
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b":/._-".contains(&byte);
+    let url = if url.replace(PORT_FIELD, "").bytes().all(is_plain) {
+        url.replace(PORT_FIELD, &format!("${{{PORT_VARIABLE}}}"))
+    } else {
+        "'URL'".into()
+    };
     problem!("{feature} is not supported; write \"script\": \"{CURL} {url}\"")
 }
 
@@ -141,7 +163,7 @@ mod tests {
             ("http://[fe80::1%251]", "[fe80::1%251]:80", "/", "[fe80::1]"),
             ("http://:81#/x", "127.0.0.1:81", "/", "127.0.0.1:81"),
         ] {
-            let endpoint = Endpoint::parse_http(url).unwrap();
+            let endpoint = Endpoint::parse_http(url, None).unwrap();
             assert_eq!(endpoint.server.to_string(), server);
             let expected = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n");
             assert!(request_of(&endpoint).starts_with(&expected), "{endpoint:?}");
@@ -153,7 +175,7 @@ mod tests {
         fn accepted_url_makes_exactly_one_request(
             url in r"http://(web|\[::1\]|10\.0\.0\.1|[a1:@%ä\[\]]{0,5})(:[0-9]{0,5})?([/?#][!-~ä\r\n \x00]{0,12})?"
         ) {
-            let Ok(endpoint) = Endpoint::parse_http(&url) else { return Ok(()) };
+            let Ok(endpoint) = Endpoint::parse_http(&url, None) else { return Ok(()) };
             let request = request_of(&endpoint);
             let mut headers = [httparse::EMPTY_HEADER; 8];
             let mut parsed = httparse::Request::new(&mut headers);

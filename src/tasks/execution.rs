@@ -35,7 +35,8 @@ pub enum ScriptId {
     Handler(usize),
     /// Event handler that runs for a job of `serf run`, with its position among the handlers of the job.
     Job(JobId, usize),
-    Check(Text),
+    /// Check, with the port of the instance if the check has `ports`.
+    Check(Text, Option<u16>),
     Election(Text, ElectionScript),
 }
 

@@ -23,7 +23,7 @@ enum TimeLimit {
 impl TimeLimit {
     fn for_launch(launch: &Launch) -> TimeLimit {
         match launch.id {
-            ScriptId::Job(..) | ScriptId::Check(_) | ScriptId::Election(_, ElectionScript::Start) => {
+            ScriptId::Job(..) | ScriptId::Check(..) | ScriptId::Election(_, ElectionScript::Start) => {
                 TimeLimit::Separate
             }
             ScriptId::Handler(_) | ScriptId::Election(_, ElectionScript::Stop) => TimeLimit::OnlyForScript,

@@ -7,10 +7,10 @@
 //! The results of health checks and the roles in elections are tags, too, but they are not written to the file. An
 //! operator can set such a tag to `maintenance`. Until the operator deletes it, this value hides the result of the
 //! check, or excludes the member from the election. Other values are refused, and ignored if an old tags file contains
-//! them.
+//! them. An operator cannot set the tag `NAME_port` of a check with `ports` at all.
 
 use crate::model::compact::CollectMap;
-use crate::model::{Meta, Problem, ResultTag, Tags, Text, problem};
+use crate::model::{Instances, Meta, Problem, ResultTag, Tags, Text, problem};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The current tags and their sources.
@@ -27,6 +27,10 @@ pub struct OwnTags {
     /// This member's roles in elections that were removed from the configuration. Each role is kept until the
     /// election's `stop` script has ended.
     ending: BTreeMap<Text, ResultTag>,
+    /// Tags `NAME_port` of the configured checks with `ports`, with their longest values.
+    longest_ports: Tags,
+    /// Current values of these tags. A tag is missing if its check has no result yet.
+    ports: Tags,
 }
 
 /// Returns whether an operator requests maintenance with this tag value. Only `maintenance` is accepted. Its short form
@@ -48,9 +52,12 @@ impl OwnTags {
 
     /// Returns the tags that are announced to the cluster.
     pub fn effective_tags(&self) -> Tags {
-        let mut tags = self.tags_with_results(|name| self.announced_result(name).map(ResultTag::as_str));
+        let with_words = |word: fn(ResultTag) -> &'static str| {
+            self.tags_with_results(&self.ports, |name| self.announced_result(name).map(word))
+        };
+        let mut tags = with_words(ResultTag::as_str);
         if tags.encode().is_err() {
-            tags = self.tags_with_results(|name| self.announced_result(name).map(ResultTag::as_short_str));
+            tags = with_words(ResultTag::as_short_str);
         }
         // Keep announcing this member's role in a removed election until the `stop` script has ended, but only if the
         // tags still fit the size limit. Omitting the role cannot cause a second leader, because leadership is decided
@@ -77,16 +84,24 @@ impl OwnTags {
     }
 
     /// Returns this member's tags, calling `result` to get the value of each tag of a health check or an election.
-    fn tags_with_results(&self, result: impl Fn(&Text) -> Option<&'static str>) -> Tags {
+    /// `ports` has the values of the tags `NAME_port` that checks publish.
+    fn tags_with_results(&self, ports: &Tags, result: impl Fn(&Text) -> Option<&'static str>) -> Tags {
         // Apply the run-time changes to the configured tags.
         let mut tags = self.configured.clone();
         tags.0.retain(|key, _| !self.deleted.contains(key));
         tags.0.extend(self.set.clone());
+        tags.0.retain(|key, _| !self.is_port_tag(key));
+        tags.0.extend(ports.0.clone());
         for name in self.results.keys() {
             tags.0.remove(name);
             tags.0.extend(result(name).map(|value| (name.clone(), value.into())));
         }
         tags
+    }
+
+    /// Returns whether a check with `ports` publishes this tag.
+    fn is_port_tag(&self, name: &Text) -> bool {
+        self.longest_ports.0.contains_key(name)
     }
 
     /// Returns whether an operator has set the tag of a check or an election to `maintenance`.
@@ -108,7 +123,8 @@ impl OwnTags {
 
     /// Returns an error if the tags would exceed the size limit with the longest possible results of all checks.
     fn check_size(&self) -> Result<(), Problem> {
-        let tags = self.tags_with_results(|_| Some(ResultTag::LONGEST_OF_CHECK.as_str()));
+        let tags =
+            self.tags_with_results(&self.longest_ports, |_| Some(ResultTag::LONGEST_OF_CHECK.as_str()));
         tags.encode().map_err(Problem::new)?;
         if !self.is_stored || self.deleted.is_empty() {
             return Ok(());
@@ -133,6 +149,25 @@ impl OwnTags {
         is_new
     }
 
+    /// Stores the tags `NAME_port` of the checks with `ports`. Returns whether anything has changed.
+    pub fn update_ports(&mut self, ports: Tags) -> bool {
+        let is_new = self.ports != ports;
+        self.ports = ports;
+        is_new
+    }
+
+    /// Returns the tags `NAME_port` to announce between a reload and the next results. They list the ports that are
+    /// announced now and still configured, so that these instances stay in service without a gap.
+    fn ports_to_keep(&self, longest_ports: &Tags) -> Tags {
+        let announced = self.effective_tags();
+        let keep = |(name, longest): (&Text, &Text)| {
+            let mut instances = Instances::parse(announced.value(name)?)?;
+            instances.retain_ports_of(&Instances::parse(longest)?);
+            (!instances.is_empty()).then(|| (name.clone(), instances.to_string().into()))
+        };
+        Tags(longest_ports.0.iter().filter_map(keep).collect_map())
+    }
+
     /// Deletes tags, then sets others. Returns the tags to announce to the cluster. Deleting the tag of a health check
     /// takes the check out of maintenance.
     pub fn set_and_delete(&mut self, set: BTreeMap<Text, Text>, delete: Vec<Text>) -> Result<Tags, Problem> {
@@ -141,7 +176,7 @@ impl OwnTags {
             new.set.remove(&key);
             // Remember the deletion even if there is no such tag yet, so that the tag stays deleted if a reload adds
             // it.
-            if !new.results.contains_key(&key) {
+            if !new.results.contains_key(&key) && !new.is_port_tag(&key) {
                 new.deleted.insert(key);
             }
         }
@@ -152,6 +187,11 @@ impl OwnTags {
                 "tag '{key}' has the result of a check or election and cannot be set to '{value}'; it can be set to \
                  '{}', until it is deleted",
                 ResultTag::Maintenance.as_str()
+            ));
+        }
+        if let Some(key) = set.keys().find(|key| self.is_port_tag(key)) {
+            return Err(problem!(
+                "tag '{key}' has the ports of a check and cannot be set; change `ports` in the configuration"
             ));
         }
         for (key, value) in set {
@@ -171,15 +211,18 @@ impl OwnTags {
     /// exceed the size limit.
     ///
     /// `names` lists all checks and elections. If the whole host is in maintenance, new ones start in maintenance.
-    /// `warn` is called if a tag that was set at run time has one of these names, or hides the configuration.
+    /// `longest_ports` has the tags `NAME_port` of the checks with `ports`, with their longest values. `warn` is called
+    /// if a tag that was set at run time has the name of any of these, or hides the configuration.
     pub fn with_config<'a>(
         &self,
         configured: Tags,
         names: impl IntoIterator<Item = &'a Text>,
+        longest_ports: Tags,
         mut warn: impl FnMut(String),
     ) -> Result<OwnTags, Problem> {
         let results = names.into_iter().map(|name| (name.clone(), None)).collect_map();
-        let mut new = OwnTags { configured, results, ..self.clone() };
+        let ports = self.ports_to_keep(&longest_ports);
+        let mut new = OwnTags { configured, results, longest_ports, ports, ..self.clone() };
         let known = self.results.iter().filter_map(|(name, result)| Some((name.clone(), (*result)?)));
         new.update_results(known.chain(self.ending.clone()).collect_map());
         let old_maintenance = self.host_maintenance();
@@ -199,6 +242,12 @@ impl OwnTags {
                 format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
             });
         }
+        for (name, value) in new.set.iter().filter(|(name, _)| new.is_port_tag(name)) {
+            warn(format!(
+                "Tag '{name}={value}' is ignored: the tag has the ports of a check; 'serf tags -delete {name}' \
+                 removes the old value"
+            ));
+        }
         let changed_at_run_time = new.set.keys().chain(&new.deleted);
         changed_at_run_time
             .filter_map(|name| new.describe_hidden_change(name, &self.configured))
@@ -215,7 +264,7 @@ impl OwnTags {
         let configured = self.configured.value(name);
         let shown = self.set.get(name);
         let is_notable = configured != previous.value(name) || configured.is_some() && shown.is_some();
-        if !is_notable || configured == shown || self.results.contains_key(name) {
+        if !is_notable || configured == shown || self.results.contains_key(name) || self.is_port_tag(name) {
             return None;
         }
         let state = shown.map_or("deleted".into(), |value| format!("'{value}'"));
@@ -255,9 +304,11 @@ mod tests {
         );
         // Tags are deleted before others are set.
         assert_eq!(change(&mut own, &["new=y"], &["new"]), Ok("dc=a,new=y,role=db".into()));
-        let reloaded = own.with_config(tags(&["role=web", "rack=2", "none=1", "dc=b"]), &[], drop).unwrap();
+        let reloaded = own
+            .with_config(tags(&["role=web", "rack=2", "none=1", "dc=b"]), &[], Tags::default(), drop)
+            .unwrap();
         assert_eq!(reloaded.effective_tags(), tags(&["dc=b", "new=y", "role=db"]));
-        let back = reloaded.with_config(Tags::default(), &[], drop).unwrap();
+        let back = reloaded.with_config(Tags::default(), &[], Tags::default(), drop).unwrap();
         assert_eq!(back.effective_tags(), tags(&["new=y", "role=db"]));
     }
 
@@ -284,7 +335,7 @@ mod tests {
             assert_ne!(own.tags_to_store(), tags(&["role=web"]), "{steps}");
             let configured = Tags::from_pairs(reloaded.split_whitespace()).unwrap();
             let mut warning = None;
-            let own = own.with_config(configured, &[], |text| warning = Some(text)).unwrap();
+            let own = own.with_config(configured, &[], Tags::default(), |text| warning = Some(text)).unwrap();
             let case = format!("{steps}; {reloaded}: {warning:?}");
             assert_eq!(own.effective_tags().to_string(), shown, "{case}");
             assert_eq!(warning.is_some(), remedy.is_some(), "{case}");
@@ -305,7 +356,7 @@ mod tests {
         let mut own = OwnTags::new(tags(&["a=b"]), None);
         let long = format!("long={}", "x".repeat(600));
         assert!(change(&mut own, &[&long], &["a"]).unwrap_err().contains("exceeds limit of 512 bytes"));
-        assert!(own.with_config(tags(&[&long]), &[], drop).is_err());
+        assert!(own.with_config(tags(&[&long]), &[], Tags::default(), drop).is_err());
         assert_eq!(own.effective_tags(), tags(&["a=b"]));
     }
 
@@ -313,7 +364,8 @@ mod tests {
     fn check_results_are_announced_but_not_stored() {
         let restore = |stored: Tags| OwnTags::new(Tags::default(), Some(stored.0));
         let check = Text::from("web");
-        let mut own = OwnTags::default().with_config(Tags::default(), [&check], drop).unwrap();
+        let mut own =
+            OwnTags::default().with_config(Tags::default(), [&check], Tags::default(), drop).unwrap();
         let result = || BTreeMap::from([(Text::from("web"), ResultTag::PASSING)]);
         assert!(own.update_results(result()) && !own.update_results(result()));
         assert!(
@@ -326,13 +378,18 @@ mod tests {
         let full = long((0..512).rev().find(fits).unwrap());
         assert!(change(&mut own, &[&full], &["a"]).is_err(), "'critical' is longer than 'passing'");
         assert_eq!(own.tags_to_store(), tags(&["a=b"]));
-        assert_eq!(own.with_config(Tags::default(), &[], drop).unwrap().effective_tags(), tags(&["a=b"]));
+        assert_eq!(
+            own.with_config(Tags::default(), &[], Tags::default(), drop).unwrap().effective_tags(),
+            tags(&["a=b"])
+        );
 
         // Maintenance survives a restart, and ends when the tag is deleted.
         assert_eq!(change(&mut own, &["web=maintenance"], &[]), Ok("a=b,web=maintenance".into()));
         assert!(own.update_results(BTreeMap::from([("web".into(), ResultTag::Check(CheckState::Critical))])));
         let again = |stored: Tags, warnings: &mut Vec<String>| {
-            restore(stored).with_config(Tags::default(), [&check], |why| warnings.push(why)).unwrap()
+            restore(stored)
+                .with_config(Tags::default(), [&check], Tags::default(), |why| warnings.push(why))
+                .unwrap()
         };
         let mut warnings = Vec::new();
         assert_eq!(
@@ -362,14 +419,14 @@ mod tests {
             let in_maintenance =
                 |words| names(words).into_iter().map(|name| (name, "maintenance".into())).collect_map();
             let stored = OwnTags::new(Tags::default(), Some(in_maintenance(set)));
-            let running = stored.with_config(Tags::default(), &names(before), drop).unwrap();
+            let running = stored.with_config(Tags::default(), &names(before), Tags::default(), drop).unwrap();
             let mut restarted = stored.clone();
             restarted.restore_host_maintenance(running.host_maintenance());
             // An earlier release can end a maintenance without updating the stored names.
             let mut outdated = stored;
             outdated.restore_host_maintenance(names(before));
             for own in [running, restarted, outdated] {
-                let new = own.with_config(Tags::default(), &names(after), drop).unwrap();
+                let new = own.with_config(Tags::default(), &names(after), Tags::default(), drop).unwrap();
                 assert_eq!(new.tags_to_store().0, in_maintenance(expected), "{before}; {set}; {after}");
             }
         }
@@ -380,7 +437,8 @@ mod tests {
         let role = |role: Role| BTreeMap::from([(Text::from("vip"), ResultTag::from(role))]);
         let shown =
             |own: &OwnTags| own.effective_tags().value("vip").map(Text::to_string).unwrap_or_default();
-        let mut own = OwnTags::default().with_config(Tags::default(), [&"vip".into()], drop).unwrap();
+        let mut own =
+            OwnTags::default().with_config(Tags::default(), [&"vip".into()], Tags::default(), drop).unwrap();
         own.update_results(role(Role::Active));
         (0..512)
             .rev()
@@ -394,7 +452,7 @@ mod tests {
 
         change(&mut own, &[], &["vip"]).unwrap();
         own.update_results(role(Role::Active));
-        own = own.with_config(Tags::default(), &[], drop).unwrap();
+        own = own.with_config(Tags::default(), &[], Tags::default(), drop).unwrap();
         assert_eq!(shown(&own), "active");
         assert!(own.update_results(role(Role::Changing)) && shown(&own) == "changing");
         assert!(own.update_results(BTreeMap::new()) && shown(&own).is_empty());
@@ -402,7 +460,8 @@ mod tests {
 
     #[test]
     fn maintenance_in_an_election_can_end_while_the_tags_are_full() {
-        let mut own = OwnTags::default().with_config(Tags::default(), [&"vip".into()], drop).unwrap();
+        let mut own =
+            OwnTags::default().with_config(Tags::default(), [&"vip".into()], Tags::default(), drop).unwrap();
         let is_accepted =
             |length: &usize| change(&mut own, &[&format!("long={}", "x".repeat(*length))], &[]).is_ok();
         (0..512).rev().find(is_accepted).unwrap();
@@ -411,5 +470,47 @@ mod tests {
         // The tag keeps its role until the election has processed the deletion.
         let tags = own.set_and_delete(BTreeMap::new(), vec!["vip".into()]).unwrap();
         assert_eq!(tags.encode().err(), None);
+    }
+
+    fn with_ports(own: &OwnTags, longest: &str, warn: impl FnMut(String)) -> OwnTags {
+        own.with_config(Tags::default(), [&"web".into()], tags(&[longest]), warn).unwrap()
+    }
+
+    #[test]
+    fn ports_of_a_check_replace_a_stored_tag_and_cannot_be_set() {
+        let stored = OwnTags::new(Tags::default(), Some(tags(&["web_port=80"]).0));
+        let mut warnings = Vec::new();
+        let mut own = with_ports(&stored, "web_port=!81,!82", |text| warnings.push(text));
+        assert!(warnings.len() == 1 && warnings[0].contains("'web_port=80' is ignored"), "{warnings:?}");
+        assert_eq!(own.effective_tags(), Tags::default());
+        let ports = || tags(&["web_port=81,!82"]);
+        assert!(own.update_ports(ports()) && !own.update_ports(ports()));
+        assert!(change(&mut own, &["web_port=maintenance"], &[]).unwrap_err().contains("change `ports`"));
+        assert_eq!(change(&mut own, &[], &["web_port"]), Ok("web_port=81,!82".into()));
+        assert_eq!(own.tags_to_store(), Tags::default());
+    }
+
+    #[test]
+    fn reload_keeps_announcing_the_ports_that_stay() {
+        let own = OwnTags::new(tags(&["web_port=81"]), None);
+        let mut own = with_ports(&own, "web_port=!81,!82,!83", drop);
+        assert_eq!(own.effective_tags(), tags(&["web_port=81"]));
+        own.update_ports(tags(&["web_port=81,!82,83"]));
+        let own = with_ports(&own, "web_port=!82,!83,!84", drop);
+        assert_eq!(own.effective_tags(), tags(&["web_port=!82,83"]));
+        let own = own.with_config(Tags::default(), [&"web".into()], Tags::default(), drop).unwrap();
+        assert_eq!(own.effective_tags(), Tags::default());
+    }
+
+    #[test]
+    fn all_marks_fit_while_the_tags_are_full() {
+        let mut own = with_ports(&OwnTags::default(), "web_port=!81,!82", drop);
+        own.update_ports(tags(&["web_port=81,82"]));
+        let is_accepted =
+            |length: &usize| change(&mut own, &[&format!("long={}", "x".repeat(*length))], &[]).is_ok();
+        (0..512).rev().find(is_accepted).unwrap();
+        own.update_results(BTreeMap::from([("web".into(), ResultTag::Check(CheckState::Critical))]));
+        own.update_ports(tags(&["web_port=!81,!82"]));
+        own.encode().unwrap();
     }
 }

@@ -3,6 +3,7 @@
 mod addresses;
 mod drops;
 mod health;
+mod instances;
 mod jobs;
 mod launches;
 mod progress;
@@ -154,7 +155,7 @@ impl Bench {
 
     fn tags(&self) -> String {
         let tags = self.scripts.tags().into_iter().map(|(name, result)| (name, result.as_str().into()));
-        crate::model::Tags(tags.collect()).to_string()
+        Tags(tags.chain(self.scripts.port_tags().0).collect()).to_string()
     }
 
     fn send(&mut self, name: &str, size: usize) -> usize {
@@ -198,8 +199,8 @@ fn add_handler(config: &mut ScriptConfig) {
 
 fn add_check(config: &mut ScriptConfig) {
     let name = "web".into();
-    let method = CheckMethod::Script("check".into());
-    config.checks.push(Check { name, method, interval: S(2), timeout: S(1), failures: 2, successes: 2 });
+    let instances = vec![CheckInstance::from_script("check".into())];
+    config.checks.push(Check { name, instances, interval: S(2), timeout: S(1), failures: 2, successes: 2 });
 }
 
 #[test]
@@ -281,7 +282,7 @@ fn check_changes_state_after_enough_equal_results() {
     }
     assert_eq!(bench.scripts.check_descriptions()[&b"web"[..]], "passing: said");
     bench.reload(|config| {
-        config.checks[0].method = CheckMethod::Script("new".into());
+        config.checks[0].instances[0].method = CheckMethod::Script("new".into());
         config.checks[0].failures = 1;
     });
     assert_eq!((bench.tick(), bench.finish(Critical)), ("interrupt".into(), "new".into()));

@@ -24,14 +24,14 @@ pub(crate) fn send(addr: SocketAddr, request: &str) -> String {
 }
 
 /// Requests a path and returns the status line, headers and body of the response.
-fn get(addr: SocketAddr, path: &str) -> (String, String, String) {
+pub(crate) fn get(addr: SocketAddr, path: &str) -> (String, String, String) {
     let response = send(addr, &format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n\r\n"));
     let (head, body) = response.split_once("\r\n\r\n").expect("the response has a body");
     let (status, headers) = head.split_once("\r\n").expect("the response has headers");
     (status.to_string(), headers.to_string(), body.to_string())
 }
 
-fn json(addr: SocketAddr, path: &str) -> Value {
+pub(crate) fn json(addr: SocketAddr, path: &str) -> Value {
     let (status, headers, body) = get(addr, path);
     assert_eq!(status, "HTTP/1.1 200 OK", "{body}");
     assert!(headers.contains("Content-Type: application/json"), "{headers}");

@@ -52,6 +52,7 @@ mod health_checks;
 mod host_limits;
 mod host_services;
 mod http;
+mod instances;
 mod leader;
 mod leader_history;
 mod maintenance;

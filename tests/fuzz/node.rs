@@ -19,7 +19,7 @@ use serf::node::snapshot::Clocks;
 use serf::node::stream_protocol::{StreamFailure, StreamId, StreamPurpose};
 use serf::runs::{BatchSize, JobNote, JobReport, RunParams, RunProgress};
 use serf::tasks::{
-    Action, Check, CheckMethod, DrainWrite, EventScript, ExecutionEnd, ScriptConfig, ScriptId, ScriptInput,
+    Action, Check, CheckInstance, DrainWrite, EventScript, ExecutionEnd, ScriptConfig, ScriptId, ScriptInput,
     Scripts,
 };
 use serf::wire::datagram::Packer;
@@ -79,7 +79,7 @@ fn build_scripts() -> Scripts {
         EventScript { filters: vec![EventFilter::Query(Some("deploy".into()))], script: "true".into() };
     let check = Check {
         name: "web".into(),
-        method: CheckMethod::Script("true".into()),
+        instances: vec![CheckInstance::from_script("true".into())],
         interval: Duration::from_secs(60),
         timeout: Duration::from_secs(5),
         failures: 1,

@@ -51,7 +51,7 @@ pub(crate) struct Daemon {
 /// Returns the tags for the host's configuration and maintenance.
 fn configure_tags(tags: &OwnTags, host: &Host) -> OwnTags {
     let names = host.check.iter().map(|check| &check.name).chain(host.election.iter().map(|e| &e.name));
-    let mut tags = tags.with_config(Tags::default(), names, drop).expect("small tags");
+    let mut tags = tags.with_config(Tags::default(), names, Tags::default(), drop).expect("small tags");
     let set = host.maintenance.map(|name| (name.into(), Role::Maintenance.as_str().into()));
     let delete = tags.tags_to_store().0.into_keys().collect();
     tags.set_and_delete(set.into_iter().collect(), delete).expect("small tags");
@@ -366,7 +366,7 @@ impl World {
         let scripts = &mut daemon.scripts;
         let pid = self.hosts[at].pid;
         let clock = self.processes[self.hosts[at].pid].clock;
-        if !matches!(&action, Action::Start(launch) if matches!(launch.id, ScriptId::Check(_))) {
+        if !matches!(&action, Action::Start(launch) if matches!(launch.id, ScriptId::Check(..))) {
             self.trace(|| format!("{}: {:.300}", self.hosts[at].name, format!("{action:?}")));
         }
         let input = match action {

@@ -268,9 +268,9 @@ impl Host {
 /// Returns the check of the service, which one result is enough to change.
 pub(crate) fn service_check(interval: Duration) -> Check {
     let name = CHECK.into();
-    let method = serf::tasks::CheckMethod::Script("check".into());
+    let instances = vec![serf::tasks::CheckInstance::from_script("check".into())];
     let timeout = Duration::from_secs(1);
-    Check { name, method, interval, timeout, failures: 1, successes: 1 }
+    Check { name, instances, interval, timeout, failures: 1, successes: 1 }
 }
 
 pub(crate) fn exit_with(status: u8) -> JobOutcome {
@@ -345,7 +345,7 @@ impl World {
         }
         let (takes, outcome) = match launch.id {
             ScriptId::Handler(_) | ScriptId::Job(..) => (host.handler_takes, host.handler_outcome.clone()),
-            ScriptId::Check(_) => (CHECK_TIME, exit_with(host.is_service_down.into())),
+            ScriptId::Check(..) => (CHECK_TIME, exit_with(host.is_service_down.into())),
             ScriptId::Election(_, ElectionScript::Stop) => {
                 (host.stop_takes, exit_with(host.stop_fails.into()))
             }

@@ -61,7 +61,7 @@ impl Host {
 
     /// Returns the shortage that affects the launch of this script.
     fn shortage_for(&self, id: &ScriptId) -> Option<Shortage> {
-        self.shortage.filter(|_| self.check_needs_process || !matches!(id, ScriptId::Check(_)))
+        self.shortage.filter(|_| self.check_needs_process || !matches!(id, ScriptId::Check(..)))
     }
 
     fn launch_time(&self, id: &ScriptId) -> Duration {

@@ -28,6 +28,7 @@ pub(in crate::cli) const COMMAND: CommandSpec = CommandSpec {
         RUN.spec,
         RUN_TIMEOUT.spec,
         SEPARATOR.spec,
+        SERVICE.spec,
         STATUS.spec,
         TAG.spec,
         TAIL.spec,
@@ -148,6 +149,16 @@ pub(super) const SEPARATOR: Flag<Text> = option(
     "With -line, write this text after each line except the last one, for example ',' in a JSON \
      list.",
 )
+.into_flag();
+
+pub(super) const SERVICE: Flag<Text> = option(
+    SettingKind::Text,
+    "--service",
+    "List the instances of the check with this name that are in service. Each instance gets a row, with \
+     its port in the address and in {port}. The formats 'names', 'addresses' and 'hosts' print each \
+     member once. Members without a port for the check are omitted. See: serf help instances.",
+)
+.with_placeholder("name")
 .into_flag();
 
 pub(super) const STATUS: Flag<Text> = option(

@@ -4,7 +4,7 @@
 //! is omitted if a text in its line contains a control character or does not match `-only`.
 
 use super::plain::{FormattedMembers, format_matching_members};
-use super::watch::fetch_members;
+use super::selection::fetch_members;
 use crate::cli::console::Failure;
 use crate::model::{Problem, Text, problem};
 use crate::rpc::Client;

@@ -1,12 +1,11 @@
-//! Formats of the member list for other programs: names, lines for `/etc/hosts`, JSON, or a template.
+//! Formats of the member list for other programs: names, addresses, lines for `/etc/hosts`, JSON, or a template.
 
 use super::line::LineTemplate;
-use super::plain::{format_hosts_lines, format_names};
-use super::watch::fetch_members;
+use super::plain::{format_addresses, format_hosts_lines, format_names};
+use super::selection::{Rows, Selection, format_omissions};
 use crate::cli::console::Failure;
 use crate::cli::format::{OutputReader, to_json_pretty};
 use crate::rpc::Client;
-use crate::rpc::record::MembersFilteredCall;
 use std::collections::BTreeMap;
 
 /// Reason that the warning gives when members are omitted from the `-line` output.
@@ -14,6 +13,7 @@ const FORBIDDEN_TEXT: &str = " (a control character, or what -only forbids, in a
 
 pub(super) enum ListFormat {
     Names,
+    Addresses,
     Hosts {
         dots: bool,
     },
@@ -25,22 +25,27 @@ pub(super) enum ListFormat {
 
 pub(super) struct FormattedList {
     pub(super) lines: Vec<Vec<u8>>,
-    /// Warning that names the omitted members. It is empty if there are none.
+    /// Warnings that name the omitted members, one line for each reason. The text is empty if there are none.
     pub(super) warning: Vec<u8>,
-    /// Whether no member matches the filter.
+    /// Whether no member is selected.
     pub(super) is_empty: bool,
 }
 
 impl ListFormat {
-    /// Returns the lines for the members that match the filter.
+    /// Returns the lines for the selected members or instances.
     pub(super) fn fetch_and_format_members(
         &mut self,
         client: &mut Client,
-        filter: &MembersFilteredCall,
+        selection: &Selection,
         reader: OutputReader,
     ) -> Result<FormattedList, Failure> {
-        let members = fetch_members(client, filter)?;
-        let ((lines, left_out), why) = match self {
+        let Rows { mut members, mut warning } = selection.fetch_rows(client, reader)?;
+        // These formats have no port, so the instances of a member would give equal lines.
+        if matches!(self, ListFormat::Names | ListFormat::Addresses | ListFormat::Hosts { .. }) {
+            members.dedup_by(|a, b| a.name == b.name);
+        }
+        let ((lines, mut left_out), why) = match self {
+            ListFormat::Addresses => (format_addresses(&members), ""),
             ListFormat::Names => (format_names(&members), ""),
             ListFormat::Hosts { dots } => (format_hosts_lines(&members, *dots), ""),
             ListFormat::Json => {
@@ -54,8 +59,13 @@ impl ListFormat {
                 (line.format_members(&members), FORBIDDEN_TEXT)
             }
         };
-        let warning = [b"left out: ", &*reader.format_name_list(&left_out), why.as_bytes()].concat();
-        let warning = if left_out.is_empty() { Vec::new() } else { warning };
+        left_out.dedup();
+        if !left_out.is_empty() {
+            if !warning.is_empty() {
+                warning.push(b'\n');
+            }
+            warning.extend(format_omissions(&left_out, why, reader));
+        }
         let is_empty = members.is_empty() || lines.is_empty() && left_out.is_empty();
         Ok(FormattedList { lines, warning, is_empty })
     }

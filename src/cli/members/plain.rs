@@ -1,4 +1,4 @@
-//! Lists of members for other programs: names, and lines for `/etc/hosts`.
+//! Lists of members for other programs: names, addresses, and lines for `/etc/hosts`.
 //!
 //! Members choose their names themselves and may be hostile. A name with a line break is omitted. `/etc/hosts` takes
 //! precedence over DNS, so a name in it must also be a valid host name that does not hide another host, such as
@@ -14,6 +14,11 @@ pub(super) type FormattedMembers<'a> = (Vec<Vec<u8>>, Vec<&'a Text>);
 /// Lists the names of the members, one per line.
 pub(super) fn format_names(members: &[MemberInfo]) -> FormattedMembers<'_> {
     format_matching_members(members, |m| !m.name.as_bytes().contains(&b'\n'), |m| m.name.as_bytes().to_vec())
+}
+
+/// Lists the IP addresses of the members, one per line.
+pub(super) fn format_addresses(members: &[MemberInfo]) -> FormattedMembers<'_> {
+    (members.iter().map(|member| member.addr.0.to_string().into_bytes()).collect(), Vec::new())
 }
 
 /// Formats the members as lines for `/etc/hosts`. Names that contain dots are omitted unless `dots` is true, because a

@@ -3,16 +3,18 @@
 //! The command ends when its agent stops, and does not reconnect. An agent that has just restarted lists only itself,
 //! so a script that reads the output would conclude that all other members were removed.
 
+use super::selection::{Rows, Selection};
 use crate::cli::connection::{connect, next_record};
-use crate::cli::console::{Console, Failure};
+use crate::cli::console::{Console, Failure, LastWarning};
 use crate::cli::format::format_columns;
 use crate::cli::interrupt;
 use crate::config::Flags;
-use crate::model::{MemberEventKind, compact};
+use crate::model::MemberEventKind;
 use crate::rpc::Client;
-use crate::rpc::record::{MemberInfo, MembersFilteredCall};
+use crate::rpc::record::MemberInfo;
 use crate::telemetry::{format_rfc3339, wall_clock};
 use serde::Serialize;
+use std::cmp::Ordering;
 use std::time::{Duration, Instant};
 
 /// Time during which changes are collected and shown together. In a large cluster with many changes, this avoids
@@ -27,20 +29,25 @@ struct Change<'a> {
     member: &'a MemberInfo,
 }
 
-/// Prints the members that match the filter, and then all changes. Ends with success on SIGINT, and with an error if
+/// Order of the rows. Two rows that are equal in this order stand for the same member or instance.
+type RowOrder = fn(&MemberInfo, &MemberInfo) -> Ordering;
+
+const BY_MEMBER: RowOrder = |a, b| a.name.cmp(&b.name);
+const BY_INSTANCE: RowOrder = |a, b| (&a.name, a.port).cmp(&(&b.name, b.port));
+
+/// Prints the selected members or instances, and then all changes. Ends with success on SIGINT, and with an error if
 /// the agent stops.
-pub(super) fn run(
-    flags: &Flags,
-    filter: &MembersFilteredCall,
-    console: &mut Console<'_>,
-) -> Result<(), Failure> {
+pub(super) fn run(flags: &Flags, selection: &Selection, console: &mut Console<'_>) -> Result<(), Failure> {
     let mut client = open_event_stream(flags)?;
     interrupt::exit_on_interrupt(0, None).map_err(|e| Failure::with_context("Error starting stream", e))?;
     console.begin_endless_output();
+    let order = if selection.service.is_some() { BY_INSTANCE } else { BY_MEMBER };
+    let mut omission_warning = LastWarning::default();
     let mut before = Vec::new();
     loop {
-        let now = fetch_members(&mut client, filter)?;
-        print_changes(&diff_members(&before, &now, &format_rfc3339(wall_clock::now())), console)?;
+        let Rows { members: now, warning } = selection.fetch_rows(&mut client, console.error_reader)?;
+        print_changes(&diff_members(&before, &now, order, &format_rfc3339(wall_clock::now())), console)?;
+        omission_warning.print_if_changed(warning, console);
         before = now;
         next_record(&mut client)?;
         discard_events_for(&mut client, CHANGE_WINDOW);
@@ -55,17 +62,6 @@ pub(super) fn open_event_stream(flags: &Flags) -> Result<Client, Failure> {
     Ok(client)
 }
 
-/// Returns the members that match the filter, sorted by name.
-pub(super) fn fetch_members(
-    client: &mut Client,
-    filter: &MembersFilteredCall,
-) -> Result<Vec<MemberInfo>, Failure> {
-    let reply = client.call(filter).map_err(|e| Failure::from_request("Error retrieving members", e))?;
-    let mut members = reply.members;
-    compact::sort_by(&mut members, |a, b| a.name.cmp(&b.name));
-    Ok(members)
-}
-
 /// Discards the events that arrive within this time. Connection errors are ignored here, because the next request
 /// reports them.
 pub(super) fn discard_events_for(client: &mut Client, time: Duration) {
@@ -75,10 +71,15 @@ pub(super) fn discard_events_for(client: &mut Client, time: Duration) {
     {}
 }
 
-/// Returns the differences between two lists that are sorted by name.
-fn diff_members<'a>(before: &'a [MemberInfo], now: &'a [MemberInfo], time: &'a str) -> Vec<Change<'a>> {
+/// Returns the differences between two lists that are sorted in this order.
+fn diff_members<'a>(
+    before: &'a [MemberInfo],
+    now: &'a [MemberInfo],
+    order: RowOrder,
+    time: &'a str,
+) -> Vec<Change<'a>> {
     let find = |list: &'a [MemberInfo], member: &MemberInfo| {
-        list.binary_search_by(|m| m.name.cmp(&member.name)).ok().and_then(|at| list.get(at))
+        list.binary_search_by(|m| order(m, member)).ok().and_then(|at| list.get(at))
     };
     let removed = before.iter().filter(|m| find(now, m).is_none()).map(|m| ("removed", m));
     let others = now.iter().filter_map(|m| match find(before, m) {
@@ -116,7 +117,7 @@ mod tests {
         let mut err = Vec::new();
         let mut console = Console::new(&mut out, &mut err);
         console.format = format;
-        print_changes(&diff_members(before, now, "T"), &mut console).unwrap();
+        print_changes(&diff_members(before, now, BY_MEMBER, "T"), &mut console).unwrap();
         String::from_utf8(out).unwrap()
     }
 

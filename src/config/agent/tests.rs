@@ -111,6 +111,7 @@ fn port_tags_and_handler_names_without_effect_cause_a_warning() {
         ("-tag=port=80800", Some("'port=80800' is no port number")),
         ("-tag=web_port=http -check=web=true", Some("'web_port=http' is no port number")),
         ("-tag=web_port=8080 -check=web=true", None),
+        ("-tag=web_port=8080,8081 -check=web=true", None),
         ("-tag=serial_port=/dev/ttyS0", None),
         ("-tag=support=24x7", None),
         ("-event-handler=user:deploy*=true", Some("only for the name 'deploy*'")),

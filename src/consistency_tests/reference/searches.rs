@@ -64,6 +64,7 @@ fn everyday_searches_print_their_section() {
         ("rolling restart", "A rolling restart, deploy or rollback, host by host"),
         ("rollback", "A rolling restart, deploy or rollback, host by host"),
         ("history", "What happened last night? The history of members"),
+        ("instances", "Several instances of a service"),
         ("split brain", "The guarantee against a split brain"),
         ("debug handler", "Debug a handler that does not work"),
         ("environment variables", "What a script receives: input and environment variables"),

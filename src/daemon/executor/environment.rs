@@ -1,6 +1,7 @@
 //! Environment variables and standard input of a script, in the format of HashiCorp's Serf.
 
 use crate::model::{Event, Member, Text};
+use crate::tasks::PORT_VARIABLE;
 
 pub(crate) const EVENT: &str = "SERF_EVENT";
 const SELF_NAME: &str = "SERF_SELF_NAME";
@@ -27,7 +28,7 @@ const CHECK: &str = "check";
 /// `serf as-root` uses this as an allowlist for the environment of programs that it runs as root. Never add a variable
 /// that affects a shell or the dynamic loader.
 pub(crate) fn is_script_variable(name: &[u8]) -> bool {
-    const NAMES: [&str; 10] = [
+    const NAMES: [&str; 11] = [
         EVENT,
         SELF_NAME,
         SELF_ROLE,
@@ -38,6 +39,7 @@ pub(crate) fn is_script_variable(name: &[u8]) -> bool {
         AGENT_PID,
         LEASE_MS,
         PROTECTED,
+        PORT_VARIABLE,
     ];
     match name.strip_prefix(TAG_PREFIX.as_bytes()) {
         Some(tag) => tag.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_')),

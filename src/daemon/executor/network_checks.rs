@@ -23,7 +23,7 @@ use mio::Registry;
 use reply::Verdict;
 
 pub(super) struct NetworkChecks {
-    /// Attempts in progress, at most one per check.
+    /// Attempts in progress, at most one per instance of a check.
     attempts: Vec<Attempt>,
     lookups: Lookups,
 }
@@ -55,11 +55,12 @@ impl NetworkChecks {
         self.lookups.retain_servers(|server| {
             checks
                 .iter()
-                .any(|check| matches!(&check.method, CheckMethod::Network(it) if it.server == *server))
+                .flat_map(Check::methods)
+                .any(|method| matches!(method, CheckMethod::Network(it) if it.server == *server))
         });
     }
 
-    /// Adds an attempt, which starts at the next poll. If the same check is still reading the body of its previous
+    /// Adds an attempt, which starts at the next poll. If the same instance is still reading the body of its previous
     /// reply, that connection is closed.
     pub(super) fn start(&mut self, task: NetworkAttempt, now: Moment) {
         self.attempts.retain(|attempt| attempt.task.id != task.id);

@@ -263,7 +263,7 @@ impl RunningScripts {
 
     /// Interrupts the scripts of checks and elections, which get no time to finish when the agent stops.
     pub(super) fn begin_exit(&mut self, now: Moment, grace: Duration) {
-        let ends_at_once = |id: &&ScriptId| matches!(id, ScriptId::Check(_) | ScriptId::Election(..));
+        let ends_at_once = |id: &&ScriptId| matches!(id, ScriptId::Check(..) | ScriptId::Election(..));
         for id in self.launches.wanted().filter(ends_at_once).cloned().collect::<Vec<_>>() {
             self.launches.abandon(&id);
         }

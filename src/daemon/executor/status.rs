@@ -1,7 +1,7 @@
 //! State that the `serf-handlers` thread shares with other threads: the configuration of the scripts, and their
 //! results. The main thread announces the results as tags. They are also shown by `serf info` and the status page.
 
-use crate::model::{Lock, Moment, ResultTag, Text};
+use crate::model::{Lock, Moment, ResultTag, Tags, Text};
 use crate::tasks::{DrainMap, ElectionScript, ScriptConfig, TroubledHandler};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +38,8 @@ impl Default for Inner {
 pub(crate) struct ScriptResults {
     /// States of the checks, and roles in elections.
     pub(crate) tags: BTreeMap<Text, ResultTag>,
+    /// Tags `NAME_port` of the checks with `ports`.
+    pub(crate) port_tags: Tags,
     /// Checks that `serf run -drain` has taken out of service by setting their tags to `drained`.
     pub(crate) drains: DrainMap,
     /// Elections whose `stop` script failed after `start` had run, so the service may still be running on this host.

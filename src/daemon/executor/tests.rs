@@ -377,7 +377,9 @@ fn query_that_arrives_while_agent_stops_is_dropped_and_reported() {
     );
     let check = Check {
         name: "web".into(),
-        method: crate::tasks::CheckMethod::Script(format!("cd {}; {script}", dir.path().display()).into()),
+        instances: vec![crate::tasks::CheckInstance::from_script(
+            format!("cd {}; {script}", dir.path().display()).into(),
+        )],
         interval: TIMEOUT,
         timeout: TIMEOUT,
         failures: 1,

@@ -3,7 +3,7 @@
 use super::summary::{AbsentMembers, ExpectedMembers, MAX_NAMES, MemberGroup};
 use super::{ClusterSummary, Concern, ConcernKind, Concerns, describe_age};
 use crate::membership::Contact;
-use crate::model::{ResultTag, Text};
+use crate::model::Text;
 use crate::rpc::record::AgentInfo;
 
 /// Wording of the concerns about one kind of absence.
@@ -98,7 +98,7 @@ fn describe_lost_services(
 ) -> String {
     let mut lost = MemberGroup::default();
     for (check, providers) in &absent.providers {
-        if is_meant(providers) && cluster.members_with(check, ResultTag::PASSING).count == 0 {
+        if is_meant(providers) && !cluster.is_provided(check) {
             lost.add(check);
         }
     }

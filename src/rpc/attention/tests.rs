@@ -73,6 +73,22 @@ fn absent_member_is_named_with_the_service_that_is_lost() {
 }
 
 #[test]
+fn failing_instances_are_named_and_the_others_still_provide_the_service() {
+    for (values, ports, expected) in [
+        ("warning warning", "81,!82", "x has a warning on m0 (port 82) and m1 (port 82)"),
+        ("warning passing:failed", "81,!82", "m1 has failed, x has a warning on m0 (port 82)"),
+        ("warning passing:failed", "81", "m1 has failed, and no member provides x, x has a warning on m0"),
+        ("critical drained", "!81,!82", "x is critical on m0 (ports 81, 82), x is drained on m1"),
+        ("critical", "!81,\x1b[2J", "x is critical on m0"),
+    ] {
+        let mut members = members(values);
+        members.iter_mut().for_each(|member| drop(member.tags.insert("x_port".into(), ports.into())));
+        let messages: Vec<_> = concerns(&members, "").into_iter().map(|it| it.message).collect();
+        assert_eq!(messages.join(", "), expected);
+    }
+}
+
+#[test]
 fn alerts_allow_a_member_ten_minutes_for_a_reboot() {
     let agent = AgentInfo::default();
     let selector = TagSelector::compile(&[("x".into(), "web".into())].into()).unwrap();

@@ -33,7 +33,7 @@ impl ElectionConfig {
     /// again.
     pub(crate) fn find_circular_check(&self, checks: &[Check]) -> Option<String> {
         let check = checks.iter().find(|check| Some(&check.name) == self.check.as_ref())?;
-        let text = match &check.method {
+        let text = match check.methods().next()? {
             CheckMethod::Script(script) => script.to_lossy(),
             CheckMethod::Network(endpoint) => endpoint.server.host.as_str().into(),
         };

@@ -6,13 +6,13 @@ use crate::runs::payload::{JobKind, JobRequest, JobState, RunMessage};
 use std::assert_matches;
 
 impl Bench {
-    fn with_deploy() -> Bench {
+    pub(super) fn with_deploy() -> Bench {
         let filters = vec![EventFilter::Query(Some("deploy".into())), EventFilter::User(None)];
         Bench::new(|config| config.handlers.push(EventScript { filters, script: "old".into() }))
     }
 
     /// Passes a job with a timeout of a minute to the scripts, and returns the actions.
-    fn request(&mut self, id: u32, options: JobOptions) -> String {
+    pub(super) fn request(&mut self, id: u32, options: JobOptions) -> String {
         self.submit(
             id,
             JobRequest { options, ..self.build_request(JobKind::Script("deploy".into()), S(60)) },
@@ -26,7 +26,7 @@ impl Bench {
     }
 
     /// Reports this result for a write of the current drains, and returns the actions.
-    fn write_drains(&mut self, result: Result<(), Problem>) -> String {
+    pub(super) fn write_drains(&mut self, result: Result<(), Problem>) -> String {
         self.input(ScriptInput::DrainsWritten(DrainWrite { drains: self.scripts.drains().clone(), result }))
     }
 
@@ -199,7 +199,7 @@ impl Bench {
         bench
     }
 
-    fn await_check(&mut self, time: Duration) -> String {
+    pub(super) fn await_check(&mut self, time: Duration) -> String {
         self.submit(5, self.build_request(JobKind::Check("web".into()), time));
         self.tick()
     }

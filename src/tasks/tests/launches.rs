@@ -32,7 +32,7 @@ fn launch_that_outlasts_its_limit_is_abandoned_unless_nothing_would_repeat_the_s
         (ScriptId::Handler(1), ["", "started, 9s more"]),
         (election(ElectionScript::Stop), ["", "started, 9s more"]),
         (election(ElectionScript::Start), ["Temporary", "unwanted"]),
-        (ScriptId::Check("web".into()), ["Temporary", "unwanted"]),
+        (ScriptId::Check("web".into(), None), ["Temporary", "unwanted"]),
         (ScriptId::Job(JobId(1), 0), ["Temporary", "unwanted"]),
     ] {
         let mut launches = Launches::default();
@@ -47,7 +47,7 @@ fn launch_that_outlasts_its_limit_is_abandoned_unless_nothing_would_repeat_the_s
 
 #[test]
 fn abandoned_launch_blocks_the_next_one_only_after_its_limit() {
-    let (mut launches, id) = (Launches::default(), ScriptId::Check("web".into()));
+    let (mut launches, id) = (Launches::default(), ScriptId::Check("web".into(), None));
     begin(&mut launches, &id, Moment::ZERO).unwrap();
     assert!(launches.abandon(&id) && !launches.abandon(&id));
     begin(&mut launches, &id, Moment::ZERO).unwrap().set(true);

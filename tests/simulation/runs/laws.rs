@@ -151,7 +151,7 @@ impl Trial {
         let id = match &fact {
             Fact::Announced(tags) => return self.check_tags(time, at, tags),
             Fact::TagDeleted => return self.services[at].kept_out_by = None,
-            Fact::Ended(Execution { id: ScriptId::Check(_), started, outcome, .. }) => {
+            Fact::Ended(Execution { id: ScriptId::Check(..), started, outcome, .. }) => {
                 for truth in self.runs.iter_mut().map(|run| &mut run.truth[at]) {
                     let is_after_script =
                         truth.script.as_ref().is_some_and(|s| s.has_ended && s.ends <= *started);

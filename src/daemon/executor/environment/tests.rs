@@ -95,7 +95,7 @@ fn variables_in_the_table_of_the_manual_are_those_of_scripts() {
     let rows = include_str!("../../../manual/events.md").lines().filter(|line| line.starts_with("| `SERF_"));
     let cells = rows.filter_map(|row| row.split('|').nth(1));
     let names: Vec<&str> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
-    assert_eq!(names.len(), 11, "{names:?}");
+    assert_eq!(names.len(), 12, "{names:?}");
     for name in names {
         assert!(super::is_script_variable(name.replace("<NAME>", "ROLE").as_bytes()), "{name}");
     }

@@ -46,7 +46,7 @@ struct Answer {
 pub(super) struct Lookups {
     /// Checks with a lookup in progress, each with the start time of the lookup.
     busy: Vec<(ScriptId, Moment)>,
-    /// Results that the lookup threads have delivered, at most one per check.
+    /// Results that the lookup threads have delivered, at most one per instance of a check.
     inbox: Arc<Lock<Vec<Answer>>>,
     /// Results that were taken from `inbox` at the start of the current poll.
     answers: Vec<Answer>,
