@@ -16,12 +16,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 /// Heading of the recipe for deploys.
-const DEPLOY: &str = "A deploy, one host after the other";
+pub(crate) const DEPLOY: &str = "A deploy, one host after the other";
 /// Heading of the recipe for patches, in the topic `hosts`.
 const PATCH: &str = "Patch and reboot: upgrade the packages of all hosts";
 
 /// Returns the examples below a heading: the preparation, then the script.
-fn steps<const N: usize>(heading: &str) -> [String; N] {
+pub(crate) fn steps<const N: usize>(heading: &str) -> [String; N] {
     // The virtual hosts have no systemd.
     let without_systemd = |example: String| {
         example
@@ -30,11 +30,6 @@ fn steps<const N: usize>(heading: &str) -> [String; N] {
     };
     let steps: Vec<String> = examples("recipes", heading).into_iter().map(without_systemd).collect();
     steps.try_into().unwrap_or_else(|found| panic!("{heading}: {found:?}"))
-}
-
-/// Returns the configuration of the check `web`.
-fn check_config() -> String {
-    examples("checks", "Add a check").remove(0)
 }
 
 #[track_caller]
@@ -55,20 +50,18 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     let Some(hosts) = Hosts::claim(3) else { return };
     let machines: [Machine; 3] = boot(&hosts);
     let [balancer, second, third] = &machines;
-    let config = check_config();
+    let [check, prepare, script] = steps("haproxy");
     let directory = Scratch::new("checks");
-    let config = directory.file("serf.json", &config);
+    let config = directory.file("serf.json", &check);
     [second, third].iter().for_each(|machine| machine.serve_pages());
     let _n1 = balancer.agent(&hosts, 1, &[]);
-    let flags = ["-tag=role=web".to_string(), format!("-config-file={config}")];
-    let flags = flags.each_ref().map(String::as_str);
-    let n2 = second.agent(&hosts, 2, &flags);
-    let mut n3 = third.agent(&hosts, 3, &flags);
+    let n2 = second.agent(&hosts, 2, &[&format!("-config-file={config}")]);
+    // The port of n3 is in a tag, as with agents that have no `ports`.
+    let mut n3 = third.agent(&hosts, 3, &["-check=web=true", "-tag=web_port=80"]);
 
-    let [prepare, script] = steps("haproxy");
     balancer.run(&format!("chmod 640 /etc/haproxy/haproxy.cfg\n{prepare}\nservice haproxy start"));
     // Without `exec`, dropping the recipe would end only its shell.
-    let script = format!("exec {}", script.replace("-tag=role=web", "-tag=web=passing"));
+    let script = format!("exec {script}");
     let haproxy_recipe = balancer.start_recipe(&script);
     let [config, prepare, script] = steps("nginx");
     balancer.write("etc/nginx/conf.d/web.conf", &config);
@@ -88,15 +81,20 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     let health = second.files.path().join("pages/health");
     fs::remove_file(&health).unwrap();
     wait_for(balancer, 8080, "n3");
-    assert!(second.run("serf info").contains("web = critical: 404 "));
+    assert!(second.run("serf info").contains("web = critical: port 80: 404 "));
     fs::write(&health, "well").unwrap();
     wait_for(balancer, 8080, "n2 n3");
 
+    n2.ctl(&["maintenance", "on"]).expect_success();
+    wait_for(balancer, 8080, "n3");
+    wait_for(balancer, 8008, "n3");
+    n2.ctl(&["maintenance", "off"]).expect_success();
+
     // A member whose port is not a number is left out, and does not stop the updates.
-    n3.ctl(&["tags", "-set", "port=eighty"]).expect_success();
+    n3.ctl(&["tags", "-set", "web_port=eighty"]).expect_success();
     wait_for(balancer, 8080, "n2");
     wait_for(balancer, 8008, "n2");
-    n3.ctl(&["tags", "-delete", "port"]).expect_success();
+    n3.ctl(&["tags", "-set", "web_port=80"]).expect_success();
     wait_for(balancer, 8080, "n2 n3");
     wait_for(balancer, 8008, "n2 n3");
 
@@ -130,7 +128,7 @@ fn load_balancers_and_name_server_follow_healthy_members() {
     // A mistake in the head is explained, and does not reach the file with which haproxy starts.
     drop(haproxy_recipe);
     balancer.run("echo balanse >> /etc/haproxy/head.cfg");
-    let [_, script] = steps("haproxy");
+    let [_, _, script] = steps("haproxy");
     let printed = balancer.run(&format!("exec 2>&1; ! {}", script.replace("-watch ", "")));
     assert!(printed.contains("unknown keyword 'balanse'"), "{printed}");
     balancer.run("haproxy -c -f /etc/haproxy/haproxy.cfg");
@@ -215,12 +213,13 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
     let machines: [Machine; 6] = boot(&hosts);
     let [balancer, servers @ ..] = &machines;
     let [script, install_script, handler, _] = steps(DEPLOY);
+    let [check, prepare, watch] = steps("haproxy");
     let mut agents = vec![balancer.agent(&hosts, 1, &[])];
     for (number, server) in (2..).zip(servers) {
         server.write("etc/serf/deploy.json", &handler);
         server.write("etc/deploy", &script);
         server.run(&format!("cd /etc; mkdir -m 755 serf/root\n{install_script}"));
-        server.write("etc/serf/check.json", &check_config());
+        server.write("etc/serf/check.json", &check);
         // The server is gone for a moment, and the version `bad` has no pages. The script waits for the new server,
         // which starts slowly on a busy machine.
         let install = "#!/bin/sh\n[ ! -e /run/pid ] || kill $(cat /run/pid)\nmkdir -p /run/$1; cd /run/$1\n\
@@ -230,11 +229,10 @@ fn with_web_servers(claim: fn(u8) -> Option<Hosts>, act: impl FnOnce(&Machine)) 
         server.write("etc/install", install);
         server.run("install /etc/install /usr/local/bin/install-version; /usr/local/bin/install-version v1");
         wait_until(soon(), "the pages are served", || server.try_run("curl -fs localhost/health"));
-        agents.push(server.agent(&hosts, number, &["-tag=role=web", "-config-dir=/etc/serf"]));
+        agents.push(server.agent(&hosts, number, &["-config-dir=/etc/serf"]));
     }
-    let [prepare, watch] = steps("haproxy");
     balancer.run(&format!("{prepare}\nservice haproxy start"));
-    let _haproxy = balancer.start_recipe(&watch.replace("-tag=role=web", "-tag=web=passing"));
+    let _haproxy = balancer.start_recipe(&watch);
     wait_until(soon(), "haproxy has five servers", || {
         balancer.try_run("[ $(grep -c 10.99 /etc/haproxy/haproxy.cfg) = 5 ]")
     });
