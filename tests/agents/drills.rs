@@ -16,6 +16,7 @@
 //! | `pool` | the pools that event handlers keep while web servers come and go |
 //! | `release/alerts` | the messages that the recipe for alerts sends about some of the troubles |
 //! | `release/balancer` | a rollout behind haproxy, whose pool is kept by handlers that wait for a slow notifier |
+//! | `release/instances` | a deploy and a rollback of two instances on each host, behind haproxy with SRV records or a file |
 //! | `release/slow_scripts` | the recipes for the API of a provider, and for a service only on the leader |
 //!
 //! The drills use only the program `serf`, so `SERF_TEST_BIN_DIR` can name the folder of an earlier release.
@@ -140,6 +141,7 @@ fn concern_that_is_missing_or_stays_is_noticed() {
 mod release {
     mod alerts;
     mod balancer;
+    mod instances;
     mod slow_scripts;
 
     use super::{Drill, check};
