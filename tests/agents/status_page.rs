@@ -65,7 +65,7 @@ fn page_answers_the_questions_in_order_and_its_rows_filter_the_members() {
 
     n1.ctl(&["tags", "-set=web=passing", "-set=job=active", "-set=state=active"]).expect_success();
     let n2 = net.agent("n2", 2).flag("-check=web=exit 2").tag("job", "standby").tag("state", "active");
-    let _n2 = n2.join(net.gossip(1)).start();
+    let _n2 = n2.tag("web_port", "!8001,!8002").join(net.gossip(1)).start();
     // This voter declares the tag `job` as an election.
     let scratch = Scratch::new("page-order");
     let n3 = net.agent("n3", 3).settings(&scratch, r#"{"leader": {"job": {"voters": 3}}}"#);
@@ -79,9 +79,9 @@ fn page_answers_the_questions_in_order_and_its_rows_filter_the_members() {
         ("order", "attention services leadership members log"),
         (
             "concerns",
-            "web is critical on n2 For the reason, run there: sudo serf status n4 is in maintenance",
+            "web is critical on n2 (ports 8001, 8002) For the reason, run there: sudo serf status n4 is in maintenance",
         ),
-        ("checks", "web 1 of 3 members Critical: n2 Host has failed: n3"),
+        ("checks", "web 1 of 3 members Critical: n2 (ports 8001, 8002) Host has failed: n3"),
         ("elections", "job n1 n2 In maintenance: n4"),
         ("elections", "n1 became the leader"),
         ("events", "n1 job (none) -> active"),

@@ -28,7 +28,7 @@ function readMembers(data) {
   const known = byName
   byName = new Map()
   members = data.members.map(received => {
-    const member = Object.assign(known.get(received.name) || {}, { rtt: null, at: null, highlights: {}, outdated: [] }, received)
+    const member = Object.assign(known.get(received.name) || {}, { rtt: null, at: null, highlights: {}, failing_ports: [], outdated: [] }, received)
     member.tags = new Map(Object.entries(member.tags))
     member.highlights = new Map(Object.entries(member.highlights))
     member.urgency = Math.min(URGENCY.none, ...[...member.highlights.values()].map(urgency))

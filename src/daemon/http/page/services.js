@@ -28,9 +28,14 @@ function groupByValue(tags) {
     const group = groups.get(tag), key = member.status === 'failed' ? DOWN : value === 'excluded' ? 'maintenance' : value
     if (!group) continue
     if (!group.has(key)) group.set(key, [])
-    group.get(key).push(member.name)
+    group.get(key).push(nameWithPorts(member, tag))
   }
   return groups
+}
+
+function nameWithPorts(member, check) {
+  const [, ports] = member.failing_ports.find(([tag]) => tag === check) || []
+  return ports ? `${member.name} (${ports.length > 1 ? 'ports' : 'port'} ${ports.join(', ')})` : member.name
 }
 
 const someNames = names => listed(names.slice(0, MAX_NAMES), Math.max(0, names.length - MAX_NAMES))
