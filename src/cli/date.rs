@@ -27,6 +27,7 @@ impl Date {
 
 impl Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} UTC", self.0.split('.').next().unwrap_or_default().replace('T', " "))
+        let (day, time) = self.0.split_once('T').unwrap_or_default();
+        write!(f, "{day} {} UTC", time.get(.."03:11:07".len()).unwrap_or_default())
     }
 }

@@ -132,6 +132,9 @@ impl OutputReader {
 
 /// Escapes the characters that can end a line, control a terminal or reorder text.
 pub(super) fn escape_unsafe_chars(text: &str) -> String {
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return text.into();
+    }
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         if is_unsafe_to_print(c) { out.extend(c.escape_default()) } else { out.push(c) }
@@ -154,24 +157,28 @@ pub(super) fn to_json_line<T: Serialize>(value: &T) -> serde_json::Result<String
 
 fn escape_html(plain: &str) -> String {
     let mut out = String::with_capacity(plain.len());
-    let mut chars = plain.chars();
-    while let Some(c) = chars.next() {
-        match c {
+    let mut rest = plain;
+    // Copying the text between the special characters as a whole is several times faster than decoding it.
+    while let Some(at) = rest.bytes().position(|byte| matches!(byte, b'\\' | b'<' | b'>' | b'&' | 0x80..)) {
+        out.push_str(&rest[..at]);
+        let mut chars = rest[at..].chars();
+        match chars.next() {
             // Go writes backspace and form feed as `\u` escapes instead of `\b` and `\f`.
-            '\\' => match chars.next() {
+            Some('\\') => match chars.next() {
                 Some('b') => out.push_str("\\u0008"),
                 Some('f') => out.push_str("\\u000c"),
                 other => out.extend(['\\'].into_iter().chain(other)),
             },
             // Go escapes HTML characters, line separators, and the U+FFFD that replaces invalid UTF-8. Unlike Go, this
             // function also escapes U+0080 to U+009F, which a terminal may execute as control characters.
-            '<' | '>' | '&' | '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffd}' => {
+            Some(c @ ('<' | '>' | '&' | '\u{80}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{fffd}')) => {
                 out.push_str(&format!("\\u{:04x}", u32::from(c)))
             }
-            _ => out.push(c),
+            other => out.extend(other),
         }
+        rest = chars.as_str();
     }
-    out
+    out + rest
 }
 
 #[cfg(test)]

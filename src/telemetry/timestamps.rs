@@ -6,7 +6,7 @@
 //! is UTC.
 
 use std::time::{SystemTime, UNIX_EPOCH};
-use tz::{DateTime, LocalTimeType, TimeZone};
+use tz::{DateTime, LocalTimeType, TimeZone, UtcDateTime};
 
 /// Maximum length of the rule in `/etc/TZ`, in bytes. Rules have only a few dozen bytes.
 const MAX_RULE_LEN: usize = 256;
@@ -84,8 +84,13 @@ impl TimeFormatter {
 
 /// Returns a time in UTC in the format of RFC 3339: `2026-11-22T15:41:34.007Z`.
 pub fn format_rfc3339(at: SystemTime) -> String {
-    let millis = at.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
-    TimeFormatter(TimeZone::utc()).format_time(at, |_, date, clock| format!("{date}T{clock}.{millis:03}Z"))
+    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let unix = i64::try_from(since.as_secs()).unwrap_or(i64::MAX);
+    // The conversion fails only for years that are impossibly far in the future.
+    let Ok(time) = UtcDateTime::from_timespec(unix, 0) else { return String::new() };
+    let (year, month, day) = (time.year(), time.month(), time.month_day());
+    let (hour, minute, second, millis) = (time.hour(), time.minute(), time.second(), since.subsec_millis());
+    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
 }
 
 /// Returns a time in the format of HTTP headers: `Sun, 22 Nov 2026 15:41:34 GMT`.
