@@ -8,6 +8,7 @@ use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Text;
 use crate::rpc::record::{TimelineCall, TimelineEntry};
+use crate::rpc::{ClientError, Refusal};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -52,20 +53,35 @@ struct JsonEntry<'a> {
 
 pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failure> {
     let max_age = flags.duration_value(&SINCE).map(|age| u64::try_from(age.as_nanos()).unwrap_or(u64::MAX));
-    let call = TimelineCall { nodes: flags.text_values(&NODE), max_age };
-    let history = connect(flags)?.call(&call).map_err(agent_query_error)?;
+    let history = connect(flags)?.call(&TimelineCall { max_age }).map_err(describe_error)?;
     if let Some(begins) = history.begins.map(Date::from_unix_millis) {
         let why =
             if history.is_stored { "older entries were dropped" } else { "the agent does not store it" };
         console.warn(format!("the history begins only at {begins}, because {why}").as_bytes());
     }
+    let nodes = flags.text_values(&NODE);
+    let is_selected =
+        |entry: &TimelineEntry| nodes.is_empty() || nodes.iter().any(|node| node.to_lossy() == entry.node);
+    let lines = history.lines.split(|byte| *byte == b'\n');
+    let entries: Vec<_> = lines.filter_map(TimelineEntry::from_line).filter(is_selected).collect();
     if console.format.is_json() {
-        return console.print_json(&JsonHistory { entries: history.entries.iter().map(to_json).collect() });
+        return console.print_json(&JsonHistory { entries: entries.iter().map(to_json).collect() });
     }
-    if history.entries.is_empty() {
+    if entries.is_empty() {
         return Ok(());
     }
-    console.print_line(format_columns(&Vec::from_iter(history.entries.iter().map(to_cells))))
+    console.print_line(format_columns(&Vec::from_iter(entries.iter().map(to_cells))))
+}
+
+fn describe_error(error: ClientError) -> Failure {
+    match error.refusal() {
+        Some(Refusal::UnsupportedCommand) => Failure::Message(
+            "This agent keeps no history, because it is HashiCorp's or of an earlier release. Restart it if you \
+             have upgraded this host, or run the command on another host."
+                .into(),
+        ),
+        _ => agent_query_error(error),
+    }
 }
 
 /// Returns the time, the member and the change. They are escaped even in a pipe, so that a member cannot forge a line.

@@ -84,19 +84,25 @@ impl Timeline {
         let since = call.max_age.map(|nanos| unix_millis().saturating_sub(nanos / 1_000_000));
         let is_stored = self.writer.is_some();
         let state = self.state.lock();
-        let begins = state.entries.dropped_until.or((!is_stored).then_some(state.started));
-        let mut entries = Vec::from_iter(state.entries.list_since(since.unwrap_or(0)));
-        drop(state);
-        if !call.nodes.is_empty() {
-            entries.retain(|entry| call.nodes.iter().any(|node| node.to_lossy() == entry.node));
-        }
-        let begins = begins.filter(|begins| since.is_some_and(|since| since < *begins));
-        TimelineReply { begins, entries, is_stored }
+        // A request for all entries is complete if it gets everything since the start.
+        let lost_by_restart = (!is_stored && since.is_some()).then_some(state.started);
+        let since = since.unwrap_or(0);
+        let begins = state.entries.dropped_until.or(lost_by_restart).filter(|begins| since < *begins);
+        let mut lines = Vec::new();
+        state.entries.lines_since(since).for_each(|line| lines.extend_from_slice(line));
+        TimelineReply { begins, lines, is_stored }
     }
 
     /// Returns up to `limit` entries, the newest first.
     pub(super) fn list_latest(&self, limit: usize) -> Vec<TimelineEntry> {
-        self.state.lock().entries.list_since(0).rev().take(limit).collect()
+        self.state
+            .lock()
+            .entries
+            .lines_since(0)
+            .rev()
+            .take(limit)
+            .filter_map(TimelineEntry::from_line)
+            .collect()
     }
 
     /// Returns whether a member that this agent has listed as active since the time `at` may have been active long

@@ -1,6 +1,7 @@
 //! `serf history`, its file, and the lines of the log about other members.
 
 use crate::harness::disk::Disk;
+use crate::harness::peers::hashicorp_serf;
 use crate::harness::{Agent, Network, Scratch, Signal, check_statuses, soon, wait_until};
 use serde_json::Value;
 use std::fs;
@@ -130,7 +131,7 @@ fn cut_file_and_full_disk_lose_nothing_else() {
     directory.file("snapshot.timeline", &format!("900\n{failure}\n{}", &failure[..20]));
     let mut agent = net.agent("a", 1).flag(snapshot_flag(&directory)).start();
     wait_for_file(&directory, "start");
-    let printed = agent.ctl(&["history", "-since=1000000h"]);
+    let printed = agent.ctl(&["history", "-node=unknown"]);
     assert!(
         printed.stderr.contains("1970-01-01 00:00:00 UTC, because older entries were dropped"),
         "{printed}"
@@ -143,4 +144,12 @@ fn cut_file_and_full_disk_lose_nothing_else() {
     agent.stop(Signal::Terminate);
     let expected = ["b failed", "a agent started", "a x (none) -> 1", "a agent stopped", "a agent started"];
     wait_for_story(&agent.spec().start(), &[], &expected);
+}
+
+#[test]
+fn agent_without_a_history_is_named_as_the_cause() {
+    let Some(hashicorp) = hashicorp_serf() else { return };
+    let net = Network::claim();
+    let printed = net.agent("a", 1).program(&hashicorp).start().ctl(&["history"]).expect_failure();
+    assert!(printed.contains("This agent keeps no history"), "{printed}");
 }

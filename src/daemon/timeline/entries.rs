@@ -1,24 +1,21 @@
 //! The entries of the timeline, their limits, and the format of its file. No I/O.
 //!
 //! **Each subject keeps its latest [`MAX_PER_SUBJECT`] entries, and the oldest of them counts those that were dropped.
-//! Beyond the total limits, the oldest entry is dropped.** A subject is the status of a member, or one of its tags. A
-//! flapping check therefore cannot displace the other entries.
+//! Beyond the total limits, the oldest entry is dropped.** A subject is the status of a member, or one of its tags. So a
+//! check that flaps on a few members cannot displace the other entries.
 //!
-//! The file has one [`Line`] of JSON for each entry. Reading it applies the limits again, so it may contain entries
+//! The file has one line of JSON for each entry. Reading it applies the limits again, so it may contain entries
 //! that have been dropped since. A line with only a number is the time of the latest entry that the total limits have
 //! dropped. Entries are kept as such lines in memory too, which takes a third of the space of decoded entries.
 
 use crate::model::{FNV_START, fnv1a};
-use crate::rpc::record::{EntryKind, TimelineEntry};
+use crate::rpc::record::TimelineEntry;
 use std::collections::{HashMap, VecDeque};
 
 pub(super) const MAX_PER_SUBJECT: u8 = 32;
 pub(super) const MAX_ENTRIES: usize = 4096;
 /// Maximum total size of the lines, in bytes.
 pub(super) const MAX_BYTES: usize = 256 * 1024;
-
-/// Stored form of an entry: `time`, `node`, `kind`, `name`, `from`, `to`, `earlier` and `earlier_since`.
-type Line<Text> = (u64, Text, Text, Option<Text>, Option<Text>, Option<Text>, u64, Option<u64>);
 
 #[derive(Debug)]
 struct Slot {
@@ -47,7 +44,7 @@ impl Entries {
         for line in content.split_inclusive(|byte| *byte == b'\n') {
             // After a line without its end, the next appended line would be lost too.
             let complete = line.strip_suffix(b"\n").unwrap_or_default();
-            if let Some(entry) = decode_line(complete) {
+            if let Some(entry) = TimelineEntry::from_line(complete) {
                 entries.add(&entry);
             } else if let Ok(time) = String::from_utf8_lossy(complete).parse() {
                 entries.dropped_until = Some(time);
@@ -67,7 +64,7 @@ impl Entries {
     /// Adds an entry, and returns the line to append to the file.
     pub(super) fn add(&mut self, entry: &TimelineEntry) -> &[u8] {
         let subject = hash_subject(entry);
-        let line = encode_line(entry);
+        let line = entry.to_line();
         self.bytes += line.len();
         self.slots.push_back(Slot { subject, time: entry.time, line });
         let count = self.counts.entry(subject).or_default();
@@ -94,20 +91,19 @@ impl Entries {
         let dropped = self.slots.remove(at)?.line;
         self.bytes -= dropped.len();
         let next = self.slots.range_mut(at..).find(|slot| slot.subject == subject)?;
-        let dropped = decode_line(&dropped)?;
-        let line = encode_line(&TimelineEntry {
-            earlier: dropped.earlier.saturating_add(1),
-            earlier_since: dropped.earlier_since.or(Some(dropped.time)),
-            ..decode_line(&next.line)?
-        });
+        let dropped = TimelineEntry::from_line(&dropped)?;
+        let mut entry = TimelineEntry::from_line(&next.line)?;
+        entry.earlier = dropped.earlier.saturating_add(1);
+        entry.earlier_since = dropped.earlier_since.or(Some(dropped.time));
+        let line = entry.to_line();
         self.bytes = self.bytes + line.len() - next.line.len();
         next.line = line;
         Some(())
     }
 
-    /// Returns the entries from the time `since` on, the oldest first.
-    pub(super) fn list_since(&self, since: u64) -> impl DoubleEndedIterator<Item = TimelineEntry> {
-        self.slots.iter().filter(move |slot| slot.time >= since).filter_map(|slot| decode_line(&slot.line))
+    /// Returns the lines of the entries from the time `since` on, the oldest first.
+    pub(super) fn lines_since(&self, since: u64) -> impl DoubleEndedIterator<Item = &[u8]> {
+        self.slots.iter().filter(move |slot| slot.time >= since).map(|slot| &*slot.line)
     }
 }
 
@@ -115,29 +111,4 @@ fn hash_subject(entry: &TimelineEntry) -> u64 {
     let node = fnv1a(FNV_START, entry.node.as_bytes());
     // No UTF-8 text contains the separator.
     entry.name.as_ref().map_or(node, |name| fnv1a(fnv1a(node, b"\xff"), name.as_bytes()))
-}
-
-fn encode_line(entry: &TimelineEntry) -> Box<[u8]> {
-    let TimelineEntry { time, node, kind, name, from, to, earlier, earlier_since } = entry;
-    let line: Line<&str> = (
-        *time,
-        node,
-        kind.as_str(),
-        name.as_deref(),
-        from.as_deref(),
-        to.as_deref(),
-        *earlier,
-        *earlier_since,
-    );
-    // Texts and numbers can always be encoded.
-    let mut bytes = serde_json::to_vec(&line).unwrap_or_default();
-    bytes.push(b'\n');
-    bytes.as_slice().into()
-}
-
-fn decode_line(line: &[u8]) -> Option<TimelineEntry> {
-    let (time, node, kind, name, from, to, earlier, earlier_since): Line<String> =
-        serde_json::from_slice(line).ok()?;
-    let kind = EntryKind::from_name(kind.as_bytes())?;
-    Some(TimelineEntry { time, node, kind, name, from, to, earlier, earlier_since })
 }

@@ -81,7 +81,7 @@ fn change(node: &str, tag: &str, time: u64) -> TimelineEntry {
 }
 
 fn list(entries: &Entries) -> Vec<TimelineEntry> {
-    entries.list_since(0).collect()
+    entries.lines_since(0).map(|line| TimelineEntry::from_line(line).unwrap()).collect()
 }
 
 #[test]

@@ -1,14 +1,10 @@
 //! Records for `serf history`: the changes of members that an agent has seen.
 
-use crate::model::Text;
-use crate::rpc::codec::{Field, Item, record, write_str};
-use crate::wire::msgpack::{DecodeError, Reader};
+use crate::rpc::codec::record;
 
 record! {
     /// Request of `history`.
     pub TimelineCall {
-        /// Names of the members to list. Empty for all members.
-        "Nodes" nodes: Vec<Text>,
         /// Maximum age of the entries, in nanoseconds. Nil for all entries.
         "Since" max_age: Option<u64>,
     }
@@ -17,37 +13,55 @@ record! {
 record! {
     /// Body of the reply to `history`.
     pub(crate) TimelineReply {
-        /// Time at which the history begins, if that is later than `Since` asks for.
+        /// Time at which the history begins, if the request reaches back further and entries are missing there.
         "Begins" begins: Option<u64>,
-        /// Entries, the oldest first.
-        "Entries" entries: Vec<TimelineEntry>,
+        /// Entries, the oldest first, as the lines that the agent stores. So the agent need not decode them.
+        "Lines" lines: Vec<u8>,
         /// Whether the agent stores the history, so that it outlasts a restart.
         "Stored" is_stored: bool,
     }
 }
 
-record! {
-    /// Change of a member's status or of one of its tags. Times are in milliseconds since 1970.
-    pub(crate) TimelineEntry {
-        /// Number of earlier changes of the same status or tag whose entries were dropped.
-        "Earlier" earlier: u64,
-        /// Time of the first of these changes.
-        "EarlierSince" earlier_since: Option<u64>,
-        /// Value before the change. Nil for a new tag.
-        "From" from: Option<String>,
-        "Kind" kind: EntryKind,
-        /// Name of the tag. Nil for other kinds.
-        "Name" name: Option<String>,
-        "Node" node: String,
-        "Time" time: u64,
-        /// Value after the change. Nil for a deleted tag.
-        "To" to: Option<String>,
-    }
+/// Change of a member's status or of one of its tags. Times are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TimelineEntry {
+    pub(crate) time: u64,
+    pub(crate) node: String,
+    pub(crate) kind: EntryKind,
+    /// Name of the tag. `None` for other kinds.
+    pub(crate) name: Option<String>,
+    /// Value before the change. `None` for a new tag.
+    pub(crate) from: Option<String>,
+    /// Value after the change. `None` for a deleted tag.
+    pub(crate) to: Option<String>,
+    /// Number of earlier changes of the same status or tag whose entries were dropped.
+    pub(crate) earlier: u64,
+    /// Time of the first of these changes.
+    pub(crate) earlier_since: Option<u64>,
 }
 
-impl Item for TimelineEntry {}
+/// Fields of a [`TimelineEntry`] in their order. They are stored as a JSON array, which is half as long as an object.
+type Line<Text> = (u64, Text, Text, Option<Text>, Option<Text>, Option<Text>, u64, Option<u64>);
 
 impl TimelineEntry {
+    pub(crate) fn to_line(&self) -> Box<[u8]> {
+        let TimelineEntry { time, node, kind, name, from, to, earlier, earlier_since } = self;
+        let [name, from, to] = [name, from, to].map(Option::as_deref);
+        let line: Line<&str> = (*time, node, kind.as_str(), name, from, to, *earlier, *earlier_since);
+        // Texts and numbers can always be encoded.
+        let mut bytes = serde_json::to_vec(&line).unwrap_or_default();
+        bytes.push(b'\n');
+        bytes.as_slice().into()
+    }
+
+    /// Returns `None` if the line is damaged, or has a kind that this release does not know.
+    pub(crate) fn from_line(line: &[u8]) -> Option<TimelineEntry> {
+        let (time, node, kind, name, from, to, earlier, earlier_since): Line<String> =
+            serde_json::from_slice(line).ok()?;
+        let kind = EntryKind::from_name(&kind)?;
+        Some(TimelineEntry { time, node, kind, name, from, to, earlier, earlier_since })
+    }
+
     /// Describes the change for people, without its time and its member.
     pub(crate) fn describe(&self) -> String {
         match self.kind {
@@ -96,23 +110,8 @@ impl EntryKind {
         }
     }
 
-    pub(crate) fn from_name(name: &[u8]) -> Option<EntryKind> {
+    fn from_name(name: &str) -> Option<EntryKind> {
         use EntryKind::*;
-        [Join, Failed, Leave, Reap, Tag, Start, Stop]
-            .into_iter()
-            .find(|kind| kind.as_str().as_bytes() == name)
-    }
-}
-
-impl Field for EntryKind {
-    #[cfg(test)]
-    const KIND: &str = "str";
-
-    fn read(r: &mut Reader) -> Result<EntryKind, DecodeError> {
-        EntryKind::from_name(r.read_bytes()?).ok_or(DecodeError::UnexpectedType("known kind"))
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        write_str(out, self.as_str().as_bytes());
+        [Join, Failed, Leave, Reap, Tag, Start, Stop].into_iter().find(|kind| kind.as_str() == name)
     }
 }
