@@ -127,6 +127,23 @@ fn restarted_agent_shows_its_history_and_only_the_times_that_it_knows() {
 }
 
 #[test]
+fn history_explains_only_the_current_leader() {
+    let net = Network::claim();
+    let Some(mut browser) = Browser::start() else { return };
+    for (leader, expected) in [("n1", true), ("n2", false)] {
+        let mut data = cluster(["n1", "n2"].map(|name| member(name, "alive", &json!({}))));
+        data["leadership"] =
+            json!([{ "name": "vip", "leaders": [leader], "num_leaders": 1, "addresses": [] }]);
+        data["timeline"] =
+            json!([{ "time": 0, "node": "n1", "kind": "tag", "text": "", "tag": "vip=active" }]);
+        let agent = FakeAgent::start(&net, Reply::Data(data));
+        browser.open(&agent.url);
+        let report = browser.expect(&[("elections", &format!("vip {leader}"))]);
+        assert_eq!(report["elections"].to_string().contains("became the leader"), expected, "{leader}");
+    }
+}
+
+#[test]
 fn page_of_half_a_pair_shows_the_concern_and_the_floating_address() {
     let Some(hosts) = Hosts::claim(1) else { return };
     let [machine] = boot(&hosts);

@@ -4,7 +4,7 @@
 //! meets its cluster.** These members did not join at that time, and each restart would flood the timeline with them.
 
 use crate::model::{
-    CheckState, FormerState, MemberEvent, MemberEventKind, Meta, Moment, NodeName, ResultTag, Text,
+    CheckState, FormerState, MemberEvent, MemberEventKind, Moment, NodeName, ResultTag, Tags, Text,
 };
 use crate::rpc::record::{EntryKind, TimelineEntry};
 use std::time::Duration;
@@ -79,21 +79,24 @@ impl Observer {
                 // The line `EventMemberFailed` keeps the level that it has in HashiCorp's Serf, because users parse it.
                 log::warn!(target: "agent", "Member {} at {} has failed", event.member.name, event.member.addr.ip());
             }
-            if let FormerState::Active(former) | FormerState::Departed(former) = &event.former
-                && *former != event.member.meta
-            {
-                self.compare_tags(former, event, time, add);
+            match &event.former {
+                FormerState::Active(former) | FormerState::Departed(former)
+                    if *former != event.member.meta =>
+                {
+                    self.compare_tags(former.tags(), event, time, add);
+                }
+                // A check can fail before its member joins. The other tags of a new member are not worth an entry.
+                FormerState::Unknown | FormerState::ActiveBeforeRestart if kind == Some(EntryKind::Join) => {
+                    let mut others = event.member.meta.tags();
+                    others.0.retain(|_, value| !is_failing_check(value));
+                    self.compare_tags(others, event, time, add);
+                }
+                _ => {}
             }
         }
     }
 
-    fn compare_tags(
-        &self,
-        former: &Meta,
-        event: &MemberEvent,
-        time: u64,
-        add: &mut dyn FnMut(TimelineEntry),
-    ) {
+    fn compare_tags(&self, former: Tags, event: &MemberEvent, time: u64, add: &mut dyn FnMut(TimelineEntry)) {
         let node = &event.member.name;
         let mut add_change = |name: &Text, from: Option<&Text>, to: Option<&Text>| {
             // This agent logs its own checks together with their output.
@@ -112,7 +115,7 @@ impl Observer {
                 ..TimelineEntry::default()
             });
         };
-        let mut remaining = former.tags().0;
+        let mut remaining = former.0;
         for (name, value) in &event.member.meta.tags().0 {
             let before = remaining.remove(name);
             if before.as_ref() != Some(value) {
@@ -126,12 +129,13 @@ impl Observer {
 /// Logs the change of a tag if it belongs to a check.
 fn log_changed_check(node: &NodeName, name: &Text, from: Option<&Text>, to: &Text) {
     if from.is_some_and(ResultTag::is_check_result) || ResultTag::is_check_result(to) {
-        let level = match ResultTag::parse(to) {
-            Some(ResultTag::Check(CheckState::Warning | CheckState::Critical)) => log::Level::Warn,
-            _ => log::Level::Info,
-        };
+        let level = if is_failing_check(to) { log::Level::Warn } else { log::Level::Info };
         log::log!(target: "agent", level, "Check '{name}' on {node} has changed to {to}");
     }
+}
+
+fn is_failing_check(value: &Text) -> bool {
+    matches!(ResultTag::parse(value), Some(ResultTag::Check(CheckState::Warning | CheckState::Critical)))
 }
 
 fn shorten(text: &Text) -> String {

@@ -68,6 +68,7 @@ fn each_change_of_a_status_or_a_tag_gets_an_entry() {
         ("update a b=2,c=,d=4 was-active:a=1,b=1,d=4", "a b 1 -> 2; a c (none) -> (empty); a a 1 -> (none)"),
         ("update a x=2 was-active:x=1; update a x=1 was-active:x=2", "a x 1 -> 2; a x 2 -> 1"),
         ("join a x=2 was-departed:x=1", "a joined; a x 1 -> 2"),
+        ("join a disk=critical,role=web,web=passing", "a joined; a disk (none) -> critical"),
         ("leave me; join me was-departed:", "me left; me joined"),
         (&format!("update a x=x{long} was-active:"), &cut),
     ] {

@@ -18,10 +18,11 @@ function describeEntry({ kind, node, text, earlier, name: event }) {
 }
 
 // Only a voter knows why the leader has changed. Other agents have seen the new tag of the leader.
-function latestChange({ name: tag, change }, { timeline }) {
+function latestChange({ name: tag, leaders, change }, { timeline }) {
   if (change) return [make('span', 'soft', `${duration(change.age)} ago: `), name(change.message)]
   const entry = timeline.find(entry => entry.tag === `${tag}=active`)
-  return entry ? [make('span', 'soft', `${clock(new Date(entry.time))}: `), name(entry.node), ' became the leader'] : []
+  // The leader can have changed again while this agent was stopped.
+  return leaders.includes(entry?.node) ? [make('span', 'soft', `${clock(new Date(entry.time))}: `), name(entry.node), ' became the leader'] : []
 }
 
 $('older').addEventListener('click', () => { maxEvents = Infinity; showEvents(latest) })
