@@ -1,8 +1,8 @@
 //! The instances of a service on one member, and which of them are in service.
 //!
 //! The check `web` publishes its result in the tag `web`. The tag `web_port` lists the ports of its instances, with `!`
-//! before each port that fails: `8001,!8002`. A check with `ports` publishes that tag too, and otherwise a user can set
-//! it.
+//! before each port that fails or has no result yet: `8001,!8002`. A check with `ports` publishes that tag too, and
+//! otherwise a user can set it.
 
 use super::member::Status;
 use super::result_tag::{CheckState, ResultTag};
@@ -75,9 +75,11 @@ impl Instances {
         self.0.is_empty()
     }
 
-    /// Removes the instances whose ports are not in `other`.
-    pub(crate) fn retain_ports_of(&mut self, other: &Instances) {
-        self.0.retain(|instance| other.0.iter().any(|it| it.port == instance.port));
+    /// Removes the marks from the ports that have none in `other`.
+    pub(crate) fn unmark_as_in(&mut self, other: &Instances) {
+        for instance in &mut self.0 {
+            instance.is_failing &= !other.0.contains(&Instance { is_failing: false, ..*instance });
+        }
     }
 
     pub(crate) fn all_ports(&self) -> Vec<u16> {

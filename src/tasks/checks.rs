@@ -26,20 +26,19 @@ impl CheckSchedule {
     /// Applies a new configuration, or removes the check. Instances keep their states if their ports stay the same.
     pub(super) fn configure(&mut self, config: Option<&Check>) {
         let wanted = config.map_or(&[][..], |check| &check.instances);
+        let state_without_ports = self
+            .configured_instances()
+            .find(|instance| instance.port.is_none())
+            .and_then(|instance| instance.state);
         for CheckInstance { port, .. } in wanted {
             if self.find_instance(*port).is_none() {
                 self.instances.push(InstanceSchedule::new(*port));
             }
         }
         self.instances.iter_mut().for_each(|instance| instance.configure(config));
-        // A changed check keeps its state until enough new results agree, even if all its ports are new. Otherwise a
-        // leader would lose its role when its check gets `ports`.
-        let state = self.state;
-        if state.is_some()
-            && self.configured_instances().all(|instance| instance.state.is_none())
-            && let Some(first) = wanted.first().and_then(|first| self.find_instance(first.port))
-        {
-            first.state = state;
+        // A check that gets `ports` has tested one of them so far, and that instance must not leave its pool.
+        if let Some(first) = wanted.first().and_then(|first| self.find_instance(first.port)) {
+            first.state = first.state.or(state_without_ports);
         }
         self.update_state();
     }
@@ -47,9 +46,11 @@ impl CheckSchedule {
     /// Derives the state of the check from those of its instances.
     ///
     /// The check has no state until all instances have one. A port that a reload adds later is ignored until it has a
-    /// state, so that the other instances stay in service.
+    /// state, so that the other instances stay in service. If all ports are new, the check keeps its state until then,
+    /// or a leader would lose its role.
     fn update_state(&mut self) {
-        if self.state.is_none() && self.configured_instances().any(|instance| instance.state.is_none()) {
+        let num_untested = self.configured_instances().filter(|instance| instance.state.is_none()).count();
+        if num_untested > 0 && (self.state.is_none() || num_untested == self.configured_instances().count()) {
             return;
         }
         let instances = self.instances_with_state();
@@ -136,9 +137,14 @@ impl CheckSchedule {
         self.state
     }
 
-    /// Returns the instances for the tag `NAME_port`, or `None` if the check has no state or no `ports`.
+    /// Returns the instances for the tag `NAME_port`, or `None` if the check has no state or no `ports`. A port has
+    /// a mark until it has passed.
     pub(super) fn published_instances(&self) -> Option<Instances> {
-        self.state.map(|_| self.instances_with_state()).filter(|instances| !instances.is_empty())
+        let convert = |schedule: &InstanceSchedule| {
+            Some(Instance { port: schedule.port?, is_failing: schedule.state != Some(CheckState::Passing) })
+        };
+        let instances: Instances = self.configured_instances().filter_map(convert).collect();
+        (self.state.is_some() && !instances.is_empty()).then_some(instances)
     }
 
     pub(super) fn lapses(&self) -> u32 {

@@ -10,7 +10,7 @@
 //! them. An operator cannot set the tag `NAME_port` of a check with `ports` at all.
 
 use crate::model::compact::CollectMap;
-use crate::model::{Instances, Meta, Problem, ResultTag, Tags, Text, problem};
+use crate::model::{Instances, Meta, Problem, ResultTag, Tags, Text, port_tag_name, problem};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The current tags and their sources.
@@ -27,7 +27,7 @@ pub struct OwnTags {
     /// This member's roles in elections that were removed from the configuration. Each role is kept until the
     /// election's `stop` script has ended.
     ending: BTreeMap<Text, ResultTag>,
-    /// Tags `NAME_port` of the configured checks with `ports`, with their longest values.
+    /// Tags `NAME_port` of the configured checks with `ports`, with their longest values: a mark on each port.
     longest_ports: Tags,
     /// Current values of these tags. A tag is missing if its check has no result yet.
     ports: Tags,
@@ -91,10 +91,16 @@ impl OwnTags {
         tags.0.retain(|key, _| !self.deleted.contains(key));
         tags.0.extend(self.set.clone());
         tags.0.retain(|key, _| !self.is_port_tag(key));
-        tags.0.extend(ports.0.clone());
         for name in self.results.keys() {
             tags.0.remove(name);
-            tags.0.extend(result(name).map(|value| (name.clone(), value.into())));
+            let Some(value) = result(name) else { continue };
+            tags.0.insert(name.clone(), value.into());
+            // A result never appears without its ports, because readers would then use the unrelated tag `port`.
+            let port_tag = port_tag_name(name);
+            if let Some(all_marked) = self.longest_ports.0.get(&port_tag) {
+                let value = ports.0.get(&port_tag).unwrap_or(all_marked).clone();
+                tags.0.insert(port_tag, value);
+            }
         }
         tags
     }
@@ -156,14 +162,14 @@ impl OwnTags {
         is_new
     }
 
-    /// Returns the tags `NAME_port` to announce between a reload and the next results. They list the ports that are
-    /// announced now and still configured, so that these instances stay in service without a gap.
+    /// Returns the tags `NAME_port` to announce between a reload and the next results. The ports that are announced
+    /// without a mark now stay so, which keeps these instances in service without a gap.
     fn ports_to_keep(&self, longest_ports: &Tags) -> Tags {
         let announced = self.effective_tags();
         let keep = |(name, longest): (&Text, &Text)| {
-            let mut instances = Instances::parse(announced.value(name)?)?;
-            instances.retain_ports_of(&Instances::parse(longest)?);
-            (!instances.is_empty()).then(|| (name.clone(), instances.to_string().into()))
+            let mut instances = Instances::parse(longest)?;
+            instances.unmark_as_in(&Instances::parse(announced.value(name)?)?);
+            Some((name.clone(), instances.to_string().into()))
         };
         Tags(longest_ports.0.iter().filter_map(keep).collect_map())
     }
@@ -473,7 +479,9 @@ mod tests {
     }
 
     fn with_ports(own: &OwnTags, longest: &str, warn: impl FnMut(String)) -> OwnTags {
-        own.with_config(Tags::default(), [&"web".into()], tags(&[longest]), warn).unwrap()
+        let mut own = own.with_config(Tags::default(), [&"web".into()], tags(&[longest]), warn).unwrap();
+        own.update_results(BTreeMap::from([("web".into(), ResultTag::PASSING)]));
+        own
     }
 
     #[test]
@@ -482,11 +490,15 @@ mod tests {
         let mut warnings = Vec::new();
         let mut own = with_ports(&stored, "web_port=!81,!82", |text| warnings.push(text));
         assert!(warnings.len() == 1 && warnings[0].contains("'web_port=80' is ignored"), "{warnings:?}");
-        assert_eq!(own.effective_tags(), Tags::default());
+        let mut starting = own.clone();
+        starting.update_results(BTreeMap::new());
+        assert_eq!(starting.effective_tags(), Tags::default());
+        let in_maintenance = change(&mut starting, &["web=maintenance"], &[]);
+        assert_eq!(in_maintenance, Ok("web=maintenance,web_port=!81,!82".into()));
         let ports = || tags(&["web_port=81,!82"]);
         assert!(own.update_ports(ports()) && !own.update_ports(ports()));
         assert!(change(&mut own, &["web_port=maintenance"], &[]).unwrap_err().contains("change `ports`"));
-        assert_eq!(change(&mut own, &[], &["web_port"]), Ok("web_port=81,!82".into()));
+        assert_eq!(change(&mut own, &[], &["web_port"]), Ok("web=passing,web_port=81,!82".into()));
         assert_eq!(own.tags_to_store(), Tags::default());
     }
 
@@ -494,12 +506,14 @@ mod tests {
     fn reload_keeps_announcing_the_ports_that_stay() {
         let own = OwnTags::new(tags(&["web_port=81"]), None);
         let mut own = with_ports(&own, "web_port=!81,!82,!83", drop);
-        assert_eq!(own.effective_tags(), tags(&["web_port=81"]));
+        assert_eq!(own.effective_tags().to_string(), "web=passing,web_port=81,!82,!83");
         own.update_ports(tags(&["web_port=81,!82,83"]));
         let own = with_ports(&own, "web_port=!82,!83,!84", drop);
-        assert_eq!(own.effective_tags(), tags(&["web_port=!82,83"]));
+        assert_eq!(own.effective_tags().to_string(), "web=passing,web_port=!82,83,!84");
+        let own = with_ports(&own, "web_port=!91", drop);
+        assert_eq!(own.effective_tags().to_string(), "web=passing,web_port=!91");
         let own = own.with_config(Tags::default(), [&"web".into()], Tags::default(), drop).unwrap();
-        assert_eq!(own.effective_tags(), Tags::default());
+        assert_eq!(own.effective_tags().to_string(), "web=passing");
     }
 
     #[test]

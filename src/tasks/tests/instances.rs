@@ -84,7 +84,7 @@ fn reload_affects_only_the_ports_that_it_adds_or_removes() {
         (bench.tick(), bench.tags())
     };
     assert_eq!(reload(&mut bench, &[82, 81]), (String::new(), "web=warning,web_port=81,!82".into()));
-    assert_eq!(reload(&mut bench, &[83, 82, 81]), ("83".into(), "web=warning,web_port=81,!82".into()));
+    assert_eq!(reload(&mut bench, &[83, 82, 81]), ("83".into(), "web=warning,web_port=81,!82,!83".into()));
     assert_eq!(bench.settle_port(83, Passing), "web=warning,web_port=81,!82,83");
     // The instance at port 82 has begun its next run in the meantime.
     while !bench.running.contains(&ScriptId::Check("web".into(), Some(82))) {
@@ -93,7 +93,7 @@ fn reload_affects_only_the_ports_that_it_adds_or_removes() {
     assert_eq!(reload(&mut bench, &[81, 83]), ("interrupt".into(), "web=passing,web_port=81,83".into()));
     assert_eq!(reload(&mut bench, &[81, 82, 83]).0, "", "the interrupted script has not ended yet");
     bench.finish_port(82, Passing);
-    assert_eq!(bench.finish_port(82, Passing), "web=passing,web_port=81,83", "its result does not count");
+    assert_eq!(bench.finish_port(82, Passing), "web=passing,web_port=81,!82,83", "its result does not count");
 
     bench.reload(|config| config.checks.clear());
     bench.tick();
@@ -112,10 +112,21 @@ fn check_keeps_its_state_when_it_gets_or_loses_its_ports() {
     bench.wait();
     bench.finish(Passing);
     bench.reload(|config| set_ports(config, &[82, 81]));
-    assert_eq!((bench.tick(), bench.tags()), ("82,81".into(), "web=passing,web_port=82".into()));
+    assert_eq!((bench.tick(), bench.tags()), ("82,81".into(), "web=passing,web_port=!81,82".into()));
     assert_eq!(bench.settle_port(81, Passing), "web=passing,web_port=81,82");
     bench.reload(|config| config.checks[0].instances = vec![CheckInstance::from_script("check".into())]);
     assert_eq!(bench.tags(), "web=passing");
+}
+
+#[test]
+fn check_whose_ports_are_all_new_keeps_its_state_but_offers_no_untested_port() {
+    let mut bench = Bench::with_ports(&[81]);
+    bench.settle_port(81, Passing);
+    bench.reload(|config| set_ports(config, &[91, 92]));
+    bench.tick();
+    assert_eq!(bench.finish_port(91, Critical), "web=passing,web_port=!91,!92");
+    assert_eq!(bench.settle_port(92, Passing), "web=passing,web_port=!91,92");
+    assert_eq!(bench.finish_port(91, Critical), "web=warning,web_port=!91,92");
 }
 
 /// Starts the job 4, which drains the check, and returns the id of its running script.
