@@ -86,6 +86,39 @@ fn all_readers_follow_a_broken_instance_a_maintenance_and_a_crash() {
 }
 
 #[test]
+fn last_host_with_a_working_instance_is_spared() {
+    let net = Network::claim();
+    let directory = Scratch::new("last");
+    directory.file("sick-8002", "");
+    let start = |name, host| {
+        with_instances(net.agent(name, host), &directory).flag("-event-handler=query:deploy=true")
+    };
+    let n1 = start("n1", 1).start();
+    let n2 = start("n2", 2).join(net.gossip(1)).start();
+    let n3 = net.agent("n3", 3).join(net.gossip(1)).start();
+    let wait_for_pool = |expected| {
+        for agent in [&n1, &n2, &n3] {
+            wait_for("the list", expected, || list(agent, &[LINE]));
+        }
+    };
+    wait_for_pool("n1:8001 n2:8001");
+
+    // The deploy does not mend the instance, so the first host stays drained.
+    let rollout =
+        ["run", "-node=n1", "-node=n2", "-batch=2", "-check=web", "-drain=10ms", "-timeout=5s", "deploy"];
+    let report = n3.ctl(&rollout).expect_failure();
+    assert!(report.contains("n2: skipped"), "{report}");
+    wait_for_pool("n2:8001");
+    let refusal = n2.ctl(&["maintenance", "on"]).expect_failure();
+    assert!(refusal.contains("n1 is drained"), "{refusal}");
+
+    n1.ctl(&["tags", "-delete=web"]).expect_success();
+    wait_for_pool("n1:8001 n2:8001");
+    n2.ctl(&["maintenance", "on"]).expect_success();
+    wait_for_pool("n1:8001");
+}
+
+#[test]
 fn each_format_has_the_instances_or_their_members_and_names_those_without_a_port() {
     let net = Network::claim();
     let directory = Scratch::new("formats");

@@ -4,16 +4,20 @@ use super::host::Host;
 use crate::cli::connection::agent_query_error;
 use crate::cli::console::Failure;
 use crate::cli::leader::members_with_tag;
-use crate::model::{ResultTag, Status, Text};
+use crate::model::{Availability, CheckState, ResultTag, Status, Text};
 use crate::rpc::Client;
 use crate::rpc::record::MemberInfo;
 
-/// Fails if a check passes only on this host, and another member with that check is out of service or down.
+/// Fails if a check passes only on this host, and another member with that check is out of service or down. A check
+/// counts as passing here if any of its instances does.
 pub(super) fn refuse_last_passing_host(client: &mut Client, host: &Host) -> Result<(), Failure> {
-    let passing = host.checks.iter().filter(|(_, tag)| **tag == Some(ResultTag::PASSING));
-    for (check, _) in passing {
+    for (check, result) in &host.checks {
+        let Some(ResultTag::Check(state)) = *result else { continue };
         let mut others = members_with_tag(client, check).map_err(agent_query_error)?;
-        others.retain(|member| Some(&member.name) != host.name());
+        let own = others.extract_if(.., |member| Some(&member.name) == host.name()).next();
+        if state != CheckState::Passing && !own.is_some_and(|own| is_serving(&own, check)) {
+            continue;
+        }
         if let Some((absent, state)) = find_missing_substitute(check, &others) {
             return Err(Failure::Message(format!(
                 "Nothing was changed, because '{check}' passes on no other member, and {absent} is {state}. See: serf \
@@ -35,7 +39,7 @@ fn find_missing_substitute<'a>(check: &Text, others: &'a [MemberInfo]) -> Option
         let state = match result.filter(|result| ResultTag::OF_CHECKS.contains(result)) {
             Some(_) if is_down(member) => "down",
             _ if member.status != Status::Alive.as_str() => continue,
-            Some(ResultTag::PASSING) => return None,
+            Some(_) if is_serving(member, check) => return None,
             Some(ResultTag::Maintenance) => "in maintenance",
             Some(ResultTag::Drained) => "drained",
             _ => continue,
@@ -43,6 +47,10 @@ fn find_missing_substitute<'a>(check: &Text, others: &'a [MemberInfo]) -> Option
         missing.get_or_insert((&member.name, state));
     }
     missing
+}
+
+fn is_serving(member: &MemberInfo, check: &Text) -> bool {
+    member.availability(check) != Availability::OutOfService
 }
 
 /// Returns whether a member does not run, but is expected to return.
