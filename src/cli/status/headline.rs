@@ -23,7 +23,7 @@ pub(super) struct Headlines {
 #[derive(Default)]
 struct ClusterState {
     concerns: Vec<Concern>,
-    num_alive: usize,
+    running: Vec<Text>,
 }
 
 impl Headlines {
@@ -34,15 +34,12 @@ impl Headlines {
     /// Returns the headline of the next report. If the previous report has not been delivered, the headline covers its
     /// changes too.
     pub(super) fn write(&mut self, report: &Report) -> String {
-        let mut state =
-            ClusterState { concerns: report.attention.clone(), num_alive: self.delivered.num_alive };
-        match report.num_alive() {
-            Some(num_alive) => state.num_alive = num_alive,
-            // Without an agent, nothing is known about the other concerns. They are not new when the agent returns.
-            None => {
-                let others = self.delivered.concerns.iter().filter(|it| it.kind != ConcernKind::NoAgent);
-                state.concerns.extend(others.cloned());
-            }
+        let running = report.running_members().unwrap_or(&self.delivered.running).to_vec();
+        let mut state = ClusterState { concerns: report.attention.clone(), running };
+        // Without an agent, nothing is known about the other concerns. They are not new when the agent returns.
+        if report.running_members().is_none() {
+            let others = self.delivered.concerns.iter().filter(|it| it.kind != ConcernKind::NoAgent);
+            state.concerns.extend(others.cloned());
         }
         let leader_change = if self.has_leader_changed { "A leader has changed. " } else { "" };
         let change = describe_change(&self.delivered, &state);
@@ -67,7 +64,8 @@ fn describe_change(before: &ClusterState, now: &ClusterState) -> String {
     // The key of this concern contains the number of alive members, so it also changes when a member returns.
     let has_too_few =
         |state: &ClusterState| state.concerns.iter().any(|it| it.kind == ConcernKind::TooFewMembers);
-    let has_shortage_eased = has_too_few(before) && has_too_few(now) && now.num_alive > before.num_alive;
+    let has_shortage_eased =
+        has_too_few(before) && has_too_few(now) && now.running.len() > before.running.len();
     let differs = |concern: &Concern, keys: &BTreeSet<ConcernKey>| {
         !(has_shortage_eased && concern.kind == ConcernKind::TooFewMembers)
             && concern.keys.iter().any(|key| !keys.contains(key))
@@ -79,7 +77,7 @@ fn describe_change(before: &ClusterState, now: &ClusterState) -> String {
         return format!("{}{}{others}", describe_spread(first, &known_keys), first.message);
     }
     let ended = before.concerns.iter().find(|concern| differs(concern, &current_keys));
-    let end = ended.map(|concern| describe_end(concern, &current_keys)).unwrap_or_default();
+    let end = ended.map(|concern| describe_end(concern, &current_keys, &now.running)).unwrap_or_default();
     format!("{end}Still: {}{}", most_urgent.message, describe_others(now.concerns.len() - 1, 0))
 }
 
@@ -92,15 +90,22 @@ fn describe_spread(concern: &Concern, known_keys: &BTreeSet<ConcernKey>) -> Stri
     format!("Now also {}: ", shorten_list(added.iter(), MAX_NAMES))
 }
 
-fn describe_end(concern: &Concern, current_keys: &BTreeSet<ConcernKey>) -> String {
-    let recovered = members_without_key(concern, current_keys);
-    match concern.keys.first() {
-        // The message would be wrong here: it has an old time, or names members that are still affected.
-        Some(ConcernKey::Member { cause, .. }) => {
-            format!("No longer {cause}: {}. ", shorten_list(recovered.iter(), MAX_NAMES))
-        }
-        _ => format!("Resolved: {}. ", concern.message),
-    }
+fn describe_end(concern: &Concern, current_keys: &BTreeSet<ConcernKey>, running: &[Text]) -> String {
+    let Some(ConcernKey::Member { cause, .. }) = concern.keys.first() else {
+        return format!("Resolved: {}. ", concern.message);
+    };
+    // The message would be wrong here: it has an old time, or names members that are still affected.
+    let unaffected = members_without_key(concern, current_keys);
+    // A concern also ends when its member leaves or is forgotten, which must not pass for a recovery.
+    let mut running_names = BTreeSet::new();
+    running_names.extend(running);
+    let (recovered, gone): (Vec<&Text>, Vec<&Text>) =
+        unaffected.into_iter().partition(|name| running_names.contains(name));
+    let list = |state: &str, names: &[&Text]| match names {
+        [] => String::new(),
+        names => format!("No longer {state}: {}. ", shorten_list(names.iter(), MAX_NAMES)),
+    };
+    list(cause, &recovered) + &list("in the cluster", &gone)
 }
 
 /// Returns the keys for the state that the message describes. A check has further keys for not passing at all.
@@ -130,7 +135,8 @@ mod tests {
     use crate::rpc::record::{AgentInfo, MemberInfo};
 
     /// Returns the report of `me` about a cluster in which each character is a member: `.` is healthy, `f` has failed,
-    /// `l` has left, `c` has a critical check and `w` a warning. An empty text stands for an agent that is down.
+    /// `l` has left, `c` has a critical check and `w` a warning, and a digit counts failing instances. An empty text
+    /// stands for an agent that is down.
     fn report(cluster: &str, min_running: usize) -> Report {
         if cluster.is_empty() {
             return Report::without_agent("me".into(), &ClientError::Closed);
@@ -140,10 +146,15 @@ mod tests {
                 'f' => ("failed", "passing"),
                 'l' => ("left", "passing"),
                 'c' => ("alive", "critical"),
-                'w' => ("alive", "warning"),
+                'w' | '1' | '2' => ("alive", "warning"),
                 _ => ("alive", "passing"),
             };
-            let tags = [("web".into(), web.into())].into();
+            let ports = match state {
+                '1' => "80,!81,82",
+                '2' => "80,!81,!82",
+                _ => "80",
+            };
+            let tags = [("web".into(), web.into()), ("web_port".into(), ports.into())].into();
             MemberInfo {
                 name: format!("m{number}").into(),
                 status: status.into(),
@@ -188,6 +199,10 @@ mod tests {
                 ".cccc.",
                 "No longer web=critical: m5. Still: web is critical on m1, m2, m3, and 1 more",
             ),
+            (".ff", ".f", "No longer in the cluster: m2. Still: m1 has failed"),
+            (".fc", ".fl", "No longer in the cluster: m2. Still: m1 has failed"),
+            (".f1", ".f2", "web has a warning on m2 (ports 81, 82) (and 1 older)"),
+            (".2", ".1", "Still: web has a warning on m1 (port 81)"),
             (".fc", "...", "Nothing needs attention"),
         ] {
             assert_eq!(last_headline(&[before, now], 0), format!("me: {expected}"), "{before} to {now}");

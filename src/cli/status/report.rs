@@ -7,7 +7,9 @@ use crate::cli::date::Date;
 use crate::cli::format::OutputReader;
 use crate::model::compact::{self, CollectMap};
 use crate::model::{ResultTag, Status, TagKind, Text, shorten_list};
-use crate::rpc::attention::{ClusterSummary, Concern, ConcernKind, Expectation, find_concerns, shorten};
+use crate::rpc::attention::{
+    ClusterSummary, Concern, ConcernKind, Expectation, find_concerns, is_running, shorten,
+};
 use crate::rpc::record::{AgentInfo, ElectionEvent, MemberInfo};
 use crate::rpc::{Client, ClientConfig, ClientError};
 use crate::system::outdated_agent;
@@ -51,6 +53,9 @@ struct Overview {
     /// Number of members that have not left.
     members: usize,
     alive: usize,
+    /// Names of the members that are alive or leaving.
+    #[serde(skip)]
+    running: Vec<Text>,
     failed: Vec<FailedMember>,
     /// Names of the members that have left, the latest first.
     left: Vec<Text>,
@@ -169,9 +174,9 @@ impl Report {
         self.overview.as_ref().map_or(0, |overview| overview.members + overview.left.len())
     }
 
-    /// Returns the number of alive members, or `None` if the agent does not respond.
-    pub(super) fn num_alive(&self) -> Option<usize> {
-        self.overview.as_ref().map(|overview| overview.alive)
+    /// Returns the names of the members that are alive or leaving, or `None` if the agent does not respond.
+    pub(super) fn running_members(&self) -> Option<&[Text]> {
+        self.overview.as_ref().map(|overview| &overview.running[..])
     }
 
     /// Returns the elections that have exactly one leader, each with that leader.
@@ -230,6 +235,7 @@ impl Overview {
         Overview {
             members: cluster.num_running + cluster.num_failed,
             alive: cluster.num_running,
+            running: members.iter().filter(|it| is_running(it)).map(|it| it.name.clone()).collect(),
             failed: failed.collect(),
             left: left.into_iter().map(|member| member.name.clone()).collect(),
             encrypted: agent.is_encrypted == Some(true),
