@@ -9,7 +9,7 @@ use crate::agent::Handle;
 use crate::config::{AgentConfig, BesideSnapshot};
 use crate::model::{HistoryStorage, Lock, MemberHistory, Problem};
 use crate::runs::MAX_HISTORY_BYTES;
-use crate::runs::history::file::{WrittenLines, decode_file};
+use crate::runs::history::file::{WrittenLines, read_file};
 use crate::system::{atomic_file, links};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,8 +66,8 @@ impl HistoryFile {
         let Some(content) = self.journal.read().map_err(Problem::new)? else {
             return Ok(MemberHistory { storage: HistoryStorage::File, ..MemberHistory::default() });
         };
-        let history = decode_file(&content)?;
-        self.shared.lock().found = WrittenLines::from_file(&content, &history);
+        let (history, lines) = read_file(&content)?;
+        self.shared.lock().found = lines;
         Ok(history)
     }
 

@@ -83,8 +83,6 @@ impl History {
     /// keys, starting with the primary key.
     pub fn restore(&mut self, stored: MemberHistory, keys: &[u32]) {
         self.own = stored;
-        // The file still contains the entries that were evicted since its last rewrite.
-        self.apply_limits();
         // Discard the history if it was written under an encryption key that the agent no longer has. The host has
         // probably moved to another cluster, which must not see the old payloads. The file is not overwritten until the
         // next run, so moving the host back restores the history.
@@ -272,16 +270,12 @@ impl History {
         if let Some(beginning) = label.payload.as_bytes().get(..MAX_PAYLOAD_BYTES) {
             label.payload = beginning.into();
         }
-        self.evict_down_to(MAX_HISTORY_ENTRIES - 1);
+        while self.own.entries.len() >= MAX_HISTORY_ENTRIES {
+            self.own.entries.remove(self.next_to_evict());
+        }
         let id = label.id;
         self.own.entries.push(HistoryEntry { label, is_running: true, part });
         self.schedule_write_of_run(id, now);
-    }
-
-    fn evict_down_to(&mut self, max_entries: usize) {
-        while self.own.entries.len() > max_entries {
-            self.own.entries.remove(self.next_to_evict());
-        }
     }
 
     /// Returns the index of the oldest entry that is not running, or of the oldest entry if all are running.
@@ -314,13 +308,6 @@ impl History {
     /// the agent has no such file.
     pub fn flush(&mut self) -> Option<Vec<u8>> {
         self.store_at.take()?;
-        let encoded = self.apply_limits();
-        (self.own.storage != HistoryStorage::Memory).then(|| encode_file(&encoded, self.own.key))
-    }
-
-    /// Evicts entries until the size limits are met. Returns the remaining entries in their encoded form.
-    fn apply_limits(&mut self) -> Vec<Vec<u8>> {
-        self.evict_down_to(MAX_HISTORY_ENTRIES);
         let mut encoded = Vec::new();
         self.own.entries.retain(|entry| {
             let bytes = encode_entry(entry);
@@ -335,7 +322,7 @@ impl History {
             self.own.entries.remove(at);
             encoded.remove(at);
         }
-        encoded
+        (self.own.storage != HistoryStorage::Memory).then(|| encode_file(&encoded, self.own.key))
     }
 
     // ---- responses ----

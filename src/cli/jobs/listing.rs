@@ -83,7 +83,7 @@ impl GapReason {
             GapReason::Damaged => "No record from before the agent's start (damaged file)",
             GapReason::OtherKey => "No record from before the agent's start (the host had another key)",
             GapReason::Outdated => {
-                "Runs from before the agent's start are missing (the file could not be written)"
+                "Runs from before the agent's start may be missing (the file is incomplete)"
             }
             GapReason::Unwritten => "A restart would lose runs (the file cannot be written)",
             GapReason::Left => "No record (left)",

@@ -7,7 +7,7 @@ use crate::model::{
     JobResult, MemberHistory, OutlineGroup, ResultGroup, RunFlags, RunLabel, RunPart, RunRole, RunSelection,
     TargetPart, TargetStep,
 };
-use crate::runs::history::file::{WrittenLines, decode_file, encode_file};
+use crate::runs::history::file::{decode_file, encode_file, read_file};
 use crate::runs::history::payload::{
     decode_release, decode_request, decode_response, encode_entry, encode_request, encode_response,
 };
@@ -76,7 +76,14 @@ fn history_in_lines_is_read_completely() {
     let mut entries = sample_entries();
     entries.iter_mut().zip(1..).for_each(|(entry, number)| entry.label.id = JobId(4 * number));
     let path = promise_file_path("samples/snapshot-in-lines.history");
-    let written = encode_file(&entries.iter().map(encode_entry).collect::<Vec<_>>(), Some(7));
+    let encode =
+        |entries: &[HistoryEntry]| encode_file(&Vec::from_iter(entries.iter().map(encode_entry)), Some(7));
+    let mut written = encode(&entries);
+    // The appended lines change one entry, and evict another.
+    entries[0].is_running = false;
+    entries.remove(1);
+    let (_, mut lines) = read_file(&written).unwrap();
+    written.extend(lines.update(&encode(&entries)).unwrap());
     if std::env::var_os(UPDATE).is_some() && !path.exists() {
         std::fs::write(&path, &written).unwrap();
     }
@@ -92,9 +99,9 @@ fn sample_history(entries: Vec<HistoryEntry>) -> MemberHistory {
 /// Checks a file that consists of one record. Lines must never be appended to such a file.
 fn check_sample(name: &str, entries: Vec<HistoryEntry>) {
     let released = std::fs::read(promise_file_path(name)).unwrap();
-    let expected = sample_history(entries);
-    assert_eq!(decode_file(&released).as_ref(), Ok(&expected));
-    assert_eq!(WrittenLines::from_file(&released, &expected).update(&encode_file(&[], Some(7))), None);
+    let (history, mut lines) = read_file(&released).unwrap();
+    assert_eq!(history, sample_history(entries));
+    assert_eq!(lines.update(&encode_file(&[], Some(7))), None);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::membership::tests::{MS, S, TestMember, name};
 use crate::model::{JobOptions, LamportTime, MAX_LISTED_RUNS};
-use crate::runs::history::file::{WrittenLines, decode_file};
+use crate::runs::history::file::{WrittenLines, decode_file, read_file};
 use crate::runs::history::payload::decode_response;
 use crate::runs::{
     ReceivedHistory, RunState, Survey, SurveyParams, TargetState, choose_runs, summarize_runs,
@@ -346,9 +346,9 @@ fn damage_to_the_file_is_noticed_and_loses_only_the_damaged_entry() {
         // After a power failure, the end of a file can be missing or filled with zeros.
         let zeroed = [&file[..at], &vec![0; file.len() - at]].concat();
         for content in [&damaged, &file[..at], &zeroed] {
-            let read = decode_file(content).unwrap();
+            let (read, mut lines) = read_file(content).unwrap();
             assert_eq!(read, MemberHistory { storage: HistoryStorage::OutdatedFile, ..intact.clone() });
-            assert_eq!(WrittenLines::from_file(content, &read).update(&first), None, "{at}");
+            assert_eq!(lines.update(&first), None, "{at}");
         }
     }
 }
@@ -360,7 +360,12 @@ fn appended_lines_restore_the_same_history_as_a_rewritten_file() {
         let mut history = empty();
         let mut written = WrittenLines::default();
         let mut file = Vec::new();
+        // This run outlasts the eviction of later ones.
+        accept(&mut history, JobId(0), JobOptions::default());
         for id in (1..=300).map(|number| JobId(4 * number)) {
+            if id.0 == 1200 {
+                end(&mut history, JobId(0), JobOutcome::default());
+            }
             for has_ended in [false, true] {
                 if has_ended {
                     let output = vec![b'a'; rng.usize(..max_output)];
@@ -371,18 +376,16 @@ fn appended_lines_restore_the_same_history_as_a_rewritten_file() {
                 let content = history.flush().unwrap();
                 match written.update(&content) {
                     Some(lines) => {
-                        assert_eq!(lines.iter().filter(|byte| **byte == b'\n').count(), 1);
+                        assert!(lines.len() < 4096, "{}", lines.len());
                         file.extend(lines);
                     }
                     None => assert!(std::mem::replace(&mut file, content).is_empty()),
                 }
             }
-            if id.0 % 400 == 0 {
-                let stored = decode_file(&file).unwrap();
-                written = WrittenLines::from_file(&file, &stored);
-                let restarted = started(stored, 1);
-                assert_eq!(restarted.own, history.own);
-                history = restarted;
+            if id.0 % 200 == 0 {
+                let stored;
+                (stored, written) = read_file(&file).unwrap();
+                assert_eq!(stored, history.own);
             }
         }
         history.set_primary_key(Some(2));
