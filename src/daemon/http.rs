@@ -8,11 +8,13 @@
 //! | `request`, `response` | parsing of requests and formatting of responses |
 //! | `router` | the paths, and the access rules |
 //! | `lists` | lists of members as JSON |
+//! | `page_data` | the data of the status page |
 //! | `state` | state that other threads publish for HTTP clients |
 //! | `page/` | the status page, whose parts the build script joins into one file |
 
 mod actor;
 mod lists;
+mod page_data;
 mod request;
 mod response;
 mod router;
