@@ -39,7 +39,7 @@ SECTIONS {
     /* Files and types inside the modules below that every agent enters, if only to find that a feature is off. */
     .text.common : {
         *(.text._RNvNtC*4serf3cli* .text._RNCNvNtC*4serf3cli* .text.*3cli*7Program[0-9]* .text.*3cli5agent*)
-        *(.text.*3cli7console*)
+        *(.text.*3cli7console* .text.*3cli14repeated_flags*)
         *(.text.*4http5actor* .text.*4http6server* .text.*8snapshot6sender* .text.*8snapshot4line*)
         *(.text.*8floating8segments* .text.*8floating9listeners*)
         *(.text.*8election*9Elections* .text.*8election*15SharedElections*)
