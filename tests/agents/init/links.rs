@@ -118,7 +118,7 @@ fn failed_join_restores_no_snapshot_through_a_link() {
     let Some(hosts) = Hosts::claim(2) else { return };
     let [first, second] = &install(&hosts);
     first.run("serf init");
-    second.run("/etc/init.d/serf stop; chmod 666 /var/lib/serf/snapshot; chown 1 /var/lib/serf");
+    second.run("/etc/init.d/serf stop; chmod 666 /var/lib/serf/snapshot*; chown 1 /var/lib/serf");
     second.run("echo private > /etc/private");
     second.write("etc/init.d/serf", "#!/bin/sh\nln -sf /etc/private /var/lib/serf/snapshot; exit 1");
     let why = join(second, &first.run("serf init -token")).unwrap_err();
