@@ -3,7 +3,7 @@
 use super::connection::{RPC_ADDR, RPC_AUTH, agent_query_error, connect};
 use super::console::{Console, Failure};
 use super::date::Date;
-use super::format::{FORMAT, escape_unsafe_chars, format_columns};
+use super::format::{FORMAT, escape_unsafe_chars};
 use crate::config::Flags;
 use crate::config::options::{CommandSpec, Flag, Operands, SettingKind, option};
 use crate::model::Text;
@@ -70,7 +70,7 @@ pub(super) fn run(flags: &Flags, console: &mut Console<'_>) -> Result<(), Failur
     if entries.is_empty() {
         return Ok(());
     }
-    console.print_line(format_columns(&Vec::from_iter(entries.iter().map(to_cells))))
+    console.print_line(format_lines(&entries))
 }
 
 fn describe_error(error: ClientError) -> Failure {
@@ -84,15 +84,23 @@ fn describe_error(error: ClientError) -> Failure {
     }
 }
 
-/// Returns the time, the member and the change. They are escaped even in a pipe, so that a member cannot forge a line.
-fn to_cells(entry: &TimelineEntry) -> [Vec<u8>; 3] {
-    let mut change = entry.describe();
-    if let Some(since) = entry.earlier_since.map(Date::from_unix_millis) {
-        let plural = if entry.earlier == 1 { "" } else { "s" };
-        change += &format!(" (and {} earlier change{plural} since {since})", entry.earlier);
+/// Returns a line for each entry. Texts are escaped even in a pipe, so that a member cannot forge a line.
+fn format_lines(entries: &[TimelineEntry]) -> String {
+    let width = entries.iter().map(|entry| entry.node.chars().count()).max().unwrap_or(0);
+    let mut text = String::new();
+    for entry in entries {
+        let time = Date::from_unix_millis(entry.time);
+        let mut line = format!("{time}  {:width$}  {}", entry.node, entry.describe());
+        if let Some(since) = entry.earlier_since.map(Date::from_unix_millis) {
+            let plural = if entry.earlier == 1 { "" } else { "s" };
+            line += &format!(" (and {} earlier change{plural} since {since})", entry.earlier);
+        }
+        if !text.is_empty() {
+            text.push('\n');
+        }
+        text += &escape_unsafe_chars(&line);
     }
-    let time = Date::from_unix_millis(entry.time).to_string();
-    [time, escape_unsafe_chars(&entry.node), escape_unsafe_chars(&change)].map(String::into_bytes)
+    text
 }
 
 fn to_json(entry: &TimelineEntry) -> JsonEntry<'_> {
