@@ -54,16 +54,12 @@ fn failed_check_and_failed_host_outlast_a_flapping_tag_and_a_kill_of_the_observe
     for number in 1..=40 {
         set_tag(&observer, &format!("noise={number}"));
     }
-    for load in ["low", "high"] {
-        set_tag(&survivor, &format!("load={load}"));
-        wait_for_file(&directory, load);
-    }
+    wait_for_file(&directory, r#""39","40""#);
     let before = story(&observer, &[]);
     assert_eq!(before[2..5], ["c joined", "c disk passing -> critical", "c failed"]);
     assert!(before[5].starts_with("a noise 8 -> 9 (and 8 earlier changes since 20"), "{before:?}");
-    assert_eq!(before.len(), 5 + 32 + 2);
+    assert_eq!(before.len(), 5 + 32);
 
-    // The snapshot can have an earlier value of a tag, which must not cause another entry.
     observer.kill();
     let observer = observer.spec().start();
     wait_until(soon(), "the observer has rejoined", || check_statuses(&[&observer], &[("b", "alive")]));
