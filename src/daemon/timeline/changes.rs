@@ -1,4 +1,4 @@
-//! Derives the entries of the timeline from member events, and logs those that an operator looks for. No I/O.
+//! Derives the entries of the timeline from member events, and logs failed members and changed checks. No I/O.
 //!
 //! **Each change of a status or a tag gets an entry, except the joins of the members that the agent finds when it first
 //! meets its cluster.** These members did not join at that time, and each restart would flood the timeline with them.

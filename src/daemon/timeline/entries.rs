@@ -1,6 +1,6 @@
 //! The entries of the timeline, their limits, and the format of its file. No I/O.
 //!
-//! **Each subject keeps its latest [`MAX_PER_SUBJECT`] entries, and the oldest of them counts those that were dropped.
+//! **Each subject keeps its latest [`MAX_PER_SUBJECT`] entries, and the oldest of them counts the dropped entries.
 //! Beyond the total limits, the oldest entry is dropped.** A subject is the status of a member, or one of its tags. So a
 //! check that flaps on a few members cannot displace the other entries.
 //!
