@@ -16,7 +16,7 @@ pub(super) const COMMAND: CommandSpec = CommandSpec {
     synopsis: "Changes the tags of this member",
     about: "Changes the tags of a running agent and informs the other members. The agent keeps the change \
             when it reloads its configuration. It keeps the change after a restart only if it runs with \
-            -tags-file.",
+            -tags-file. A deleted tag returns at the next start if -tag or the configuration sets it.",
     options: &[SET.spec, DELETE.spec, FORMAT.spec, RPC_ADDR.spec, RPC_AUTH.spec],
 };
 

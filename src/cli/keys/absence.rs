@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 pub(super) const EXPECT: Flag<i64> = option(
     SettingKind::Number,
     "--expect",
-    "Change nothing unless the cluster has at least this many members. -rotate asks for this flag if the list of \
-     members may be incomplete. -use and -remove count only live members, and then go on without the absent ones.",
+    "Change nothing unless the cluster has at least this many members. With this flag, -use and -remove count \
+     only live members, and go on without the absent ones.",
 )
 .into_flag();
 

@@ -129,7 +129,7 @@ pub(super) const RUN: Flag<Text> = option(
     "With -output, run this shell command when the content of the file has changed, for example to \
      reload the program that reads the file. If the command fails, the next call of 'serf members' \
      runs it again. With -watch, it is repeated after 1 second, and then at intervals of up to 1 \
-     minute. 'pkill -f' in this text also ends 'serf members' itself, so put it into a file.",
+     minute.",
 )
 .with_placeholder("command")
 .into_flag();

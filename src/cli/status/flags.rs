@@ -40,7 +40,7 @@ pub(super) const FOR: Flag<Duration> = option(
     SettingKind::Duration,
     "--for",
     "With -watch, report a change only after it has lasted for this time, so that a restart sends no message. A \
-     concern about one host is also reported when it begins for the third time without having been away for so long.",
+     concern about one host that comes and goes faster is reported when it begins for the third time.",
 )
 .default(DefaultValue::Duration(DEFAULT_FOR))
 .into_flag();
@@ -57,8 +57,7 @@ pub(super) const RUN: Flag<Text> = option(
     "--run",
     "With -watch, pass each new report to this shell command on standard input, instead of printing it. At the \
      start, the command runs only if there is a concern. If it fails or takes more than a minute, it is repeated \
-     with the latest report, at intervals of up to 1 minute. 'pkill -f' in this text also ends the watch itself, so \
-     put it into a file.",
+     with the latest report, at intervals of up to 1 minute.",
 )
 .with_placeholder("command")
 .into_flag();

@@ -365,8 +365,7 @@ const FLAGS: &[OptionSpec] = &[
         Path,
         "--tags-file",
         "Save the tags that 'serf tags' sets in this file, and read them when the agent starts. Without this \
-         file, such changes are lost when the agent stops. The file overrides -tag and the configuration, but \
-         cannot delete their tags.",
+         file, such changes are lost when the agent stops. A saved tag overrides -tag and the configuration.",
     )
     .with_key("tags_file"),
     option(
