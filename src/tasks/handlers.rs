@@ -249,14 +249,14 @@ impl HandlerQueues {
             return None;
         }
         match self.turns.judge(&self.queues, index, now) {
-            Turn::NotYet => return self.queues[index].remove_first_query(),
+            Turn::NotBefore(_) => return self.queues[index].remove_first_query(),
             Turn::Now => {}
             Turn::Overtakes(slow, release) => {
                 if let Some(passed) = self.warning_limit.allow(slow.id, "overtaken", now) {
                     log::warn!(
                         target: "agent",
                         "Other handlers no longer wait for the script '{}', because {release}. Events can take \
-                         effect out of order{passed}",
+                         effect out of order; use one handler for events that depend on each other{passed}",
                         slow.script.script
                     );
                 }

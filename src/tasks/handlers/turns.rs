@@ -35,7 +35,8 @@ pub(super) enum Turn<'a> {
     /// The event starts out of order, because the wait for another handler has timed out. The fields are the queue of
     /// that handler and the reason for the timeout.
     Overtakes(&'a Queue, Release),
-    NotYet,
+    /// A handler holds up the event until this time, unless its state changes. Others may hold it up for longer.
+    NotBefore(Moment),
 }
 
 /// Reason why a handler stops waiting for another handler that has not finished.
@@ -62,7 +63,7 @@ impl fmt::Display for Release {
 pub(in crate::tasks) struct Turns {
     /// Time from which no handler waits for another one, because the agent exits.
     end: Moment,
-    /// Earliest time at which a current wait expires. [`Moment::NEVER`] if there is no such wait.
+    /// Earliest time at which a current wait can expire. [`Moment::NEVER`] if there is no such wait.
     next_release: Moment,
 }
 
@@ -88,28 +89,32 @@ impl Turns {
 
     /// Decides whether the idle handler at `index` may start the first event in its queue.
     pub(super) fn judge<'a>(&self, queues: &'a [Queue], index: usize, now: Moment) -> Turn<'a> {
-        match self.longest_hold(queues, index) {
-            None => Turn::Now,
-            Some((holder, hold)) if now >= hold.until => Turn::Overtakes(holder, hold.release),
-            Some(_) => Turn::NotYet,
+        let Some(next) = queues[index].waiting().front().filter(|next| !next.is_query()) else {
+            return Turn::Now;
+        };
+        let mut expired: Option<(&Queue, Hold)> = None;
+        // The nearest handler before this one is the most likely to hold it up. If each handler were compared with all
+        // others, the work for each script would grow with the square of their number.
+        for at in (0..index).rev().chain((index + 1..queues.len()).rev()) {
+            let Some(hold) = find_hold(&queues[at], next, at < index) else { continue };
+            if now < hold.until.min(self.end) {
+                return Turn::NotBefore(hold.until.min(self.end));
+            } else if expired.is_none_or(|(_, longest)| hold > longest) {
+                expired = Some((&queues[at], hold));
+            }
         }
+        let Some((holder, hold)) = expired else { return Turn::Now };
+        Turn::Overtakes(holder, hold.min(Hold { until: self.end, release: Release::Exit }).release)
     }
 
     /// Calculates [`Turns::next_release`]. Call this after all handlers have had the chance to start.
     pub(super) fn plan_release(&mut self, queues: &[Queue], now: Moment) {
         let idle = (0..queues.len()).filter(|index| matches!(queues[*index].activity, Activity::Idle));
-        let releases = idle.filter_map(|index| Some(self.longest_hold(queues, index)?.1.until));
-        self.next_release = releases.filter(|at| now < *at).fold(Moment::NEVER, Moment::min);
-    }
-
-    /// Returns the handler that holds up the first event in the queue at `index`, or `None` if no handler does. Of
-    /// several such handlers, returns the one whose hold ends last. That end may already have passed.
-    fn longest_hold<'a>(&self, queues: &'a [Queue], index: usize) -> Option<(&'a Queue, Hold)> {
-        let next = queues[index].waiting().front().filter(|next| !next.is_query())?;
-        let others = queues.iter().enumerate().filter(|(at, _)| *at != index);
-        let holds = others.filter_map(|(at, holder)| Some((holder, find_hold(holder, next, at < index)?)));
-        let (holder, hold) = holds.max_by_key(|(_, hold)| *hold)?;
-        Some((holder, hold.min(Hold { until: self.end, release: Release::Exit })))
+        let release = |index| match self.judge(queues, index, now) {
+            Turn::NotBefore(until) => until,
+            Turn::Now | Turn::Overtakes(..) => Moment::NEVER,
+        };
+        self.next_release = idle.map(release).fold(Moment::NEVER, Moment::min);
     }
 }
 
