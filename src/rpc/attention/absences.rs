@@ -99,7 +99,7 @@ fn describe_lost_services(
     let mut lost = MemberGroup::default();
     for (check, providers) in &absent.providers {
         if is_meant(providers) && !cluster.is_provided(check) {
-            lost.add(check);
+            lost.add(check.as_bytes());
         }
     }
     if lost.count == 0 { String::new() } else { format!(", and no member provides {lost}") }

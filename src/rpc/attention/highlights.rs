@@ -4,7 +4,7 @@
 //! agent reports the names of its own checks and elections, and the kinds that other members declare. Any other tag is
 //! classified by looking at its values across the cluster.
 
-use super::member_source::MemberSource;
+use super::member_source::{ListedMember, MemberSource};
 use crate::model::compact::CollectMap;
 use crate::model::{ALLOC_OVERHEAD, CheckState, ResultTag, Status, TagKind, TagTally, Text};
 use crate::rpc::record::{AgentInfo, MemberInfo};
@@ -31,11 +31,18 @@ pub(crate) struct ClassifiedTags(Vec<(Text, TagKind)>);
 
 impl ClassifiedTags {
     pub(super) fn from_members(members: &dyn MemberSource, agent: &AgentInfo) -> ClassifiedTags {
+        let for_each_present_tag = |visit: &mut dyn FnMut(&[u8], &[u8])| {
+            members.for_each_member(&mut |member| {
+                if !member.has_left_for_good() {
+                    member.for_each_tag(visit);
+                }
+            });
+        };
         // First pass: find the tags that may belong to a check or an election, because some member has a value such as
         // `passing` or `active` in them. The second pass counts the values of these few tags only.
         let mut tallies = BTreeMap::new();
         let mut bytes = 0;
-        members.for_each_present_tag(&mut |name, value| {
+        for_each_present_tag(&mut |name, value| {
             if bytes < MAX_CLASSIFIED_BYTES
                 && !tallies.contains_key(name)
                 && ResultTag::parse_bytes(value).is_some()
@@ -44,7 +51,7 @@ impl ClassifiedTags {
                 tallies.insert(Text::from(name), TagTally::default());
             }
         });
-        members.for_each_present_tag(&mut |name, value| {
+        for_each_present_tag(&mut |name, value| {
             tallies.get_mut(name).into_iter().for_each(|tally| tally.add(value));
         });
         let classify = |(name, tally): (Text, TagTally)| {
@@ -56,8 +63,22 @@ impl ClassifiedTags {
     }
 
     pub(super) fn kind(&self, name: &Text) -> TagKind {
-        let at = self.0.binary_search_by(|(known, _)| known.cmp(name)).ok();
-        at.and_then(|at| self.0.get(at)).map_or(TagKind::Plain, |(_, kind)| *kind)
+        self.find(name.as_bytes()).map_or(TagKind::Plain, |(_, kind)| *kind)
+    }
+
+    fn find(&self, name: &[u8]) -> Option<&(Text, TagKind)> {
+        self.0.get(self.0.binary_search_by(|(known, _)| known.as_bytes().cmp(name)).ok()?)
+    }
+
+    /// Returns the results of a member's checks and elections, each with the name of its tag.
+    pub(super) fn results(&self, member: &ListedMember) -> Vec<(&Text, ResultTag)> {
+        let mut results = Vec::new();
+        member.for_each_tag(&mut |name, value| {
+            if let Some((name, TagKind::Check | TagKind::Election)) = self.find(name) {
+                results.extend(ResultTag::parse_bytes(value).map(|result| (name, result)));
+            }
+        });
+        results
     }
 
     /// Returns the names of all tags of this kind.
