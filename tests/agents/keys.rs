@@ -123,7 +123,9 @@ fn keys_can_be_rotated_and_survive_a_restart() {
         "==> Removing key on all members...\n==> Successfully removed key!\n"
     );
     check_keyrings(&[NEW]);
-    run_key_command(&agents[4], "remove", OLD);
+    let repeated = run_key_command(&agents[4], "remove", OLD);
+    assert!(!repeated.expect_success().contains("Successfully"), "{repeated}");
+    assert!(repeated.stderr.contains("no member that has responded had this key"), "{repeated}");
     assert_eq!(list_keys(&agents[0]), [format!("{NEW} [5/5] primary [5/5]")]);
 
     // After a restart, the agent uses the keys in its keyring file.

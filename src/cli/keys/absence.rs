@@ -115,6 +115,12 @@ pub(super) fn find_missed_step(
     }
 }
 
+/// Returns whether `listing`, the reply to `list-keys`, proves that no member that has responded has the key.
+pub(super) fn is_unknown_to_all(key: &str, listing: &KeyResponse) -> bool {
+    let Some((key, keys)) = KeyText::parse(key).ok().zip(listing.keys.as_ref()) else { return false };
+    listing.messages.is_empty() && !keys.contains_key(key.as_str())
+}
+
 /// Returns why hosts that are off may be missing from the agent's list, or `None` if the list is complete.
 pub(super) fn describe_unlisted_hosts(info: &AgentInfo, reaped: &[Text]) -> Option<String> {
     let lost_list = (info.has_lost_list == Some(true))
