@@ -108,7 +108,7 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Path,
         "--config-dir",
-        "Read settings from the .json files in this directory, except .#NAME and ._NAME, in ASCII order.",
+        "Read settings from the .json files in this directory, in ASCII order.",
     )
     .repeatable(),
     CHECK_CONFIG.spec,
@@ -371,8 +371,8 @@ const FLAGS: &[OptionSpec] = &[
     option(
         Switch,
         "--native-only",
-        "Refuse HashiCorp's Serf, which slows failure detection, and joins of members without this flag. Set \
-         it either on all members of the cluster or on none. Without it, both programs can be in one cluster.",
+        "Accept only members that also set this flag. This excludes HashiCorp's Serf, whose agents slow down \
+         failure detection. Set the flag on all members or on none.",
     )
     .with_key("native_only")
     .begins_group("Compatibility with HashiCorp's Serf"),
