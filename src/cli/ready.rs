@@ -69,7 +69,7 @@ fn check_is_ready(agent: &ClientConfig) -> Result<ReadyReply, Failure> {
             if matches!(error.refusal(), Some(Refusal::UnsupportedCommand | Refusal::AuthRequired)) =>
         {
             Err(Failure::Message(
-                "HashiCorp's agent cannot report whether it is ready; see 'serf help compatibility'".into(),
+                "HashiCorp's agent cannot report whether it is ready; use 'serf members' instead".into(),
             ))
         }
         Err(error) => Err(Failure::from_request("Error querying agent", error)),

@@ -58,7 +58,9 @@ pub(crate) fn parse_listen_address(
 pub(super) fn parse_advertise_address(text: &str, default_port: u16) -> Result<SocketAddr, Problem> {
     let addr = resolve_address("advertise", text, default_port)?;
     if addr.ip().is_unspecified() {
-        return Err(problem!("Invalid advertise address: nobody can reach {addr}"));
+        return Err(problem!(
+            "Invalid advertise address: nobody can reach {addr}; remove the setting, and the agent chooses an address"
+        ));
     }
     Ok(addr)
 }

@@ -55,7 +55,7 @@ pub(crate) fn spawn(config: &AgentConfig, has_seeds: bool, handle: Handle) -> io
         log::warn!(
             target: "agent",
             "DNS is served at {addr}, beyond loopback: anyone who reaches it can look up the members of this cluster, \
-             and can direct large replies at other hosts"
+             and can direct large replies at other hosts; allow only your clients in the firewall"
         );
     }
     let own_name = config.node_name.clone();

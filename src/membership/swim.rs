@@ -286,10 +286,12 @@ impl Members {
         if msg.incarnation == mine && same {
             return;
         }
-        self.warn_rate_limited(&msg.node, "refute alive", now, |_| {
-            let Alive { node, incarnation, .. } = msg;
-            format!("Refuting an alive message for '{node}' ({addr}): incarnation {incarnation}, own incarnation {mine}")
-        });
+        // This happens after every restart, so it is no warning.
+        log::debug!(
+            target: "memberlist",
+            "Refuting an alive message for '{}' ({addr}): incarnation {}, own incarnation {mine}",
+            msg.node, msg.incarnation
+        );
         self.refute(msg.incarnation, now, effects);
     }
 

@@ -245,7 +245,10 @@ impl OwnTags {
             warn(if new.is_in_maintenance(name) {
                 format!("'{name}' is in maintenance; 'serf tags -delete {name}' ends that")
             } else {
-                format!("Tag '{name}={value}' is ignored: the tag has the result of a check or election")
+                format!(
+                    "Tag '{name}={value}' is ignored: the tag has the result of a check or election; 'serf tags \
+                     -delete {name}' removes the old value"
+                )
             });
         }
         for (name, value) in new.set.iter().filter(|(name, _)| new.is_port_tag(name)) {

@@ -264,7 +264,10 @@ fn advertise_warning(endpoints: &Endpoints) -> Option<String> {
     } else if advertise.port() != bind.port() && bind.port() != 0 {
         let advertised = advertise.port();
         let bound = bind.port();
-        Some(format!("Advertising port {advertised} while port {bound} is bound: something must forward it"))
+        Some(format!(
+            "Advertising port {advertised} while port {bound} is bound; forward it for UDP and TCP, or correct \
+             'advertise'"
+        ))
     } else {
         None
     }

@@ -88,7 +88,7 @@ fn advertised_port_defaults_to_the_port_of_bind() {
     assert_eq!(config(&["-advertise=[fe::1]:7"]).advertise, Some("[fe::1]:7".parse().unwrap()));
     assert_eq!(
         load_error(&["-advertise=0.0.0.0"]),
-        "Invalid advertise address: nobody can reach 0.0.0.0:7946"
+        "Invalid advertise address: nobody can reach 0.0.0.0:7946; remove the setting, and the agent chooses an address"
     );
 }
 

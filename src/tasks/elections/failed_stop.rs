@@ -49,7 +49,11 @@ impl ElectionSchedule {
         if outcome == StopOutcome::Succeeded {
             log::info!(target: "agent", "Election '{name}': the repeated script 'stop' has succeeded");
         } else if repetition.has_timed_out(now) {
-            log::warn!(target: "agent", "Election '{name}': the script 'stop' still fails, and is no longer repeated");
+            log::warn!(
+                target: "agent",
+                "Election '{name}': the script 'stop' still fails, and is no longer repeated; stop the service on this \
+                 host by hand"
+            );
         } else {
             repetition.postpone(now);
             self.repetition = Some(repetition);
