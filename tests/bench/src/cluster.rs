@@ -1,7 +1,7 @@
 //! Runs agents of a program, each on its own loopback address, and measures their processor time and memory.
 
 use serf::rpc::{Client, ClientConfig, ClientError};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
@@ -186,6 +186,15 @@ impl Cluster {
     pub fn cpu(&self) -> Outcome<f64> {
         self.agents.iter().map(Agent::cpu).sum()
     }
+}
+
+/// Passes a new folder to `run`, and removes the folder afterwards.
+pub fn with_folder<T>(run: impl FnOnce(&Path) -> Outcome<T>) -> Outcome<T> {
+    let folder = std::env::temp_dir().join(format!("serf-bench-{}", fastrand::u64(..)));
+    fs::create_dir(&folder)?;
+    let result = run(&folder);
+    fs::remove_dir_all(folder)?;
+    result
 }
 
 /// Returns the time from the start of an agent until it accepts RPC connections.

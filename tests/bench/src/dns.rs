@@ -2,7 +2,7 @@
 //! a large cluster of simulated members. Also measures in a cluster of real agents how soon a changed tag changes an
 //! answer.
 
-use crate::cluster::{Agent, Cluster, Outcome, Program, TIMEOUT};
+use crate::cluster::{Agent, Cluster, Outcome, Program, TIMEOUT, with_folder};
 use crate::crowd::{self, Crowd};
 use crate::scenarios::{Figure, median};
 use std::fmt::Write;
@@ -22,7 +22,7 @@ const RUNS: usize = 15;
 const RUN_SECONDS: &str = "1";
 /// Number of changes of a tag.
 const CHANGES: usize = 21;
-const PORT: u16 = 7353;
+pub const PORT: u16 = 7353;
 
 fn tags(number: u32) -> Vec<String> {
     vec!["role=web".into(), format!("s{}=passing", number / SERVICE_SIZE)]
@@ -85,7 +85,7 @@ fn dnsperf(host: &str, queries: &Path) -> Outcome<f64> {
 }
 
 /// Asks for the address of a name until the server has an answer.
-fn wait_for_answer(host: &str, name: &str) -> Outcome<()> {
+pub fn wait_for_answer(host: &str, name: &str) -> Outcome<()> {
     let mut query = b"\0\x01\0\0\0\x01\0\0\0\0\0\0".to_vec();
     name.split('.').for_each(|label| query.extend([label.len() as u8].iter().chain(label.as_bytes())));
     query.extend([0, 0, 1, 0, 1]);
@@ -167,9 +167,5 @@ fn delay(program: &Program) -> Outcome<f64> {
 
 pub fn measure(program: &Program) -> Outcome<Vec<Figure>> {
     let delay = ("DNS: changed tag is in the answer of another member after (ms)", delay(program)?);
-    let folder = std::env::temp_dir().join(format!("serf-bench-{}", fastrand::u64(..)));
-    fs::create_dir(&folder)?;
-    let figures = throughput(program, &folder);
-    fs::remove_dir_all(&folder)?;
-    Ok([figures?, vec![delay]].concat())
+    Ok([with_folder(|folder| throughput(program, folder))?, vec![delay]].concat())
 }

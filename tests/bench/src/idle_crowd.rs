@@ -1,10 +1,10 @@
 //! Measures the memory and the traffic of an idle agent with a snapshot, in a large cluster in which members have failed.
 
-use crate::cluster::{Outcome, Program, TIMEOUT, loopback_bytes};
+use crate::cluster::{Outcome, Program, TIMEOUT, loopback_bytes, with_folder};
 use crate::crowd::{Crowd, HOST, PORT};
 use crate::scenarios::Figure;
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
 
 /// Time after the failures until the measurement begins. The agent gossips to failed members for 30 seconds.
 const SETTLING_TIME: Duration = Duration::from_secs(60);
@@ -14,12 +14,10 @@ const MEASURED: Duration = Duration::from_secs(300);
 const FAILURE_INTERVAL: Duration = Duration::from_millis(5);
 
 pub fn measure(program: &Program, members: u32, failed: u32) -> Outcome<Vec<Figure>> {
-    let folder = env::temp_dir().join(format!("serf-bench-{}", fastrand::u64(..)));
-    fs::create_dir(&folder)?;
-    let flags = vec![format!("-snapshot={}", folder.join("snapshot").display())];
-    let figures = measure_agent(&Program { path: program.path.clone(), flags }, members, failed);
-    fs::remove_dir_all(&folder)?;
-    figures
+    with_folder(|folder| {
+        let flags = vec![format!("-snapshot={}", folder.join("snapshot").display())];
+        measure_agent(&Program { path: program.path.clone(), flags }, members, failed)
+    })
 }
 
 fn measure_agent(program: &Program, members: u32, failed: u32) -> Outcome<Vec<Figure>> {

@@ -9,13 +9,14 @@ mod crowd;
 mod dns;
 mod flash;
 mod idle_crowd;
+mod interfaces;
 mod jobs;
 mod run;
 mod scenarios;
 mod takeover;
 mod usual;
 
-use cluster::{Outcome, Program};
+use cluster::{Outcome, Program, with_folder};
 use scenarios::{Figure, SCENARIOS, Scenario, median};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
         Ok(None) if arguments.contains("--checks") => run_alone(&mut arguments, "", checks::measure),
         Ok(None) if arguments.contains("--dns") => run_alone(&mut arguments, "", dns::measure),
         Ok(None) if arguments.contains("--flash") => run_alone(&mut arguments, "", flash::measure),
+        Ok(None) if arguments.contains("--interfaces") => run_interfaces(&mut arguments),
         Ok(None) if arguments.contains("--jobs") => run_alone(&mut arguments, "", jobs::measure),
         Ok(None) if arguments.contains("--run") => run_alone(&mut arguments, "", run::measure),
         Ok(None) if arguments.contains("--takeover") => {
@@ -83,6 +85,24 @@ fn run_alone(
     println!("| --- | --- |");
     for (what, figure) in measure(&program)? {
         println!("| {prefix}{what} | {} |", format_figure(figure));
+    }
+    Ok(())
+}
+
+/// Prints a table for each group of `interfaces`, with a column for the usual size and one for ten times that.
+fn run_interfaces(arguments: &mut pico_args::Arguments) -> Outcome<()> {
+    let program = Program { path: arguments.value_from_os_str("--ours", path)?, flags: Vec::new() };
+    println!("Measured on {}.", machine());
+    for group in &interfaces::GROUPS {
+        let measure = |size| with_folder(|folder| (group.measure)(&program, size, folder));
+        let usual = measure(group.usual_size)?;
+        let large = measure(10 * group.usual_size)?;
+        println!();
+        println!("| {} | usual | ten times |", group.title);
+        println!("| --- | --- | --- |");
+        for ((what, usual), (_, large)) in usual.into_iter().zip(large) {
+            println!("| {what} | {} | {} |", format_figure(usual), format_figure(large));
+        }
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
-//! The figures of the README. Unlike in the other scenarios, each agent has a key, a snapshot and an event handler.
+//! The figures of a usual setup. Unlike in the other scenarios, each agent has a key, a snapshot and an event handler.
 
-use crate::cluster::{Agent, Cluster, NAME_PLACEHOLDER, Outcome, Program, TIMEOUT};
+use crate::cluster::{Agent, Cluster, NAME_PLACEHOLDER, Outcome, Program, TIMEOUT, with_folder};
 use crate::scenarios::{Figure, KEY_FLAG, median, median_megabytes, ms, start_and_settle, time_to_detect};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -32,15 +32,13 @@ pub fn measure(program: &Program, members: usize) -> Outcome<Vec<Figure>> {
 
 /// Passes the flags and a new folder to `run`. The handler appends one byte to the file `handled` in that folder.
 fn with_usual_setup<T>(program: &Program, run: impl FnOnce(&Program, &Path) -> Outcome<T>) -> Outcome<T> {
-    let folder = std::env::temp_dir().join(format!("serf-bench-usual-{}", std::process::id()));
-    fs::create_dir(&folder)?;
-    let mut flags = program.flags.clone();
-    flags.push(KEY_FLAG.into());
-    flags.push(format!("-snapshot={}/{NAME_PLACEHOLDER}", folder.display()));
-    flags.push(format!("-event-handler=user=echo >> '{}/handled'", folder.display()));
-    let result = run(&Program { path: program.path.clone(), flags }, &folder);
-    fs::remove_dir_all(folder)?;
-    result
+    with_folder(|folder| {
+        let mut flags = program.flags.clone();
+        flags.push(KEY_FLAG.into());
+        flags.push(format!("-snapshot={}/{NAME_PLACEHOLDER}", folder.display()));
+        flags.push(format!("-event-handler=user=echo >> '{}/handled'", folder.display()));
+        run(&Program { path: program.path.clone(), flags }, folder)
+    })
 }
 
 /// Returns the median time from the start of `serf event` until the last handler has run, in milliseconds.
