@@ -40,7 +40,7 @@ fn send_event(world: &mut World, number: usize) {
 }
 
 /// **While all answers are one or two seconds late, a membership message costs at most four times as many datagrams as
-/// usual.** The exceptions are leaves, and refutations in a small cluster (`serf help narrow links`). The answers
+/// usual.** The exceptions are leaves, and refutations in a small cluster. The answers
 /// become late suddenly, so no member knows the round trips. The long detection time keeps suspicions, which are
 /// further membership messages, out of the count.
 #[test]

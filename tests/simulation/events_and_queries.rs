@@ -308,7 +308,7 @@ fn query_does_not_wait_for_failed_member() {
     println!("a member of {N} fails: a query is over after (ms) {}", percentiles(took));
 }
 
-/// `serf help known limitations` states this limit. The restarted member joins through a member that has missed the
+/// `serf help unusual events` states this limit. The restarted member joins through a member that has missed the
 /// query. The sender is paused meanwhile, and repeats the query afterwards.
 #[test]
 fn restarted_member_repeats_a_query_only_if_it_lacks_its_snapshot_and_is_paused() {

@@ -98,7 +98,7 @@ fn hundred_members_can_join_through_one_member_at_once() {
 }
 
 /// The reply to a join waits while the joining member is frozen, so its cluster clock lags until the next ack. An event
-/// that it sends at once seems older than a host that was reinstalled meanwhile (`serf help events are missed`).
+/// that it sends at once seems older than a host that was reinstalled meanwhile (`serf help unusual events`).
 #[test]
 fn event_right_after_a_frozen_join_misses_only_the_members_that_have_joined_meanwhile() {
     let mut world = cluster(3, 0, lan());

@@ -60,7 +60,7 @@ fn cases() -> [(&'static str, Case); 9] {
 
 impl Case {
     /// Returns whether the members in `subjects` have this status on all other members. The member without UDP is left
-    /// out, because it gets no broadcasts (`serf help other trouble`).
+    /// out, because it gets no broadcasts (`serf help unusual networks`).
     fn are_listed_as(&self, world: &World, subjects: &Range<Pid>, status: Status) -> bool {
         let is_observer = |pid: &Pid| !subjects.contains(pid) && Some(*pid) != self.without_udp;
         (0..world.processes.len()).filter(is_observer).all(|observer| {

@@ -1,6 +1,7 @@
 //! The law of pools: once the cluster is quiet, the pool of each balancer equals the web servers that are alive.
 //!
-//! The judge has no excuse. The schedules avoid what `serf help handler differences` lists:
+//! The judge has no excuse. The schedules avoid what `serf help handler differences` and
+//! `serf help unusual events` list:
 //!
 //! * Each script takes less than 30 s.
 //! * No failed member is forced to leave after another one has taken its address. A server that leaves before its move to
@@ -349,7 +350,7 @@ fn pools_equal_the_alive_members_once_the_cluster_is_quiet() {
     run("pool_law::pools_equal", 0..runs(by_effort(20, 2000)), &expected, check_schedule);
 }
 
-/// `serf help missed departures` states this limit. The balancer concludes that it has been moved to another cluster,
+/// `serf help unusual events` states this limit. The balancer concludes that it has been moved to another cluster,
 /// and forgets the members of its snapshot.
 #[test]
 fn balancer_keeps_departed_servers_if_it_first_reaches_new_hosts_outside_its_cluster() {

@@ -3,7 +3,7 @@
 //!
 //! 1. No query is delivered after its timeout, or twice to one member. Agents cannot count the time that a datagram
 //!    spends in the network, or the beginning of their own pause, so the law permits this margin
-//!    (`serf help known limitations`). A frozen agent may also run a query again after a restart without a current
+//!    (`serf help unusual events`). A frozen agent may also run a query again after a restart without a current
 //!    snapshot.
 //! 2. A member delivers every user event that was sent since it became a member, whatever joins happen. `event_law`
 //!    checks the first seconds after a join, and restarts.

@@ -110,7 +110,7 @@ fn event_that_crosses_a_slow_link_just_after_a_join_runs() {
 }
 
 /// The others still list host 2, so they send it the event. The stall makes its next process date its join back to
-/// before that event (`serf help events are missed`).
+/// before that event (`serf help unusual events`).
 #[test]
 fn reinstalled_host_repeats_an_event_only_if_it_restarts_before_a_slow_first_sync() {
     for (stall, num_repeats) in [(MS(1), 0), (S(4), 1)] {

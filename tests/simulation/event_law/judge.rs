@@ -138,7 +138,7 @@ impl Record {
                 let breach = match runs[..] {
                     [] => is_due.then_some(Breach::Lost),
                     [_] => is_past.then_some(Breach::Early),
-                    // Assumption: a reinstalled host can restart before it has synced (`serf help events are missed`).
+                    // Assumption: a reinstalled host can restart before it has synced (`serf help unusual events`).
                     [first, second]
                         if member.is_reinstalled && *first == member.pids[0] && first != second =>
                     {

@@ -20,7 +20,7 @@ const CANDIDATE: usize = 1;
 const AFTERMATH: Duration = Duration::from_secs(14);
 /// Time after a separation in which a host of a pair can still become a second leader.
 const LATE_TAKEOVER: Duration = Duration::from_millis(1100);
-/// Time after a separation in which the two leaders of a pair find each other (`serf help limits of a pair`).
+/// Time after a separation in which the two leaders of a pair find each other (`serf help unusual pairs`).
 const MEETING_TIME: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -151,7 +151,7 @@ fn address_returns_from_a_host_that_passes_but_cannot_win() {
     contest.vacant = Duration::ZERO;
     contest.run_for(S(60));
     // The former leader hands over again whenever it wins by chance, because it alone receives the offer
-    // (`serf help every check fails`).
+    // (`serf help unusual elections`).
     let limit = MS(1400) * (contest.terms() as u32 - 1).min(12);
     assert!(contest.vacant < limit, "vacant for {:?}: {}", contest.vacant, contest.describe());
 }

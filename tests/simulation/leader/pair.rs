@@ -373,7 +373,7 @@ fn leader_that_wakes_up_with_stalled_scripts_shares_the_address_until_it_expires
     assert!(!longest.is_zero() && longest <= MAX_ADDRESS_OVERHANG, "{longest:?}");
 }
 
-/// `serf help limits of a pair` states this limit.
+/// `serf help unusual pairs` states this limit.
 #[test]
 fn stalled_leader_behind_a_firewall_shares_the_address_for_at_most_six_seconds() {
     let mut longest = Duration::ZERO;
@@ -391,7 +391,7 @@ fn stalled_leader_behind_a_firewall_shares_the_address_for_at_most_six_seconds()
     assert!(!longest.is_zero() && longest <= S(6), "{longest:?}");
 }
 
-/// `serf help limits of a pair` states this limit. The standby stalls just before its takeover, and the other host
+/// `serf help unusual pairs` states this limit. The standby stalls just before its takeover, and the other host
 /// boots and takes the address meanwhile. The unanswered ARP requests from before the stall still count afterwards, so
 /// the standby takes over before the reply to its next request arrives.
 #[test]
@@ -421,7 +421,7 @@ fn stalled_standby_of_a_distant_pair_can_become_a_second_leader_briefly() {
     assert!(num_shared > 0);
 }
 
-/// `serf help limits of a pair` states this limit. Both hosts boot during a cut, which ends when the first takes over.
+/// `serf help unusual pairs` states this limit. Both hosts boot during a cut, which ends when the first takes over.
 /// The second is then still sending its ARP requests.
 #[test]
 fn distant_standby_can_take_over_after_a_cut_before_the_first_reply_arrives() {

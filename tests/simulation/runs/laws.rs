@@ -7,8 +7,7 @@
 //!    although the host was ready in time.
 //! 3. With `-batch`, never more targets are out by a rollout's doing than one batch, even if rollouts overlap. The
 //!    failed targets that `-max-failures` allows do not count.
-//! 4. No launch of a script begins after its withdrawal has arrived. A launch that has begun goes on
-//!    (`serf help rollout results`).
+//! 4. No launch of a script begins after its withdrawal has arrived. A launch that has begun goes on.
 //! 5. A script that has had to wait gets its whole time.
 //! 6. A drained host is out for the drain time before its script starts, and stays out until a script succeeds.
 //! 7. A host in maintenance stays out.
@@ -433,8 +432,8 @@ impl Trial {
         );
         // If the result or the output of the script has not arrived, the report has to mention that.
         let is_complete = ended.is_some_and(|ended| ended.output.is_empty() || output.is_some());
-        // A caller that wakes up after the deadline takes a waiting report of a running script for a new one
-        // (`serf help rollout results`).
+        // Assumption: a caller that wakes up after the deadline takes a waiting report of a running script for a
+        // new one.
         let caller_woke_at = self.world.processes[self.world.hosts[run.caller].pid].runs_since;
         let has_caller_stood_still =
             truth.script.as_ref().is_some_and(|script| caller_woke_at > script.deadline);

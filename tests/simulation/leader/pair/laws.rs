@@ -135,7 +135,7 @@ impl Run {
         self.pair.contest.world.hosts.iter_mut().for_each(|host| host.has_link = true);
     }
 
-    /// Returns whether the injected faults let ARP protect the address (`serf help limits of a pair`).
+    /// Returns whether the injected faults let ARP protect the address (`serf help unusual pairs`).
     fn is_protected_by_arp(&self) -> bool {
         let world = &self.pair.contest.world;
         let hosts = &world.hosts;
