@@ -81,7 +81,6 @@ spec:
             - -config-file=/etc/serf/agent.json
             - -node=$(NODE_NAME)
             - -bind=$(POD_IP)
-            - -http-addr=$(POD_IP)
           env:
             - name: NODE_NAME
               valueFrom:
@@ -92,13 +91,15 @@ spec:
           ports:
             - {name: gossip-tcp, containerPort: 7946, protocol: TCP}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
-            - {name: http, containerPort: 7374}
+          # Probes over HTTP would need a port at which every pod can read the members.
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
-            periodSeconds: 5
-          # Not /healthz, which fails while the node is cut off. A restart of the agent would not repair that.
+            exec: {command: [/bin/serf-ctl, ready]}
+            periodSeconds: 10
+            timeoutSeconds: 5
+          # Not `ready`, which fails while the node is cut off. A restart of the agent would not repair that.
           livenessProbe:
-            httpGet: {path: /, port: http}
+            exec: {command: [/bin/serf-ctl, info]}
+            periodSeconds: 60
             timeoutSeconds: 5
           resources:
             requests: {cpu: 10m, memory: 16Mi}
