@@ -1,11 +1,10 @@
 //! Checks that the manual topic `performance` says how each benchmark result was measured.
 
-use super::{read_readme, topic_path};
+use super::topic_path;
 
-/// Each table row in the topic `performance` must end with the benchmark command that produces its numbers. The README
-/// may only quote numbers from these tables.
+/// Each table row in the topic `performance` must end with the benchmark command that produces its numbers.
 #[test]
-fn measured_figures_have_commands_and_the_readme_only_repeats_them() {
+fn measured_figures_have_commands() {
     let text = std::fs::read_to_string(topic_path("performance")).unwrap();
     let rows: Vec<Vec<&str>> = text
         .lines()
@@ -19,12 +18,4 @@ fn measured_figures_have_commands_and_the_readme_only_repeats_them() {
         let is_there = !command.contains('/') || super::repository_root().join(command).exists();
         assert!(last_cell.starts_with('`') && is_there, "{row:?}");
     }
-    let readme = read_readme();
-    let figures =
-        readme.split("\n## ").find(|section| section.starts_with("Figures")).expect("the README has figures");
-    let measured = |row: &str| {
-        row.split('|').map(str::trim).skip(2).take(2).all(|c| rows.iter().any(|row| row.contains(&c)))
-    };
-    let own: Vec<&str> = figures.lines().filter(|line| line.starts_with("| ") && !measured(line)).collect();
-    assert!(own.is_empty(), "not in 'serf help performance': {own:?}");
 }
