@@ -69,7 +69,11 @@ pub(crate) fn decode<T: Field>(bytes: &[u8]) -> Result<T, RecordError> {
 // safe, because no value reaches 4 GiB.
 
 pub(super) fn write_str(out: &mut Vec<u8>, bytes: &[u8]) {
-    let _ = rmp::encode::write_str_len(out, bytes.len() as u32);
+    // A list of members consists mostly of short strings, for which `rmp` is slow in the build for size.
+    match bytes.len() {
+        len @ ..32 => out.push(0xa0 | len as u8),
+        len => drop(rmp::encode::write_str_len(out, len as u32)),
+    }
     out.extend_from_slice(bytes);
 }
 

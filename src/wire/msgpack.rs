@@ -125,6 +125,13 @@ impl<'a> Reader<'a> {
     /// Reads a MessagePack string or binary value. Nil is read as an empty slice.
     pub(crate) fn read_bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         use Marker::*;
+        // Nearly all names and tags are short strings. The general way takes several times as long.
+        if let [marker @ 0xa0..=0xbf, rest @ ..] = self.rest
+            && let Some((bytes, rest)) = rest.split_at_checked(usize::from(marker & 0x1f))
+        {
+            self.rest = rest;
+            return Ok(bytes);
+        }
         let is_text =
             |marker| matches!(marker, FixStr(_) | Str8 | Str16 | Str32 | Bin8 | Bin16 | Bin32 | Null);
         self.read_value_header("text", is_text).map(|(bytes, _)| bytes)
