@@ -61,8 +61,22 @@ impl ResultTag {
     }
 
     pub fn parse_bytes(value: &[u8]) -> Option<ResultTag> {
-        let mut all = ResultTag::OF_CHECKS.into_iter().chain(Role::ALL.map(ResultTag::from));
-        all.find(|tag| value == tag.as_str().as_bytes() || value == tag.as_short_str().as_bytes())
+        // This runs for each tag of each member. A search through the results of `as_str` would be much slower.
+        Some(match value {
+            b"passing" => ResultTag::PASSING,
+            b"warning" => ResultTag::Check(CheckState::Warning),
+            b"critical" => ResultTag::Check(CheckState::Critical),
+            b"drained" => ResultTag::Drained,
+            b"maintenance" | b"excluded" => ResultTag::Maintenance,
+            b"starting" => ResultTag::Role(Role::Starting),
+            b"standby" => ResultTag::Role(Role::Standby),
+            b"changing" => ResultTag::Role(Role::Changing),
+            b"active" => ResultTag::ACTIVE,
+            b"isolated" => ResultTag::Role(Role::Isolated),
+            b"failed" => ResultTag::Role(Role::Failed),
+            b"witness" => ResultTag::Role(Role::Witness),
+            _ => return None,
+        })
     }
 
     /// Parses the value of an election's tag as a role. Returns `None` if elections never publish that value.
@@ -259,6 +273,10 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(ResultTag::parse(&word.into()), meaning, "{word}");
+        }
+        for tag in ResultTag::OF_CHECKS.into_iter().chain(Role::ALL.map(ResultTag::from)) {
+            let parsed = [tag.as_str(), tag.as_short_str()].map(|word| ResultTag::parse(&word.into()));
+            assert_eq!(parsed, [Some(tag); 2]);
         }
         assert!(ResultTag::Maintenance.as_short_str().len() <= ResultTag::LONGEST_OF_CHECK.as_str().len());
     }
