@@ -241,16 +241,19 @@ impl TagTally {
         if self.total == 1 && self.stuck_voters == 1 { TagKind::Election } else { self.kind() }
     }
 
-    /// Returns the kind for `serf status`. `declared` is the kind that members declare for the tag, if any does. The
-    /// value `critical` counts as a check whatever values other members have.
+    /// Returns the kind for `serf status`. `declared` is the kind that members declare for the tag, if any does.
     pub fn kind_for_status(&self, declared: Option<TagKind>) -> TagKind {
-        let guess = self.kind_for_report();
-        match declared {
-            Some(kind @ (TagKind::Check | TagKind::Election)) => kind,
-            _ if self.critical > 0 || guess == TagKind::Check => TagKind::Check,
-            Some(TagKind::Plain) => TagKind::Plain,
-            None => guess,
-        }
+        self.certain_kind(declared).unwrap_or(match self.kind_for_report() {
+            TagKind::Check => TagKind::Check,
+            guess => declared.unwrap_or(guess),
+        })
+    }
+
+    /// Returns the kind for `serf status` if no further value can change it. The values `passing` and `critical` count
+    /// as a check whatever values other members have.
+    pub fn certain_kind(&self, declared: Option<TagKind>) -> Option<TagKind> {
+        let has_check_result = self.passing + self.critical > 0;
+        declared.filter(|kind| *kind != TagKind::Plain).or(has_check_result.then_some(TagKind::Check))
     }
 }
 

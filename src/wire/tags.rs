@@ -75,7 +75,8 @@ impl Meta {
         };
         let mut reader = Reader::new(map);
         for _ in 0..reader.read_map_len().unwrap_or(0) {
-            let (Ok(key), Ok(value)) = (reader.read_bytes(), reader.read_bytes()) else { return };
+            let Ok(key) = reader.read_bytes() else { return };
+            let Ok(value) = reader.read_bytes() else { return };
             visit(key, value);
         }
     }

@@ -38,22 +38,30 @@ impl ClassifiedTags {
                 }
             });
         };
-        // First pass: find the tags that may belong to a check or an election, because some member has a value such as
-        // `passing` or `active` in them. The second pass counts the values of these few tags only.
-        let mut tallies = BTreeMap::new();
+        // First pass: find the tags that may belong to a check or an election, and count their values such as `passing`
+        // or `active`.
+        let mut tallies: BTreeMap<Text, TagTally> = BTreeMap::new();
         let mut bytes = 0;
         for_each_present_tag(&mut |name, value| {
-            if bytes < MAX_CLASSIFIED_BYTES
-                && !tallies.contains_key(name)
-                && ResultTag::parse_bytes(value).is_some()
-            {
+            if ResultTag::parse_bytes(value).is_none() {
+                return;
+            }
+            if let Some(tally) = tallies.get_mut(name) {
+                tally.add(value);
+            } else if bytes < MAX_CLASSIFIED_BYTES {
                 bytes += size_of::<(Text, TagKind)>() + name.len() + ALLOC_OVERHEAD;
-                tallies.insert(Text::from(name), TagTally::default());
+                tallies.entry(name.into()).or_default().add(value);
             }
         });
-        for_each_present_tag(&mut |name, value| {
-            tallies.get_mut(name).into_iter().for_each(|tally| tally.add(value));
-        });
+        // Second pass: count the other values of these tags. They matter only if a kind has to be guessed.
+        if tallies.iter().any(|(name, tally)| tally.certain_kind(agent.declared_kind(name)).is_none()) {
+            for_each_present_tag(&mut |name, value| {
+                if let Some(tally) = tallies.get_mut(name).filter(|_| ResultTag::parse_bytes(value).is_none())
+                {
+                    tally.add(value);
+                }
+            });
+        }
         let classify = |(name, tally): (Text, TagTally)| {
             let kind =
                 agent.kind_of_own_tag(&name).unwrap_or(tally.kind_for_status(agent.declared_kind(&name)));
@@ -74,8 +82,10 @@ impl ClassifiedTags {
     pub(super) fn results(&self, member: &ListedMember) -> Vec<(&Text, ResultTag)> {
         let mut results = Vec::new();
         member.for_each_tag(&mut |name, value| {
-            if let Some((name, TagKind::Check | TagKind::Election)) = self.find(name) {
-                results.extend(ResultTag::parse_bytes(value).map(|result| (name, result)));
+            if let Some(result) = ResultTag::parse_bytes(value)
+                && let Some((name, TagKind::Check | TagKind::Election)) = self.find(name)
+            {
+                results.push((name, result));
             }
         });
         results
