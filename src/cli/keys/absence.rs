@@ -96,7 +96,7 @@ pub(super) fn find_missed_step(
 ) -> Option<String> {
     // A message of a member means that its list is missing or incomplete, so the counts prove nothing.
     let key = KeyText::parse(key).ok().filter(|_| listing.messages.is_empty())?;
-    // With `-expect`, the operator accepts that members are absent, and those that do not respond count as such.
+    // With `-expect`, the operator accepts absent members. A member that does not respond counts as absent.
     let members = if expected.is_some() { listing.num_resp } else { listing.num_nodes };
     let count_if_partial = |counts: &Option<BTreeMap<String, i64>>| {
         counts.as_ref()?.get(key.as_str()).copied().filter(|count| (1..members).contains(count))

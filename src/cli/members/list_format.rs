@@ -40,7 +40,7 @@ impl ListFormat {
         reader: OutputReader,
     ) -> Result<FormattedList, Failure> {
         let Rows { mut members, mut warning } = selection.fetch_rows(client, reader)?;
-        // These formats have no port, so the instances of a member would give equal lines.
+        // The formats below have no port, so the instances of a member would give equal lines.
         if matches!(self, ListFormat::Names | ListFormat::Addresses | ListFormat::Hosts { .. }) {
             members.dedup_by(|a, b| a.name == b.name);
         }

@@ -1,4 +1,4 @@
-//! Checks that the manual topic `performance` says how each benchmark result was measured.
+//! Checks that the manual topic `performance` names the benchmark of each result.
 
 use super::topic_path;
 

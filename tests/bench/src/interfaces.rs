@@ -34,7 +34,7 @@ pub const GROUPS: [Group; 3] = [
     Group { title: "10 and 100 handlers of one event", usual_size: 10, measure: measure_handlers },
 ];
 
-/// One use of a feature. It returns when the caller has the whole result.
+/// Use of a feature through one interface. Its time ends when the caller has the whole result.
 enum Request {
     /// Arguments of `serf`, separated by spaces.
     Command(&'static str),
