@@ -134,6 +134,10 @@ fn measure_lists(program: &Program, members: usize, _: &Path) -> Outcome<Vec<Fig
         let tags = [("role".into(), "db".into())].into();
         Ok(client.members_filtered(&MembersFilteredCall { tags, ..Default::default() }).map(drop)?)
     };
+    let list_embedded = |embedded: &serf::Agent| {
+        drop(embedded.members());
+        Ok(())
+    };
     let requests = [
         ("`serf members` (ms)", Command("members")),
         ("`serf members -format=json` (ms)", Command("members -format=json")),
@@ -150,7 +154,7 @@ fn measure_lists(program: &Program, members: usize, _: &Path) -> Outcome<Vec<Fig
         ("HTTP `/prometheus/sd` (ms)", Http("/prometheus/sd?service=app")),
         ("HTTP `/readyz` (ms)", Http("/readyz")),
         ("DNS: the addresses of a service (ms)", Dns("app.service.serf")),
-        ("library: `members` (ms)", Library(|embedded| Ok(drop(embedded.members())))),
+        ("library: `members` (ms)", Library(list_embedded)),
     ];
     let agent = &crowd.agent;
     Interfaces { program, agent, client: agent.client()?, embedded }.time(&requests, Duration::ZERO)
