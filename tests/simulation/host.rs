@@ -56,6 +56,12 @@ impl Execution {
         matches!(self.id, ScriptId::Election(_, ElectionScript::Stop))
     }
 
+    /// Returns whether this is a `start` script that is still running, and will exit with an error.
+    pub(crate) fn is_failing_start(&self) -> bool {
+        let is_start = matches!(self.id, ScriptId::Election(_, ElectionScript::Start));
+        is_start && !self.has_ended && self.outcome == exit_with(1)
+    }
+
     /// Returns whether this is a `stop` script that takes longer than its time limit.
     pub(crate) fn is_hanging_stop(&self) -> bool {
         self.is_stop() && self.outcome.result == JobResult::Timeout

@@ -8,7 +8,7 @@
 use super::contest::{Contest, MS, S, STEP, add_address, election, set_stop_time};
 use crate::chaos::run;
 use crate::daemon::INTERRUPT_TIME;
-use crate::host::Host;
+use crate::host::{Host, exit_with};
 use crate::network::NetworkFaults;
 use crate::seeds::runs;
 use crate::setup::{by_effort, lan};
@@ -247,6 +247,15 @@ impl Run {
         }
     }
 
+    /// Lets the running `start` script of a host succeed. Its failure after the repair would be a new fault, which
+    /// costs the priority again.
+    fn rescue_running_start(&mut self, at: usize) {
+        let runs = self.contest.world.hosts[at].runs.iter_mut();
+        for run in runs.filter(|run| run.is_failing_start()) {
+            run.outcome = exit_with(0);
+        }
+    }
+
     fn end_faults(&mut self) {
         self.contest.world.calm();
         for at in self.contest.all_but(&[]) {
@@ -256,6 +265,7 @@ impl Run {
             }
             self.contest.reload(at, |host| repair(host, &self.elections[at]));
             self.end_hanging_stops(at);
+            self.rescue_running_start(at);
             if !self.contest.world.has_agent(at) {
                 self.contest.boot(at, true);
             }
