@@ -1,4 +1,4 @@
-//! Table of an agent's settings: first those with a flag, then those that only configuration files can contain.
+//! Table of an agent's settings. Settings with a flag come first, followed by settings that only a file can contain.
 //!
 //! # To add a setting
 //!

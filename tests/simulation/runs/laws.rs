@@ -265,7 +265,7 @@ impl Trial {
         let out: Vec<HostId> =
             hosts.clone().filter(|at| run.truth[*at].is_out && !run.truth[*at].is_tolerated).collect();
         assert!(out.len() <= size, "law 3: at {now}, one rollout has taken {out:?} out");
-        // HashiCorp's agent knows nothing of overlapping rollouts.
+        // HashiCorp's agent does not detect overlapping rollouts.
         if self.world.hosts.iter().all(|host| host.release == Release::Current) {
             let rollouts = || self.runs.iter().filter(|run| batch_size(run) == Some(size));
             let busy: Vec<HostId> = hosts.filter(|at| rollouts().any(|run| self.is_busy(run, *at))).collect();
